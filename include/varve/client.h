@@ -17,11 +17,11 @@
  *     varve_client_close(client);
  *
  * Every call that talks to the server may give, beside what it names itself:
- * VARVE_CLOSED: there is no server, or no answer in time; a write was not sent.
- * VARVE_OUTCOME_UNKNOWN: a write was sent, and the answer is missing or says so.
+ * VARVE_CLOSED: there is no server, or no response in time; a write was not sent.
+ * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or says so.
  * VARVE_BUSY, VARVE_READ_ONLY, VARVE_NO_SPACE: the server refuses for now; nothing was written.
  * VARVE_INVALID: the server refuses the request, or the token; VARVE_TOO_LARGE: something in it.
- * VARVE_CORRUPT: damaged data in the store, or an answer that is none of varved's.
+ * VARVE_CORRUPT: damaged data in the store, or a response that is none of varved's.
  * VARVE_IO: another failure inside the server. VARVE_NO_MEMORY.
  * varve_client_failure says more.
  */
@@ -66,7 +66,7 @@ VARVE_API void varve_client_close(struct varve_client *client); /* takes NULL */
 /* What is known of the last call that failed. */
 struct varve_client_failure {
     enum varve_status status;
-    int http_status;   /* 0: there was no answer */
+    int http_status;   /* 0: there was no response */
     char code[32];     /* the server's name for it, such as "value_too_large"; may be empty */
     char text[512];    /* for people, in one line */
     uint64_t revision; /* after VARVE_CONFLICT: the key's now */
@@ -82,7 +82,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_get(struct varve_clien
 
 enum varve_client_sync {
     VARVE_CLIENT_SYNC_DEFAULT, /* as the server is set */
-    VARVE_CLIENT_SYNC_ON,      /* the answer comes when the write is on stable storage */
+    VARVE_CLIENT_SYNC_ON,      /* the response comes when the write is on stable storage */
     VARVE_CLIENT_SYNC_OFF,
 };
 

@@ -70,12 +70,13 @@ static enum varve_status read_gets(struct buf *bytes, json_t *results, struct va
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
-    json_t *answer = json_loadb((const char *)client->answer.data, client->answer.size, 0, NULL);
-    json_t *results = json_object_get(answer, "results");
+    json_t *response =
+        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_t *results = json_object_get(response, "results");
     enum varve_status status = VARVE_CORRUPT;
     if (json_is_array(results) && json_array_size(results) == count)
         status = read_gets(&client->bytes, results, ops, count);
-    json_decref(answer);
+    json_decref(response);
     if (status == VARVE_OK)
         return VARVE_OK;
     return request_fail(client, status == VARVE_INVALID ? VARVE_CORRUPT : status,
@@ -88,8 +89,9 @@ static void read_failed_checks(struct varve_client *client, struct varve_client_
 {
     size_t at = 0;
     json_t *failed = NULL;
-    json_t *answer = json_loadb((const char *)client->answer.data, client->answer.size, 0, NULL);
-    json_array_foreach(json_object_get(answer, "failed_ops"), at, failed)
+    json_t *response =
+        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_array_foreach(json_object_get(response, "failed_ops"), at, failed)
     {
         json_int_t index = json_integer_value(json_object_get(failed, "index"));
         json_int_t revision = json_integer_value(json_object_get(failed, "current_revision"));
@@ -98,7 +100,7 @@ static void read_failed_checks(struct varve_client *client, struct varve_client_
         ops[index].revision = (uint64_t)revision;
         client->failure.revision = (uint64_t)revision;
     }
-    json_decref(answer);
+    json_decref(response);
 }
 
 enum varve_status varve_client_batch(struct varve_client *client, struct varve_client_op *ops,

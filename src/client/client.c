@@ -99,7 +99,7 @@ void varve_client_close(struct varve_client *client)
     buf_deinit(&client->authorization);
     buf_deinit(&client->target);
     buf_deinit(&client->body);
-    buf_deinit(&client->answer);
+    buf_deinit(&client->response);
     buf_deinit(&client->bytes);
     free(client->url);
     free(client->ca_file);
@@ -129,7 +129,7 @@ enum varve_status varve_client_get(struct varve_client *client, struct varve_sli
         status = request_perform(client, &request);
     if (status != VARVE_OK)
         return status;
-    *ret_value = buf_slice(&client->answer);
+    *ret_value = buf_slice(&client->response);
     if (ret_revision != NULL)
         *ret_revision = request.revision;
     return VARVE_OK;
@@ -198,7 +198,7 @@ enum varve_status varve_client_read(struct varve_client *client, enum varve_clie
         status = request_perform(client, &request);
     client->retry = retry;
     if (status == VARVE_OK || (status == VARVE_BUSY && which == VARVE_CLIENT_HEALTH))
-        *ret_json = buf_slice(&client->answer);
+        *ret_json = buf_slice(&client->response);
     return status;
 }
 
@@ -251,10 +251,12 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
         status = run_job(client);
     if (status != VARVE_OK)
         return status;
-    json_t *answer = json_loadb((const char *)client->answer.data, client->answer.size, 0, NULL);
-    bool is_read = answer != NULL && json_unpack(answer, "{s:I, s:I, s:I}", "revision", &revision,
-                                                 "files", &files, "bytes", &bytes) == 0;
-    json_decref(answer);
+    json_t *response =
+        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    bool is_read =
+        response != NULL && json_unpack(response, "{s:I, s:I, s:I}", "revision", &revision, "files",
+                                        &files, "bytes", &bytes) == 0;
+    json_decref(response);
     if (!is_read)
         return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
     *ret_backup = (struct varve_client_backup){

@@ -119,10 +119,10 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
 /* Sets `*ret_page` even on failure. */
 static enum varve_status take_page(struct scan *scan, json_t **ret_page)
 {
-    struct buf *answer = &scan->client->answer;
+    struct buf *response = &scan->client->response;
     size_t at = 0;
     json_t *item = NULL;
-    json_t *page = json_loadb((const char *)answer->data, answer->size, JSON_ALLOW_NUL, NULL);
+    json_t *page = json_loadb((const char *)response->data, response->size, JSON_ALLOW_NUL, NULL);
     json_t *items = json_object_get(page, "items");
     *ret_page = page;
     if (!json_is_array(items) || !item_read_end(page, &scan->end) ||
@@ -189,9 +189,10 @@ enum varve_status varve_client_count(struct varve_client *client,
         status = request_perform(client, &request);
     if (status != VARVE_OK)
         return status;
-    json_t *answer = json_loadb((const char *)client->answer.data, client->answer.size, 0, NULL);
-    bool is_read = answer != NULL && item_read_end(answer, &end);
-    json_decref(answer);
+    json_t *response =
+        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    bool is_read = response != NULL && item_read_end(response, &end);
+    json_decref(response);
     if (!is_read)
         return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
     *ret_count = end.count;

@@ -80,16 +80,16 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
 {
     struct attempt *attempt = context;
     struct request *request = attempt->request;
-    struct buf *answer = &attempt->client->answer;
+    struct buf *response = &attempt->client->response;
     long http_status = 0;
     (void)one;
     curl_easy_getinfo(attempt->client->curl, CURLINFO_RESPONSE_CODE, &http_status);
     if (request->part != NULL && http_status == 200)
         request->part_status = request->part(request->context, varve_slice_of(data, size));
-    else if (answer->size + size > REQUEST_BODY_BYTES_MAX)
+    else if (response->size + size > REQUEST_BODY_BYTES_MAX)
         request->part_status = status_raise(VARVE_TOO_LARGE);
     else
-        request->part_status = buf_append(answer, data, size);
+        request->part_status = buf_append(response, data, size);
     return request->part_status == VARVE_OK ? size : 0;
 }
 
@@ -132,8 +132,8 @@ static void read_problem(struct varve_client *client)
     struct varve_client_failure *failure = &client->failure;
     const char *code = NULL, *title = NULL, *detail = NULL;
     json_int_t revision = 0;
-    json_t *problem =
-        json_loadb((const char *)client->answer.data, client->answer.size, JSON_ALLOW_NUL, NULL);
+    json_t *problem = json_loadb((const char *)client->response.data, client->response.size,
+                                 JSON_ALLOW_NUL, NULL);
     if (problem != NULL &&
         json_unpack(problem, "{s?s, s?s, s?s, s?I}", "code", &code, "title", &title, "detail",
                     &detail, "current_revision", &revision) == 0) {
@@ -148,8 +148,8 @@ static void read_problem(struct varve_client *client)
 }
 
 /* Evaluates the response. Sets `*ret_wait_ms` if the server says that trying again may help. */
-static enum varve_status read_answer(struct varve_client *client, struct request *request,
-                                     uint64_t *ret_wait_ms)
+static enum varve_status read_response(struct varve_client *client, struct request *request,
+                                       uint64_t *ret_wait_ms)
 {
     struct varve_client_failure *failure = &client->failure;
     const char *revision = header_text(client->curl, "X-Varve-Revision");
@@ -251,7 +251,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     struct curl_slist *headers = make_headers(client, request);
     struct pipe_guard guard;
     client->failure = (struct varve_client_failure){0};
-    buf_clear(&client->answer);
+    buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = false;
     if (headers == NULL)
@@ -260,7 +260,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     pipe_guard_begin(&guard);
     CURLcode result = curl_easy_perform(client->curl);
     pipe_guard_end(&guard);
-    enum varve_status status = result == CURLE_OK ? read_answer(client, request, ret_wait_ms)
+    enum varve_status status = result == CURLE_OK ? read_response(client, request, ret_wait_ms)
                                                   : explain_end(&attempt, result);
     curl_easy_setopt(client->curl, CURLOPT_ERRORBUFFER, NULL);
     curl_slist_free_all(headers);

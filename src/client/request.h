@@ -25,7 +25,7 @@ struct varve_client {
     uint32_t timeout_ms;
     bool retry;
     struct buf target, body; /* of the request */
-    struct buf answer;       /* body of the response; results borrow from it */
+    struct buf response;     /* body of the response; results borrow from it */
     struct buf bytes;        /* decoded values; results borrow from it */
     struct varve_client_failure failure;
 };
@@ -40,7 +40,7 @@ struct request {
     bool may_take_long;                       /* the timeout applies only to connecting */
     bool has_body;                            /* the body is client->body */
     const char *headers[REQUEST_HEADERS_MAX]; /* at least one; the others may be NULL */
-    request_part_fn part;                     /* NULL: the body is stored in client->answer */
+    request_part_fn part;                     /* NULL: the body is stored in client->response */
     void *context;
     /* set by request_perform */
     bool begun; /* the server may have received it */

@@ -59,14 +59,15 @@ static enum varve_status group_find_room_locked(struct commit_env *env, struct c
 /* Validates the conditions of one member. If its keys were read too long ago, they have to be read
  * again first. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
-                                                const struct view *view, uint64_t last_sequence,
+                                                const struct read_state *read_state,
+                                                uint64_t last_sequence,
                                                 const struct key_index *pending,
                                                 enum commit_verdict *ret_verdict)
 {
     enum varve_status status = VARVE_OK;
     bool hold = false;
 
-    if (!conditions_are_covered(batch, view, last_sequence)) {
+    if (!conditions_are_covered(batch, read_state, last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
             *ret_verdict = COMMIT_AGAIN;
             return VARVE_OK;
@@ -74,7 +75,8 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
         status = env->observe(env, batch, false);
     }
     if (status == VARVE_OK)
-        status = conditions_validate(batch, view, pending, core_store_time_ms(env->core), &hold);
+        status =
+            conditions_validate(batch, read_state, pending, core_store_time_ms(env->core), &hold);
     if (status == VARVE_OK)
         *ret_verdict = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return status;
@@ -87,7 +89,7 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         .requests = group->requests, .began_us = group->began_us, .conditional = true};
     struct key_index pending = {0};
     uint64_t last_sequence = 0;
-    struct view *view = view_slot_acquire(env->view, &last_sequence);
+    struct read_state *read_state = read_state_slot_acquire(env->read_state, &last_sequence);
 
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         enum commit_verdict verdict = COMMIT_ACCEPTED;
@@ -95,7 +97,8 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         if (pending_of(r)->verdict == COMMIT_REFUSED)
             continue;
         if (r->batch->conditions.count > 0)
-            status = member_validate_locked(env, r->batch, view, last_sequence, &pending, &verdict);
+            status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
+                                            &verdict);
         if (status == VARVE_OK && verdict == COMMIT_ACCEPTED)
             status = key_index_set_batch(&pending, pending_of(r)->sealed.bytes,
                                          last_sequence + accepted.size.count + 1);
@@ -105,7 +108,7 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         pending_of(r)->verdict = status == VARVE_OK ? verdict : COMMIT_REFUSED;
     }
     key_index_deinit(&pending);
-    view_unref(view);
+    read_state_unref(read_state);
     *group = accepted;
 }
 

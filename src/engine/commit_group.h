@@ -18,12 +18,12 @@ struct commit_group {
 
 struct core;
 struct stall;
-struct view_slot;
+struct read_state_slot;
 
 struct commit_env {
     struct core *core;
     struct stall *stall;
-    struct view_slot *view;
+    struct read_state_slot *read_state;
     struct mutex *lock; /* held while a group is committed */
 
     /* Reads the keys of a batch's conditions, as conditions_observe. */

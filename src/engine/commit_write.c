@@ -151,7 +151,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     COUNT(counters->batches, group->size.count);
     COUNT(counters->wal_group_sizes[group_size_class(group->size.count)], 1);
     wal->last_sequence = sequence;
-    atomic_store_explicit(&env->view->visible, sequence, memory_order_release);
+    atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
 }
 
 /* True if more has been synced than the last frame says. */
@@ -204,7 +204,7 @@ void commit_write_init(struct commit_write *write, const struct lookup_env *look
     *write = (struct commit_write){
         .env = {.core = room->core,
                 .stall = room->stall,
-                .view = room->view,
+                .read_state = room->read_state,
                 .lock = &room->wal->lock,
                 .observe = keys_observe,
                 .find_room = room_find,

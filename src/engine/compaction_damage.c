@@ -64,8 +64,8 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
                         void *context)
 {
     uint64_t sequence = 0;
-    struct view *view = view_slot_acquire(&versions->view, &sequence);
-    const struct version *version = view->version;
+    struct read_state *read_state = read_state_slot_acquire(&versions->read_state, &sequence);
+    const struct version *version = read_state->version;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
@@ -73,7 +73,7 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
                 if (table_is_quarantined(run->tables[t]) == quarantined)
                     each(context, run->tables[t]);
         }
-    view_unref(view);
+    read_state_unref(read_state);
 }
 
 /* The content of a removed file is there while it is open, so it can be written again. */

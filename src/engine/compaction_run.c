@@ -431,14 +431,16 @@ enum varve_status compaction_begin(struct compactions *compactions,
     compaction->all = compactions;
     mutex_lock(&compactions->lock);
     *ret_alone = compactions->running_count == 0;
-    struct view *view = view_slot_acquire(&compactions->versions->view, &sequence);
-    compaction->version = view->version;
+    struct read_state *read_state =
+        read_state_slot_acquire(&compactions->versions->read_state, &sequence);
+    compaction->version = read_state->version;
     version_ref(compaction->version);
     compaction->keep = version_set_keep(compactions->versions);
     if (core_state(compactions->core) != VARVE_STATE_READ_ONLY)
         status = compaction_plan_locked(compaction, task, ret_alone);
     mutex_unlock(&compactions->lock);
-    view_unref(view); /* the version is enough: the view would keep its memtables in memory */
+    /* The version is enough: the read state would keep its memtables in memory. */
+    read_state_unref(read_state);
     if (status != VARVE_OK)
         failure_report(compactions->core, status, false);
     bool planned = status == VARVE_OK && compaction->plan.source_count > 0;

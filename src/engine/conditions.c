@@ -104,7 +104,8 @@ static enum varve_status may_read_on(const struct varve_batch *batch, size_t byt
 
 /* `seen` contains the keys that were read, each once, if there is more than one condition. */
 static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
-                                     struct view *view, bool must_not_wait, struct key_index *seen)
+                                     struct read_state *read_state, bool must_not_wait,
+                                     struct key_index *seen)
 {
     size_t bytes = 0;
     enum varve_status status = VARVE_OK;
@@ -118,8 +119,8 @@ static enum varve_status observe_all(const struct lookup_env *env, struct varve_
         }
         status = may_read_on(batch, bytes, must_not_wait);
         if (status == VARVE_OK)
-            status = lookup_key_state(env, view, batch->conditions.sequence, key, must_not_wait,
-                                      &condition->observed, &bytes);
+            status = lookup_key_state(env, read_state, batch->conditions.sequence, key,
+                                      must_not_wait, &condition->observed, &bytes);
         if (status == VARVE_OK && seen->slot_count > 0)
             key_index_set(seen, key, condition->observed);
     }
@@ -133,10 +134,11 @@ enum varve_status conditions_observe(const struct lookup_env *env, struct varve_
     enum varve_status status = VARVE_OK;
     if (batch->conditions.count > 1)
         status = key_index_reserve(&seen, batch->conditions.count);
-    struct view *view = view_slot_acquire(env->view, &batch->conditions.sequence);
+    struct read_state *read_state =
+        read_state_slot_acquire(env->read_state, &batch->conditions.sequence);
     if (status == VARVE_OK)
-        status = observe_all(env, batch, view, must_not_wait, &seen);
-    view_unref(view);
+        status = observe_all(env, batch, read_state, must_not_wait, &seen);
+    read_state_unref(read_state);
     key_index_deinit(&seen);
     batch->conditions.reads++;
     return status;
@@ -152,23 +154,24 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
     return hold;
 }
 
-bool conditions_are_covered(const struct varve_batch *batch, const struct view *view,
+bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence)
 {
     uint64_t oldest = last_sequence + 1, first = 0, last = 0;
-    for (size_t i = 0; i < view->waiting_count; i++) {
-        memtable_sequences(view->waiting[i], &first, &last);
+    for (size_t i = 0; i < read_state->waiting_count; i++) {
+        memtable_sequences(read_state->waiting[i], &first, &last);
         if (first != 0 && first < oldest)
             oldest = first;
     }
-    memtable_sequences(view->active, &first, &last);
+    memtable_sequences(read_state->active, &first, &last);
     if (first != 0 && first < oldest)
         oldest = first;
     return batch->conditions.sequence + 1 >= oldest;
 }
 
 static enum varve_status key_state_now(const struct varve_batch *batch,
-                                       const struct condition *condition, const struct view *view,
+                                       const struct condition *condition,
+                                       const struct read_state *read_state,
                                        const struct key_index *pending, struct key_state *ret_state)
 {
     struct varve_slice key = condition_key(batch, condition);
@@ -179,7 +182,7 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
     }
     struct key_state newest = {0};
     enum varve_status status =
-        lookup_memtables_state(view, key, batch->conditions.sequence, &newest);
+        lookup_memtables_state(read_state, key, batch->conditions.sequence, &newest);
     if (status == VARVE_OK)
         *ret_state = newest;
     else if (status == VARVE_NOT_FOUND)
@@ -187,7 +190,8 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-enum varve_status conditions_validate(struct varve_batch *batch, const struct view *view,
+enum varve_status conditions_validate(struct varve_batch *batch,
+                                      const struct read_state *read_state,
                                       const struct key_index *pending, uint64_t now_ms,
                                       bool *ret_hold)
 {
@@ -195,7 +199,7 @@ enum varve_status conditions_validate(struct varve_batch *batch, const struct vi
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct key_state state = {0};
-        enum varve_status status = key_state_now(batch, condition, view, pending, &state);
+        enum varve_status status = key_state_now(batch, condition, read_state, pending, &state);
         if (status != VARVE_OK)
             return status;
         hold = condition_validate(batch, condition, state, now_ms) && hold;

@@ -10,7 +10,7 @@
 
 #include "engine/batch.h"
 #include "engine/lookup.h"
-#include "engine/view.h"
+#include "engine/read_state.h"
 
 struct condition {
     size_t offset; /* in conditions.bytes: revisions, then the key */
@@ -31,13 +31,14 @@ MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
 /* Validates the conditions only against what was read, at time `now_ms`. */
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
 
-/* True if the memtables of `view` contain every write since the batch's keys were read. */
-bool conditions_are_covered(const struct varve_batch *batch, const struct view *view,
+/* True if the memtables of `read_state` contain every write since the batch's keys were read. */
+bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence);
 
 /* Validates a covered batch. The writes in `pending` take precedence, then the memtables, then what
  * was read. Hold the lock under which it will be committed. */
-MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch, const struct view *view,
+MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch,
+                                                 const struct read_state *read_state,
                                                  const struct key_index *pending, uint64_t now_ms,
                                                  bool *ret_hold);
 

@@ -54,10 +54,10 @@ static void parts_connect(struct varve_db *db)
                                .removal = &db->removal,
                                .wal = &db->wal,
                                .background = &db->background};
-    db->lookups = (struct lookup_env){.core = &db->core, .view = &db->versions.view};
+    db->lookups = (struct lookup_env){.core = &db->core, .read_state = &db->versions.read_state};
     db->room = (struct write_room){.core = &db->core,
                                    .wal = &db->wal,
-                                   .view = &db->versions.view,
+                                   .read_state = &db->versions.read_state,
                                    .background = &db->background,
                                    .stall = &db->stall,
                                    .reserve = &db->reserve,

@@ -44,7 +44,7 @@
 
 struct varve_iterator {
     struct entry_source *entries;
-    struct entry_iterator *merged; /* that of `entries`; not to be used while it is lent */
+    struct entry_iterator *merged; /* that of `entries`; not to be used while it is parked */
     uint64_t sequence;
     uint64_t horizon;
     uint64_t now_seconds;
@@ -56,7 +56,7 @@ struct varve_iterator {
 
     bool on_key;
     bool paused;
-    bool lent;                /* the entries are paused, and `target` is the position */
+    bool parked;              /* the entries are paused, and `target` is the position */
     bool is_copied;           /* paused on a key whose copy is in `current` and `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
@@ -105,7 +105,7 @@ void varve_iterator_free(struct varve_iterator *it)
 {
     if (it == NULL || it->process != process_generation())
         return;
-    if (it->lent)
+    if (it->parked)
         it->entries->ops->resume(it->entries);
     it->entries->ops->free(it->entries);
     buf_deinit(&it->start);
@@ -274,9 +274,9 @@ static enum varve_status merged_seek_before(struct varve_iterator *it, struct va
 /* Ends a pause of the entries. `ret_renewed`: they are new ones, without a position. */
 static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_renewed)
 {
-    if (it->lent)
+    if (it->parked)
         it->entries->ops->resume(it->entries);
-    it->lent = false;
+    it->parked = false;
     it->merged = it->entries->merged;
     *ret_renewed = it->merged == NULL;
     return it->merged == NULL ? renew(it) : VARVE_OK;
@@ -582,7 +582,7 @@ static void merged_return(struct varve_iterator *it)
 
 void varve_iterator_pause(struct varve_iterator *it)
 {
-    const bool is_held = !it->lent && it->merged != NULL; /* NULL: it could not be resumed */
+    const bool is_held = !it->parked && it->merged != NULL; /* NULL: it could not be resumed */
     if (it->process != process_generation() || !is_held || !(it->on_key || it->paused))
         return;
     it->is_copied = it->backward && (it->on_key || it->is_copied);
@@ -590,7 +590,7 @@ void varve_iterator_pause(struct varve_iterator *it)
     it->paused = true;
     if (position_save(it) != VARVE_OK)
         return; /* the entries stay, and the merged iterator with its position */
-    it->lent = true;
+    it->parked = true;
     it->entries->ops->pause(it->entries);
 }
 

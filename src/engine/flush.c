@@ -38,14 +38,15 @@ static void flush_account(struct core *core, const struct manifest_edit *edit, u
 
 /* Returns an iterator over all entries of newer memtables than `memtable`. It has its own
  * references to them. */
-static enum varve_status newer_open(const struct view *view, const struct memtable *memtable,
+static enum varve_status newer_open(const struct read_state *read_state,
+                                    const struct memtable *memtable,
                                     struct entry_iterator **ret_newer)
 {
-    struct entry_iterator *children[1 + VIEW_WAITING_MAX];
-    enum varve_status status = memtable_iterator_new(view->active, &children[0]);
+    struct entry_iterator *children[1 + READ_STATE_WAITING_MAX];
+    enum varve_status status = memtable_iterator_new(read_state->active, &children[0]);
     size_t count = status == VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && view->waiting[i] != memtable; i++) {
-        status = memtable_iterator_new(view->waiting[i], &children[count]);
+    for (size_t i = 0; status == VARVE_OK && read_state->waiting[i] != memtable; i++) {
+        status = memtable_iterator_new(read_state->waiting[i], &children[count]);
         count += status == VARVE_OK;
     }
     if (status == VARVE_OK) {
@@ -65,9 +66,9 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
 {
     uint64_t sequence = 0;
     struct entry_iterator *newer = NULL;
-    struct view *view = view_slot_acquire(&wal->versions->view, &sequence);
-    enum varve_status status = newer_open(view, memtable, &newer);
-    view_unref(view);
+    struct read_state *read_state = read_state_slot_acquire(&wal->versions->read_state, &sequence);
+    enum varve_status status = newer_open(read_state, memtable, &newer);
+    read_state_unref(read_state);
     if (status != VARVE_OK)
         return status;
     status = wal_sync_active(wal);
@@ -138,12 +139,13 @@ enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep, boo
     bool flushed = false;
 
     /* The read state is released, because it would keep later memtables in memory too. */
-    struct view *view = view_slot_acquire(&room->wal->versions->view, &sequence);
-    if (view->waiting_count > 0) {
-        oldest = view->waiting[view->waiting_count - 1];
+    struct read_state *read_state =
+        read_state_slot_acquire(&room->wal->versions->read_state, &sequence);
+    if (read_state->waiting_count > 0) {
+        oldest = read_state->waiting[read_state->waiting_count - 1];
         memtable_ref(oldest);
     }
-    view_unref(view);
+    read_state_unref(read_state);
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
         status = flush_memtable(room, oldest, false);
         if (lacks_space(core, status))

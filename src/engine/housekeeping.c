@@ -82,11 +82,11 @@ static bool idle_compactions_request(struct housekeeping *own)
 static uint64_t segment_to_flush(struct housekeeping *own)
 {
     uint64_t sequence = 0;
-    struct view *view = view_slot_acquire(&own->versions->view, &sequence);
-    bool pays = memtable_deletes(view->active) > 0 ||
+    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    bool pays = memtable_deletes(read_state->active) > 0 ||
                 wal_is_long(own->room->wal, env_mono_us(own->core->env));
-    uint64_t segment_id = pays ? memtable_segment_id(view->active) : 0;
-    view_unref(view);
+    uint64_t segment_id = pays ? memtable_segment_id(read_state->active) : 0;
+    read_state_unref(read_state);
     return segment_id;
 }
 
@@ -204,9 +204,9 @@ static void expired_collect(struct housekeeping *own)
         return;
     if (version_set_keep(own->versions).time_ms / 1000 < due_s)
         return; /* a snapshot can still read them */
-    struct view *view = view_slot_acquire(&own->versions->view, &sequence);
-    uint64_t next_s = compaction_garbage_due_s(view->version, now_ms / 1000);
-    view_unref(view);
+    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    uint64_t next_s = compaction_garbage_due_s(read_state->version, now_ms / 1000);
+    read_state_unref(read_state);
     /* A new read state may have set it meanwhile. */
     if (!atomic_compare_exchange_strong(&own->core->figures.garbage_due_s, &due_s, next_s))
         return;

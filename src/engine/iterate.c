@@ -19,7 +19,7 @@
 struct state_source {
     struct entry_source base;
     struct iterators *iterators;
-    struct view *view;              /* NULL together with base.merged */
+    struct read_state *read_state;  /* NULL together with base.merged */
     struct varve_snapshot snapshot; /* not registered if the caller has one */
     bool is_registered;
     bool fill;
@@ -49,15 +49,15 @@ void iterators_deinit(struct iterators *iterators)
 
 static void snapshot_add(struct version_set *versions, struct varve_snapshot *snapshot)
 {
-    snapshots_add(&versions->snapshots, &versions->view.visible, core_store_time_ms(versions->core),
-                  snapshot);
+    snapshots_add(&versions->snapshots, &versions->read_state.visible,
+                  core_store_time_ms(versions->core), snapshot);
 }
 
 /* What only this snapshot held back is garbage now, and planning looks at it again. */
 static void snapshot_remove(struct version_set *versions, struct varve_snapshot *snapshot)
 {
     struct core *core = versions->core;
-    if (snapshots_remove(&versions->snapshots, &versions->view.visible, snapshot) &&
+    if (snapshots_remove(&versions->snapshots, &versions->read_state.visible, snapshot) &&
         atomic_load_explicit(&core->figures.idle_compaction_pays, memory_order_relaxed) &&
         !atomic_exchange_explicit(&core->figures.garbage_changed, true, memory_order_relaxed))
         core->nudge(core);
@@ -83,29 +83,30 @@ void iterators_snapshot_release(struct iterators *iterators, const struct varve_
     COUNT(iterators->versions->core->counters.snapshots, (uint64_t)-1);
 }
 
-static size_t view_source_count(const struct view *view)
+static size_t read_state_source_count(const struct read_state *read_state)
 {
-    size_t count = 1 + view->waiting_count;
+    size_t count = 1 + read_state->waiting_count;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        count += view->version->levels[l].run_count;
+        count += read_state->version->levels[l].run_count;
     return count;
 }
 
 /* An iterator for each memtable and run. On failure none is left. */
-static enum varve_status children_open(struct state_source *source, const struct view *view,
+static enum varve_status children_open(struct state_source *source,
+                                       const struct read_state *read_state,
                                        struct entry_iterator **children, size_t *ret_count)
 {
     size_t count = 0;
-    enum varve_status status = memtable_iterator_new(view->active, &children[count]);
+    enum varve_status status = memtable_iterator_new(read_state->active, &children[count]);
     if (status == VARVE_OK)
         count++;
-    for (size_t i = 0; status == VARVE_OK && i < view->waiting_count; i++) {
-        status = memtable_iterator_new(view->waiting[i], &children[count]);
+    for (size_t i = 0; status == VARVE_OK && i < read_state->waiting_count; i++) {
+        status = memtable_iterator_new(read_state->waiting[i], &children[count]);
         if (status == VARVE_OK)
             count++;
     }
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
-        const struct level *level = &view->version->levels[l];
+        const struct level *level = &read_state->version->levels[l];
         for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
             status = run_iterator_new_within(source->iterators->tables, &level->runs[r],
                                              source->fill, buf_slice(&source->start),
@@ -132,15 +133,16 @@ static enum varve_status bound_append(struct buf *out, struct varve_slice bound)
     return status == VARVE_OK ? buf_append_fixed64(out, UINT64_MAX) : status;
 }
 
-static enum varve_status view_merged(struct state_source *source, const struct view *view,
-                                     struct entry_iterator **ret_merged)
+static enum varve_status read_state_merged(struct state_source *source,
+                                           const struct read_state *read_state,
+                                           struct entry_iterator **ret_merged)
 {
     size_t count = 0;
     struct entry_iterator **children =
-        calloc(view_source_count(view), sizeof(struct entry_iterator *));
+        calloc(read_state_source_count(read_state), sizeof(struct entry_iterator *));
     if (children == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = children_open(source, view, children, &count);
+    enum varve_status status = children_open(source, read_state, children, &count);
     if (status == VARVE_OK)
         status = merge_iterator_new(children, count, ret_merged);
     free(children);
@@ -148,18 +150,18 @@ static enum varve_status view_merged(struct state_source *source, const struct v
 }
 
 /* The flag of the memtable that is flushed first. */
-static const _Atomic bool *view_outdated(const struct view *view)
+static const _Atomic bool *read_state_outdated(const struct read_state *read_state)
 {
-    const size_t waiting = view->waiting_count;
-    return memtable_is_flushed(waiting > 0 ? view->waiting[waiting - 1] : view->active);
+    const size_t waiting = read_state->waiting_count;
+    return memtable_is_flushed(waiting > 0 ? read_state->waiting[waiting - 1] : read_state->active);
 }
 
 static void source_drop(struct state_source *source)
 {
     entry_iterator_free(source->base.merged);
-    view_unref(source->view);
+    read_state_unref(source->read_state);
     source->base.merged = NULL;
-    source->view = NULL;
+    source->read_state = NULL;
 }
 
 static enum varve_status source_renew(struct entry_source *base)
@@ -167,16 +169,17 @@ static enum varve_status source_renew(struct entry_source *base)
     struct state_source *source = (struct state_source *)base;
     struct entry_iterator *merged = NULL;
     uint64_t sequence = 0;
-    struct view *view = view_slot_acquire(&source->iterators->versions->view, &sequence);
-    enum varve_status status = view_merged(source, view, &merged);
+    struct read_state *read_state =
+        read_state_slot_acquire(&source->iterators->versions->read_state, &sequence);
+    enum varve_status status = read_state_merged(source, read_state, &merged);
     if (status != VARVE_OK) {
-        view_unref(view);
+        read_state_unref(read_state);
         return status;
     }
     source_drop(source);
     base->merged = merged;
-    base->outdated = view_outdated(view);
-    source->view = view;
+    base->outdated = read_state_outdated(read_state);
+    source->read_state = read_state;
     return VARVE_OK;
 }
 
@@ -240,8 +243,8 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     struct state_source *source = (struct state_source *)base;
     struct key_state state = {0};
     size_t bytes = 0;
-    return lookup_key_state(source->iterators->lookups, source->view, sequence, user_key, false,
-                            &state, &bytes);
+    return lookup_key_state(source->iterators->lookups, source->read_state, sequence, user_key,
+                            false, &state, &bytes);
 }
 
 /* Only one range is kept: scans find the others again. */
@@ -288,7 +291,7 @@ static const struct entry_source_ops source_ops = {
 
 /* Takes the entries of one paused iterator. NULL: no other holds any that are wanted. */
 static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
-                                          struct view **ret_view)
+                                          struct read_state **ret_read_state)
 {
     struct entry_iterator *merged = NULL;
     mutex_lock(&iterators->mu.lock);
@@ -298,9 +301,9 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
     if (source != NULL) {
         unlink_locked(iterators, source);
         merged = source->base.merged;
-        *ret_view = source->view;
+        *ret_read_state = source->read_state;
         source->base.merged = NULL;
-        source->view = NULL;
+        source->read_state = NULL;
     }
     mutex_unlock(&iterators->mu.lock);
     return merged;
@@ -308,11 +311,11 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
 
 void iterators_reclaim(struct iterators *iterators, bool all)
 {
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
     struct entry_iterator *merged = NULL;
-    while ((merged = reclaim_one(iterators, all, &view)) != NULL) {
+    while ((merged = reclaim_one(iterators, all, &read_state)) != NULL) {
         entry_iterator_free(merged);
-        view_unref(view);
+        read_state_unref(read_state);
     }
 }
 

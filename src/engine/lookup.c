@@ -18,9 +18,9 @@ static enum varve_status lookup_memtable(struct lookup *lookup, struct memtable 
 
 static enum varve_status lookup_memtables(struct lookup *lookup)
 {
-    enum varve_status status = lookup_memtable(lookup, lookup->view->active);
-    for (size_t i = 0; status == VARVE_NOT_FOUND && i < lookup->view->waiting_count; i++)
-        status = lookup_memtable(lookup, lookup->view->waiting[i]);
+    enum varve_status status = lookup_memtable(lookup, lookup->read_state->active);
+    for (size_t i = 0; status == VARVE_NOT_FOUND && i < lookup->read_state->waiting_count; i++)
+        status = lookup_memtable(lookup, lookup->read_state->waiting[i]);
     return status;
 }
 
@@ -83,7 +83,7 @@ static enum varve_status lookup_gather(struct lookup *lookup, const struct table
 /* Reports the failure of one of the tables that the lookup has read. */
 static void lookup_suspect(const struct lookup *lookup, uint64_t file_id, enum varve_status failure)
 {
-    const struct version *version = lookup->view->version;
+    const struct version *version = lookup->read_state->version;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
@@ -111,7 +111,7 @@ static enum varve_status lookup_gathered(struct lookup *lookup)
 
 static enum varve_status lookup_tables(struct lookup *lookup)
 {
-    const struct version *version = lookup->view->version;
+    const struct version *version = lookup->read_state->version;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
@@ -152,13 +152,13 @@ static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
     return VARVE_OK;
 }
 
-enum varve_status lookup_key_state(const struct lookup_env *env, struct view *view,
+enum varve_status lookup_key_state(const struct lookup_env *env, struct read_state *read_state,
                                    uint64_t sequence, struct varve_slice key, bool must_not_wait,
                                    struct key_state *ret_state, size_t *bytes)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     struct lookup lookup = {.env = env,
-                            .view = view,
+                            .read_state = read_state,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .target = lookup_target(target, key, sequence),
@@ -176,11 +176,12 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct view *vi
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-enum varve_status lookup_memtables_state(const struct view *view, struct varve_slice key,
-                                         uint64_t sequence, struct key_state *ret_state)
+enum varve_status lookup_memtables_state(const struct read_state *read_state,
+                                         struct varve_slice key, uint64_t sequence,
+                                         struct key_state *ret_state)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
-    struct lookup lookup = {.view = (struct view *)(uintptr_t)view,
+    struct lookup lookup = {.read_state = (struct read_state *)(uintptr_t)read_state,
                             .hash = hash_slice(key),
                             .target = lookup_target(target, key, ENTRY_SEQUENCE_MAX)};
 

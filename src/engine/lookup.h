@@ -9,7 +9,7 @@
 
 #include "base/coding.h"
 #include "engine/key_index.h"
-#include "engine/view.h"
+#include "engine/read_state.h"
 #include "format/entry.h"
 #include "format/sstable_reader.h"
 
@@ -24,14 +24,14 @@ struct table_handle;
 /* What reads of single keys use. */
 struct lookup_env {
     struct core *core;
-    struct view_slot *view;
+    struct read_state_slot *read_state;
     struct table_cache *tables;
     struct block_cache *blocks;
 };
 
 struct lookup {
     const struct lookup_env *env;
-    struct view *view;
+    struct read_state *read_state;
     struct varve_slice target; /* internal key */
     struct varve_slice user_key;
     uint64_t hash;
@@ -66,14 +66,15 @@ MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 /* Reads the key as of `sequence`, with its expiry, whether it has expired or not. With
  * `must_not_wait`, VARVE_WOULD_BLOCK if that needs the disk. Adds the size of the value to `bytes`.
  */
-MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env, struct view *view,
-                                              uint64_t sequence, struct varve_slice key,
-                                              bool must_not_wait, struct key_state *ret_state,
-                                              size_t *bytes);
+MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
+                                              struct read_state *read_state, uint64_t sequence,
+                                              struct varve_slice key, bool must_not_wait,
+                                              struct key_state *ret_state, size_t *bytes);
 
-/* Finds the key's newest entry in the memtables of `view` if it is newer than `sequence`; otherwise
- * VARVE_NOT_FOUND. */
-MUST_CHECK enum varve_status lookup_memtables_state(const struct view *view, struct varve_slice key,
-                                                    uint64_t sequence, struct key_state *ret_state);
+/* Finds the key's newest entry in the memtables of `read_state` if it is newer than `sequence`;
+ * otherwise VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status lookup_memtables_state(const struct read_state *read_state,
+                                                    struct varve_slice key, uint64_t sequence,
+                                                    struct key_state *ret_state);
 
 #endif

@@ -195,7 +195,7 @@ enum varve_status manual_compact_for_reads(struct write_room *room, struct varve
 {
     struct manual_compaction *queued = NULL;
     const struct manual_extent extent = {
-        .sequence = atomic_load(&room->wal->versions->view.visible),
+        .sequence = atomic_load(&room->wal->versions->read_state.visible),
         .segment_id = segment_id,
         .for_reads = true,
     };
@@ -214,7 +214,7 @@ static enum varve_status manual_request(struct write_room *room, struct varve_sl
     struct background *background = room->background;
     struct manual_compaction *queued = NULL;
     struct manual_extent extent = {
-        .sequence = atomic_load(&room->wal->versions->view.visible),
+        .sequence = atomic_load(&room->wal->versions->read_state.visible),
     };
     enum varve_status status = manual_flush_begin(room, &extent.segment_id);
     if (status == VARVE_OK && wait)

@@ -9,7 +9,7 @@ engine_sources = files(
   # Tables, and the read state.
   'block_cache.c', 'version.c', 'table_open.c', 'table_cache.c', 'table_verify.c',
   'run_iterator.c', 'merge_iterator.c', 'snapshot.c', 'sweep_iterator.c', 'db_iterator.c',
-  'view.c', 'manifest.c', 'manifest_replay.c', 'store_check.c', 'log_replay.c',
+  'read_state.c', 'manifest.c', 'manifest_replay.c', 'store_check.c', 'log_replay.c',
   # Which tables to compact next.
   'compaction_plan.c', 'compaction_parts.c', 'compaction_leveled.c', 'compaction_tiered.c',
   'compaction_rewrite.c', 'compaction_covered.c', 'compaction_style.c', 'compaction_quarantine.c',

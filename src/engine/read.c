@@ -62,8 +62,8 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_v
         pin.block_bytes = lookup->ref.data.size;
         lookup->ref = (struct block_ref){0};
     } else {
-        pin.pinned = lookup->view;
-        lookup->view = NULL;
+        pin.pinned = lookup->read_state;
+        lookup->read_state = NULL;
     }
     memcpy(value.reserved, &pin, sizeof pin);
     *ret_value = value;
@@ -104,7 +104,7 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .must_not_wait = must_not_wait};
-    lookup.view = view_slot_acquire(&db->versions.view, &sequence);
+    lookup.read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
     if (snapshot != NULL)
         sequence = snapshot->sequence;
     lookup.target = lookup_target(target, key, sequence);
@@ -115,7 +115,7 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
         value_pin(db, &lookup, ret_value);
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
-    view_unref(lookup.view);
+    read_state_unref(lookup.read_state);
     get_account(&lookup, status);
     return status;
 }
@@ -139,10 +139,10 @@ size_t varve_value_pinned_bytes(const struct varve_value *value)
     memcpy(&pin, value->reserved, sizeof pin);
     if (pin.pinned == NULL || pin.block_bytes > 0)
         return pin.block_bytes;
-    const struct view *view = pin.pinned;
-    size_t bytes = memtable_bytes(view->active);
-    for (size_t i = 0; i < view->waiting_count; i++)
-        bytes += memtable_bytes(view->waiting[i]);
+    const struct read_state *read_state = pin.pinned;
+    size_t bytes = memtable_bytes(read_state->active);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        bytes += memtable_bytes(read_state->waiting[i]);
     return bytes;
 }
 
@@ -157,7 +157,7 @@ void varve_value_release(struct varve_value *value)
         struct block_fetcher *fetcher = block_cache_fetcher(pin.db->blocks);
         fetcher->release(fetcher, &(struct block_ref){.pin = pin.pinned});
     } else {
-        view_unref(pin.pinned);
+        read_state_unref(pin.pinned);
     }
 }
 

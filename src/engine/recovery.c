@@ -290,14 +290,14 @@ static void levels_follow(struct wal_set *wal, const struct version *version)
 }
 
 /* Publishes the read state and the figures of the log. */
-static void view_begin(struct wal_set *wal, struct view *view)
+static void read_state_begin(struct wal_set *wal, struct read_state *read_state)
 {
     wal->core->recovery.history = wal->versions->manifest.mu.state.history;
     wal->marked_offset = wal->writer.synced_offset;
     atomic_store(&wal->core->figures.active_segment, wal->writer.segment_id);
     atomic_store(&wal->core->figures.active_bytes, wal->writer.offset);
     atomic_store(&wal->core->figures.active_allocated_bytes, wal->writer.written_until);
-    version_set_begin(wal->versions, view, wal->last_sequence);
+    version_set_begin(wal->versions, read_state, wal->last_sequence);
 }
 
 /* Creates the new segment, and then the new manifest, which commits the recovery. */
@@ -319,7 +319,7 @@ static enum varve_status files_commit(struct wal_set *wal, uint64_t segment_id)
 
 /* Applies the edit to the manifest's state in memory, and creates the read state for it. */
 static enum varve_status state_advance(struct recovery *recovery, uint64_t segment_id,
-                                       struct view **ret_view)
+                                       struct read_state **ret_read_state)
 {
     struct wal_set *wal = recovery->wal;
     struct manifest *manifest = &wal->versions->manifest;
@@ -334,9 +334,9 @@ static enum varve_status state_advance(struct recovery *recovery, uint64_t segme
     levels_follow(wal, version);
     status = memtable_new(wal->pool, segment_id, version_expected(version), &memtable);
     if (status == VARVE_OK)
-        status = view_new(ret_view);
+        status = read_state_new(ret_read_state);
     if (status == VARVE_OK)
-        view_follow(*ret_view, NULL, version, memtable, NULL);
+        read_state_follow(*ret_read_state, NULL, version, memtable, NULL);
     memtable_unref(memtable);
     return status;
 }
@@ -348,7 +348,7 @@ static enum varve_status state_commit(struct recovery *recovery)
     struct wal_set *wal = recovery->wal;
     struct manifest_edit *edit = &recovery->edit;
     struct manifest_state before = {0};
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
     uint64_t segment_id = recovery->last_segment + 1;
 
     edit->has_first_live_segment = edit->has_last_segment = true;
@@ -358,11 +358,11 @@ static enum varve_status state_commit(struct recovery *recovery)
     edit->last_sequence = recovery->last_sequence + sequence_gap(recovery);
     enum varve_status status = manifest_state_copy(state_of(recovery), &before);
     if (status == VARVE_OK)
-        status = state_advance(recovery, segment_id, &view);
+        status = state_advance(recovery, segment_id, &read_state);
     if (status == VARVE_OK)
         status = files_commit(wal, segment_id);
     if (status != VARVE_OK) {
-        view_unref(view);
+        read_state_unref(read_state);
         if (before.version != NULL) {
             manifest_state_deinit(state_of(recovery));
             *state_of(recovery) = before;
@@ -372,10 +372,10 @@ static enum varve_status state_commit(struct recovery *recovery)
                          status_reason(status));
     }
     manifest_state_deinit(&before);
-    wal->memtable = view->active;
+    wal->memtable = read_state->active;
     wal->begun_us = env_mono_us(wal->core->env);
     wal->last_sequence = state_of(recovery)->last_sequence;
-    view_begin(wal, view);
+    read_state_begin(wal, read_state);
     return VARVE_OK;
 }
 
@@ -467,20 +467,20 @@ static enum varve_status log_keep(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
     struct manifest *manifest = &wal->versions->manifest;
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
 
     core_no_space(wal->core, CORE_NO_SPACE_LOG, "writing the log's content to tables");
     leftovers_clear(recovery); /* after core_no_space, which keeps no spare segments */
     wal->core->recovery = (struct recovery_stats){0};
     levels_follow(wal, state_of(recovery)->version);
     enum varve_status status = recovery_keep(wal, recovery->first_segment, recovery->last_segment,
-                                             sequence_gap(recovery), &view, recovery->error);
+                                             sequence_gap(recovery), &read_state, recovery->error);
     if (status != VARVE_OK)
         return status;
     manifest->mu.broken = true; /* the next edit begins a new file */
     if (recovery->torn_offset == UINT64_MAX)
         manifest->mu.writer.manifest_id = recovery->manifest_id;
-    view_begin(wal, view);
+    read_state_begin(wal, read_state);
     return VARVE_OK;
 }
 
@@ -491,7 +491,7 @@ static enum varve_status loss_preview(struct recovery *recovery)
     struct wal_set *wal = recovery->wal;
     struct version *version = state_of(recovery)->version;
     struct recovery_replay replay;
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
     char text[200];
 
     recovery_replay_init(&replay, wal, NULL, recovery->error);
@@ -500,12 +500,12 @@ static enum varve_status loss_preview(struct recovery *recovery)
     if (status == VARVE_OK)
         status = segments_replay(recovery, &replay);
     if (status == VARVE_OK)
-        status = view_new(&view);
+        status = read_state_new(&read_state);
     if (status == VARVE_OK) {
-        view_follow(view, NULL, version, replay.memtable, NULL);
-        wal->memtable = view->active;
+        read_state_follow(read_state, NULL, version, replay.memtable, NULL);
+        wal->memtable = read_state->active;
         wal->last_sequence = log_replay_last_sequence(&replay.log);
-        view_begin(wal, view);
+        read_state_begin(wal, read_state);
         snprintf(text, sizeof text,
                  "the log is damaged in %llu places; lost/ has a report, and with accept_data_loss "
                  "the store is writable without them",

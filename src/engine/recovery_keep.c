@@ -11,7 +11,7 @@
 
 /* One for each live segment, in order. The last one is the active memtable. */
 struct kept_memtables {
-    struct memtable *at[VIEW_WAITING_MAX + 1];
+    struct memtable *at[READ_STATE_WAITING_MAX + 1];
     size_t count;
 };
 
@@ -27,7 +27,7 @@ static void kept_deinit(struct kept_memtables *kept)
 static enum varve_status memtable_for(struct wal_set *wal, uint64_t id, uint64_t last,
                                       struct kept_memtables *kept)
 {
-    uint64_t shared = last > VIEW_WAITING_MAX ? last - VIEW_WAITING_MAX : 0;
+    uint64_t shared = last > READ_STATE_WAITING_MAX ? last - READ_STATE_WAITING_MAX : 0;
     if (kept->count > 0 && id <= shared)
         return VARVE_OK;
     struct varve_slice expected = kept->count > 0
@@ -78,15 +78,16 @@ static enum varve_status segment_keep(struct wal_set *wal, struct recovery_repla
     return segment_take_up(wal, state->last_segment, end_before, &wal->full.writer);
 }
 
-static void view_fill(struct view *view, struct version *version, const struct kept_memtables *kept)
+static void read_state_fill(struct read_state *read_state, struct version *version,
+                            const struct kept_memtables *kept)
 {
-    view->version = version;
+    read_state->version = version;
     version_ref(version);
-    view->active = kept->at[kept->count - 1];
-    memtable_ref(view->active);
+    read_state->active = kept->at[kept->count - 1];
+    memtable_ref(read_state->active);
     for (size_t i = kept->count - 1; i-- > 0;) {
         memtable_ref(kept->at[i]);
-        view->waiting[view->waiting_count++] = kept->at[i];
+        read_state->waiting[read_state->waiting_count++] = kept->at[i];
     }
 }
 
@@ -99,16 +100,16 @@ static void log_drop(struct wal_set *wal)
 }
 
 enum varve_status recovery_keep(struct wal_set *wal, uint64_t first, uint64_t last,
-                                uint64_t sequence_gap, struct view **ret_view,
+                                uint64_t sequence_gap, struct read_state **ret_read_state,
                                 struct varve_error *ret_error)
 {
     const struct manifest_state *state = &wal->versions->manifest.mu.state;
     struct recovery_replay replay;
     struct kept_memtables kept = {0};
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
 
     recovery_replay_init(&replay, wal, NULL, ret_error);
-    enum varve_status status = view_new(&view);
+    enum varve_status status = read_state_new(&read_state);
     for (uint64_t id = first; status == VARVE_OK && id <= last; id++)
         status = segment_keep(wal, &replay, id, last, &kept);
     if (status == VARVE_OK) {
@@ -118,20 +119,20 @@ enum varve_status recovery_keep(struct wal_set *wal, uint64_t first, uint64_t la
     if (status != VARVE_OK) {
         log_drop(wal);
         kept_deinit(&kept);
-        free(view);
+        free(read_state);
         if (ret_error != NULL && ret_error->status == status)
             return status; /* the error has been described already */
         return error_set(ret_error, status, wal->core->dir, STATUS_NO_OFFSET,
                          "reading the log back into memory failed: %s", status_reason(status));
     }
-    view_fill(view, state->version, &kept);
-    wal->memtable = view->active;
+    read_state_fill(read_state, state->version, &kept);
+    wal->memtable = read_state->active;
     wal->must_rotate = true;
     atomic_store(&wal->core->figures.full_bytes, wal->full.writer.offset);
     wal->last_sequence = log_replay_last_sequence(&replay.log) + sequence_gap;
     if (manifest_state_sealed_length(state, wal->writer.segment_id) != 0)
         wal->sealed_id = wal->writer.segment_id;
     kept_deinit(&kept);
-    *ret_view = view;
+    *ret_read_state = read_state;
     return VARVE_OK;
 }

@@ -8,14 +8,15 @@
 #include "base/status.h"
 
 struct wal_set;
-struct view;
+struct read_state;
 
 /* Replays the segments `first` to `last`, which have been checked, into memtables. The last one
  * becomes the active segment, but takes no more frames. The next revision will be `sequence_gap`
  * higher than without this. Changes nothing on disk. Returns the read state. On failure `wal` is
  * unchanged. */
 MUST_CHECK enum varve_status recovery_keep(struct wal_set *wal, uint64_t first, uint64_t last,
-                                           uint64_t sequence_gap, struct view **ret_view,
+                                           uint64_t sequence_gap,
+                                           struct read_state **ret_read_state,
                                            struct varve_error *ret_error);
 
 #endif

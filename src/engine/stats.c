@@ -143,18 +143,18 @@ static void amplification_fill(struct varve_stats *stats)
     };
 }
 
-static void view_read(const struct view *view, struct varve_stats *stats)
+static void read_state_read(const struct read_state *read_state, struct varve_stats *stats)
 {
-    stats->memtables = 1 + view->waiting_count;
-    stats->memtable_bytes = memtable_bytes(view->active);
-    stats->memtable_entries = memtable_entries(view->active);
-    for (size_t i = 0; i < view->waiting_count; i++) {
-        stats->memtable_bytes += memtable_bytes(view->waiting[i]);
-        stats->memtable_entries += memtable_entries(view->waiting[i]);
+    stats->memtables = 1 + read_state->waiting_count;
+    stats->memtable_bytes = memtable_bytes(read_state->active);
+    stats->memtable_entries = memtable_entries(read_state->active);
+    for (size_t i = 0; i < read_state->waiting_count; i++) {
+        stats->memtable_bytes += memtable_bytes(read_state->waiting[i]);
+        stats->memtable_entries += memtable_entries(read_state->waiting[i]);
     }
-    stats->tables_damaged = view->version->quarantined_count;
+    stats->tables_damaged = read_state->version->quarantined_count;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
-        const struct level *level = &view->version->levels[l];
+        const struct level *level = &read_state->version->levels[l];
         stats->levels[l].runs = level->run_count;
         for (size_t r = 0; r < level->run_count; r++) {
             stats->levels[l].tables += level->runs[r].table_count;
@@ -233,12 +233,13 @@ void varve_stats_read(struct varve_db *db, struct varve_stats *ret_stats)
         *ret_stats = stats;
         return;
     }
-    struct view *view = view_slot_acquire(&db->versions.view, &stats.revision);
+    struct read_state *read_state =
+        read_state_slot_acquire(&db->versions.read_state, &stats.revision);
 
-    view_read(view, &stats);
+    read_state_read(read_state, &stats);
     stats.live_bytes_estimate =
-        live_bytes_estimate(view->version, core_store_time_ms(&db->core) / 1000);
-    view_unref(view);
+        live_bytes_estimate(read_state->version, core_store_time_ms(&db->core) / 1000);
+    read_state_unref(read_state);
     counters_read(db, &stats);
     log_read(db, &stats);
     cache_read(db, &stats);

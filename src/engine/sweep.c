@@ -23,7 +23,7 @@
 
 struct sweep_job {
     struct sweep *sweep;
-    struct view *view;
+    struct read_state *read_state;
     struct snapshots_keep keep;
     bool memtables; /* the log is sealed, so waiting memtables may hide entries in tables */
     struct compaction_plan plan;
@@ -34,7 +34,7 @@ struct sweep_job {
 /* Finds the table in the current version; false if it no longer exists. */
 static bool table_find(struct sweep_job *job, uint64_t file_id, size_t *ret_run)
 {
-    const struct version *version = job->view->version;
+    const struct version *version = job->read_state->version;
     job->table = version_find(version, file_id);
     if (job->table == NULL || table_is_quarantined(job->table))
         return false;
@@ -79,8 +79,8 @@ static void newer_add(struct sweep_job *job, struct varve_slice begin, struct en
 static enum varve_status newer_open(struct sweep_job *job, size_t run_at,
                                     struct entry_iterator **ret_newer)
 {
-    const struct version *version = job->view->version;
-    size_t most = job->view->waiting_count + run_at, count = 0;
+    const struct version *version = job->read_state->version;
+    size_t most = job->read_state->waiting_count + run_at, count = 0;
     for (size_t l = 0; l < job->source.level; l++)
         most += version->levels[l].run_count;
     struct entry_iterator **children = calloc(most + 1, sizeof(struct entry_iterator *));
@@ -91,8 +91,9 @@ static enum varve_status newer_open(struct sweep_job *job, size_t run_at,
     enum varve_status status = buf_assign(&begin, job->plan.range.smallest);
     if (status == VARVE_OK)
         status = buf_append_fixed64(&begin, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
-    for (size_t i = 0; status == VARVE_OK && job->memtables && i < job->view->waiting_count; i++) {
-        status = memtable_iterator_new(job->view->waiting[i], &it);
+    for (size_t i = 0; status == VARVE_OK && job->memtables && i < job->read_state->waiting_count;
+         i++) {
+        status = memtable_iterator_new(job->read_state->waiting[i], &it);
         if (status == VARVE_OK)
             newer_add(job, buf_slice(&begin), it, children, &count);
     }
@@ -125,7 +126,7 @@ static bool cancelled(void *context)
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
     const struct sweep_job *job = context;
-    return compaction_older_may_hold(job->view->version, &job->plan, user_key);
+    return compaction_older_may_hold(job->read_state->version, &job->plan, user_key);
 }
 
 /* Decides whether rewriting the table frees enough, and whether there is space for the rest.
@@ -200,7 +201,7 @@ static bool sweep_register(struct sweep_job *job, uint64_t file_id, size_t *ret_
     struct compactions *all = job->sweep->compactions;
     uint64_t sequence = 0;
     mutex_lock(&all->lock);
-    job->view = view_slot_acquire(&all->versions->view, &sequence);
+    job->read_state = read_state_slot_acquire(&all->versions->read_state, &sequence);
     job->keep = version_set_keep(all->versions);
     bool enters = table_find(job, file_id, ret_run);
     if (enters)
@@ -239,7 +240,7 @@ static bool table_sweep(struct sweep *sweep, uint64_t file_id)
     }
     if (entered)
         compactions_remove(sweep->compactions, &job.plan);
-    view_unref(job.view); /* usually the last reference to the old table */
+    read_state_unref(job.read_state); /* usually the last reference to the old table */
     return status == VARVE_OK && pays;
 }
 
@@ -250,16 +251,17 @@ static enum varve_status tables_list(struct sweep *sweep, struct buf *ids, uint6
     uint64_t sequence = 0;
     *ret_entries = 0;
     enum varve_status status = VARVE_OK;
-    struct view *view = view_slot_acquire(&sweep->compactions->versions->view, &sequence);
+    struct read_state *read_state =
+        read_state_slot_acquire(&sweep->compactions->versions->read_state, &sequence);
     for (size_t l = VARVE_LEVELS_MAX; l-- > 0;)
-        for (size_t r = view->version->levels[l].run_count; r-- > 0;) {
-            const struct run *run = &view->version->levels[l].runs[r];
+        for (size_t r = read_state->version->levels[l].run_count; r-- > 0;) {
+            const struct run *run = &read_state->version->levels[l].runs[r];
             for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
                 status = buf_append_fixed64(ids, run->tables[t]->meta.file_id);
                 *ret_entries += run->tables[t]->meta.entry_count;
             }
         }
-    view_unref(view);
+    read_state_unref(read_state);
     return status;
 }
 

@@ -15,13 +15,13 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
     versions->core = core;
     versions->published = published;
     snapshots_init(&versions->snapshots);
-    view_slot_init(&versions->view);
+    read_state_slot_init(&versions->read_state);
     manifest_init(&versions->manifest, core->env, core->dir, owner);
 }
 
 void version_set_deinit(struct version_set *versions)
 {
-    view_slot_deinit(&versions->view);
+    read_state_slot_deinit(&versions->read_state);
     manifest_deinit(&versions->manifest);
     buf_deinit(&versions->undecided_tables);
     snapshots_deinit(&versions->snapshots);
@@ -91,18 +91,19 @@ void version_set_drop_outputs(struct version_set *versions, const struct manifes
     mutex_unlock(&versions->manifest.mu.lock);
 }
 
-static void figures_update(struct version_set *versions, const struct view *view)
+static void figures_update(struct version_set *versions, const struct read_state *read_state)
 {
     struct figures *figures = &versions->core->figures;
     struct compaction_policy policy;
     compaction_policy_fill(&versions->core->options, COMPACTION_DUE, &policy);
-    atomic_store(&figures->waiting_memtables, view->waiting_count);
-    atomic_store(&figures->level0_runs, compaction_level0_runs(view->version));
-    atomic_store(&figures->tables_bytes, version_bytes(view->version));
-    atomic_store(&figures->idle_compaction_pays, compaction_idle_pays(view->version, &policy));
-    atomic_store(&figures->garbage_due_s, compaction_garbage_due_s(view->version, 0));
-    versions->published(
-        versions, compaction_debt_of(view->version, &policy, versions->core->options.level0_stop));
+    atomic_store(&figures->waiting_memtables, read_state->waiting_count);
+    atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
+    atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
+    atomic_store(&figures->idle_compaction_pays,
+                 compaction_idle_pays(read_state->version, &policy));
+    atomic_store(&figures->garbage_due_s, compaction_garbage_due_s(read_state->version, 0));
+    versions->published(versions, compaction_debt_of(read_state->version, &policy,
+                                                     versions->core->options.level0_stop));
 }
 
 static void log_figures_update(struct version_set *versions)
@@ -115,43 +116,45 @@ static void log_figures_update(struct version_set *versions)
     atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
 }
 
-/* Fills `view` and publishes it; returns the previous one. `version` NULL: it stays the same, and
- * manifest.lock is not held. */
-static struct view *publish_locked(struct version_set *versions, struct view *view,
-                                   struct version *version, struct memtable *active,
-                                   const struct memtable *flushed)
+/* Fills `read_state` and publishes it; returns the previous one. `version` NULL: it stays the same,
+ * and manifest.lock is not held. */
+static struct read_state *publish_locked(struct version_set *versions,
+                                         struct read_state *read_state, struct version *version,
+                                         struct memtable *active, const struct memtable *flushed)
 {
-    assert(mutex_is_held(&versions->view.change));
-    const struct view *now = versions->view.rw.view; /* only replaced under this lock */
-    view_follow(view, now, version != NULL ? version : now->version, active, flushed);
-    struct view *before = view_slot_replace(&versions->view, view);
+    assert(mutex_is_held(&versions->read_state.change));
+    const struct read_state *now =
+        versions->read_state.rw.read_state; /* only replaced under this lock */
+    read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
+    struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
     if (version != NULL)
         log_figures_update(versions); /* who sees there that a flush is done finds its table */
-    figures_update(versions, view);
+    figures_update(versions, read_state);
     return before;
 }
 
-void version_set_begin(struct version_set *versions, struct view *view, uint64_t visible)
+void version_set_begin(struct version_set *versions, struct read_state *read_state,
+                       uint64_t visible)
 {
-    atomic_store(&versions->view.visible, visible);
-    (void)view_slot_replace(&versions->view, view);
+    atomic_store(&versions->read_state.visible, visible);
+    (void)read_state_slot_replace(&versions->read_state, read_state);
     log_figures_update(versions);
-    figures_update(versions, view);
+    figures_update(versions, read_state);
 }
 
 enum varve_status version_set_activate(struct version_set *versions, struct memtable *active)
 {
-    struct view *view = NULL, *before = NULL;
-    enum varve_status status = view_new(&view);
+    struct read_state *read_state = NULL, *before = NULL;
+    enum varve_status status = read_state_new(&read_state);
     if (status != VARVE_OK)
         return status;
-    mutex_lock(&versions->view.change);
-    if (versions->view.rw.view->waiting_count == VIEW_WAITING_MAX)
+    mutex_lock(&versions->read_state.change);
+    if (versions->read_state.rw.read_state->waiting_count == READ_STATE_WAITING_MAX)
         status = status_raise(VARVE_BUSY);
     else
-        before = publish_locked(versions, view, NULL, active, NULL);
-    mutex_unlock(&versions->view.change);
-    view_unref(status == VARVE_OK ? before : view);
+        before = publish_locked(versions, read_state, NULL, active, NULL);
+    mutex_unlock(&versions->read_state.change);
+    read_state_unref(status == VARVE_OK ? before : read_state);
     return status;
 }
 
@@ -160,7 +163,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
 {
     struct manifest *manifest = &versions->manifest;
     struct version *version = NULL;
-    struct view *view = NULL, *before = NULL;
+    struct read_state *read_state = NULL, *before = NULL;
 
     version_set_stamp(versions, edit);
     mutex_lock(&manifest->mu.lock);
@@ -170,7 +173,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     enum varve_status status =
         manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, NULL);
     if (status == VARVE_OK)
-        status = view_new(&view);
+        status = read_state_new(&read_state);
     if (status == VARVE_OK) {
         bool begun = false;
         status = manifest_log_locked(manifest, edit, version, &begun);
@@ -178,15 +181,15 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
             status = edit_failed_locked(versions, status, begun);
     }
     if (status == VARVE_OK) {
-        mutex_lock(&versions->view.change);
-        before = publish_locked(versions, view, version, NULL, flushed);
-        mutex_unlock(&versions->view.change);
+        mutex_lock(&versions->read_state.change);
+        before = publish_locked(versions, read_state, version, NULL, flushed);
+        mutex_unlock(&versions->read_state.change);
         version = NULL; /* the manifest has taken it over */
-        view = NULL;
+        read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
-    view_unref(view);
+    read_state_unref(read_state);
     version_unref(version);
-    view_unref(before);
+    read_state_unref(before);
     return status;
 }

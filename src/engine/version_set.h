@@ -7,12 +7,12 @@
 
 #include "engine/core.h"
 #include "engine/manifest.h"
+#include "engine/read_state.h"
 #include "engine/snapshot.h"
-#include "engine/view.h"
 
 struct version_set {
     struct snapshots snapshots;
-    struct view_slot view;
+    struct read_state_slot read_state;
     struct manifest manifest;
     struct core *core;
     /* File ids (fixed64) of tables that an edit may have added, although it failed. Under
@@ -29,7 +29,7 @@ void version_set_deinit(struct version_set *versions);
 /* The GC horizon. */
 static inline struct snapshots_keep version_set_keep(struct version_set *versions)
 {
-    return snapshots_keep(&versions->snapshots, &versions->view.visible,
+    return snapshots_keep(&versions->snapshots, &versions->read_state.visible,
                           core_store_time_ms(versions->core));
 }
 
@@ -52,7 +52,8 @@ MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,
                                                   struct memtable *active);
 
 /* Publishes the first read state, which recovery made, and takes over its reference. */
-void version_set_begin(struct version_set *versions, struct view *view, uint64_t visible);
+void version_set_begin(struct version_set *versions, struct read_state *read_state,
+                       uint64_t visible);
 
 /* If the outcome of an edit is unknown, writes a new manifest without it, and removes the tables
  * that it would have added. */

@@ -11,11 +11,11 @@
 #include "engine/block_cache.h"
 #include "engine/core.h"
 #include "engine/iterate.h"
+#include "engine/read_state.h"
 #include "engine/request.h"
 #include "engine/reserve.h"
 #include "engine/stall.h"
 #include "engine/table_cache.h"
-#include "engine/view.h"
 #include "engine/wal.h"
 
 /* A stalled write checks for failures at this interval, even if nothing progresses. */
@@ -85,15 +85,15 @@ static enum varve_status stall_locked(struct write_room *room, enum varve_stall_
     return progress_wait_locked(room, cause);
 }
 
-static size_t largest_waiting_bytes(struct view_slot *slot)
+static size_t largest_waiting_bytes(struct read_state_slot *slot)
 {
     uint64_t sequence = 0;
     size_t largest = 0;
-    struct view *view = view_slot_acquire(slot, &sequence);
-    for (size_t i = 0; i < view->waiting_count; i++)
-        if (memtable_bytes(view->waiting[i]) > largest)
-            largest = memtable_bytes(view->waiting[i]);
-    view_unref(view);
+    struct read_state *read_state = read_state_slot_acquire(slot, &sequence);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        if (memtable_bytes(read_state->waiting[i]) > largest)
+            largest = memtable_bytes(read_state->waiting[i]);
+    read_state_unref(read_state);
     return largest;
 }
 
@@ -103,7 +103,7 @@ static bool early_flush_pays(const struct write_room *room)
 {
     size_t bytes = memtable_bytes(room->wal->memtable);
     return bytes >= room->core->options.memtable_bytes / EARLY_FLUSH_FRACTION_MIN &&
-           bytes >= largest_waiting_bytes(room->view);
+           bytes >= largest_waiting_bytes(room->read_state);
 }
 
 enum memory_need { MEMORY_SUFFICES, MEMORY_NEEDS_FLUSH, MEMORY_NEEDS_WAIT };
@@ -223,7 +223,7 @@ void write_room_rotate_deletes_locked(struct write_room *room)
 {
     struct core *core = room->core;
     if (core_state(core) != VARVE_STATE_NO_SPACE || memtable_deletes(room->wal->memtable) == 0 ||
-        atomic_load(&core->figures.waiting_memtables) >= VIEW_WAITING_MAX / 2)
+        atomic_load(&core->figures.waiting_memtables) >= READ_STATE_WAITING_MAX / 2)
         return;
     enum varve_status status = wal_rotate_locked(room->wal);
     if (status != VARVE_OK)
@@ -340,7 +340,7 @@ static bool flush_lacks_space(const struct write_room *room)
            atomic_load(&core->figures.waiting_memtables) > 0 &&
            stall_failure(room->stall, VARVE_STALL_BY_MEMTABLES) == VARVE_NO_SPACE &&
            env_space(core->env, core->dir, &free_bytes, &total_bytes) == VARVE_OK &&
-           free_bytes < largest_waiting_bytes(room->view);
+           free_bytes < largest_waiting_bytes(room->read_state);
 }
 
 /* Refuses puts while the reserve is in use or a memtable cannot be flushed, unless a flush in

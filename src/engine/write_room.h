@@ -20,14 +20,14 @@ struct memtable_pool;
 struct reserve;
 struct stall;
 struct table_cache;
-struct view_slot;
+struct read_state_slot;
 struct wal_set;
 struct write_size;
 
 struct write_room {
     struct core *core;
     struct wal_set *wal;
-    struct view_slot *view;
+    struct read_state_slot *read_state;
     struct background *background;
     struct stall *stall;
     struct reserve *reserve;

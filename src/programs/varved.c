@@ -13,8 +13,8 @@
 #include "programs/print_line.h"
 #include "service/config.h"
 #include "service/crash.h"
-#include "service/journal.h"
 #include "service/journald.h"
+#include "service/logger.h"
 #include "service/server.h"
 #include "service/settings.h"
 
@@ -57,19 +57,19 @@ static int print_config(const struct service_config *config)
 
 static int serve(const struct service_config *config, const struct reload_sources *sources)
 {
-    static struct journal journal = {.fd = STDERR_FILENO}; /* static: outlives this call */
-    journal.level = config->log_level;
-    journal.format = config->log_format;
-    journal.for_journald = journald_reads(STDERR_FILENO);
-    enum varve_status status = journal_start_writer(&journal);
+    static struct logger logger = {.fd = STDERR_FILENO}; /* static: outlives this call */
+    logger.level = config->log_level;
+    logger.format = config->log_format;
+    logger.for_journald = journald_reads(STDERR_FILENO);
+    enum varve_status status = logger_start_writer(&logger);
     if (status != VARVE_OK) {
         fprintf(stderr, "varved: cannot start the log thread: %s\n", status_reason(status));
         return SERVER_EXIT_FAILURE;
     }
-    crash_save_log(&journal);
-    int result = server_run(config, sources, &journal);
+    crash_save_log(&logger);
+    int result = server_run(config, sources, &logger);
     crash_forget_log();
-    journal_stop_writer(&journal, LOG_PATIENCE_MS);
+    logger_stop_writer(&logger, LOG_PATIENCE_MS);
     return result;
 }
 

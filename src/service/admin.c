@@ -25,11 +25,11 @@ static const char *json_media_type(void)
 }
 
 /* Sets the response to {"status":…,"reason":…}; `reason` may be NULL. */
-static enum exchange_step answer_status(struct exchange *exchange, unsigned code,
-                                        const char *status, const char *reason)
+static enum exchange_step response_status(struct exchange *exchange, unsigned code,
+                                          const char *status, const char *reason)
 {
     struct json_writer w;
-    json_writer_init(&w, &exchange->answer.body);
+    json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
     json_write_name(&w, "status");
     json_write_text(&w, status);
@@ -39,7 +39,7 @@ static enum exchange_step answer_status(struct exchange *exchange, unsigned code
     }
     json_write_object_end(&w);
     enum varve_status written = json_writer_status(&w);
-    return written == VARVE_OK ? exchange_answer(exchange, code, json_media_type())
+    return written == VARVE_OK ? exchange_respond(exchange, code, json_media_type())
                                : exchange_fail(exchange, written);
 }
 
@@ -54,8 +54,8 @@ static enum exchange_step handle_health(struct exchange *exchange)
         varve_stats_read(service_db(service), &stats);
     health_read(service, &stats, &health);
     if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING)
-        exchange->answer.retry_after_s = HEALTH_RETRY_S;
-    return answer_status(
+        exchange->response.retry_after_s = HEALTH_RETRY_S;
+    return response_status(
         exchange, health_state_serves(health.state) ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
         health_state_name(health.state), health.reason[0] != '\0' ? health.reason : NULL);
 }
@@ -69,7 +69,7 @@ const struct route admin_health_route = {
 
 static enum exchange_step handle_live(struct exchange *exchange)
 {
-    return answer_status(exchange, HTTP_OK, "ok", NULL);
+    return response_status(exchange, HTTP_OK, "ok", NULL);
 }
 
 const struct route admin_live_route = {
@@ -81,17 +81,17 @@ const struct route admin_live_route = {
 
 /* /stats and /metrics */
 
-static enum exchange_step answer_metrics(struct exchange *exchange, bool as_text)
+static enum exchange_step respond_metrics(struct exchange *exchange, bool as_text)
 {
     struct metrics *metrics = NULL;
     enum varve_status status = metrics_collect(exchange->loop->service, &metrics);
     if (status == VARVE_OK)
-        status = as_text ? metrics_write_text(metrics, &exchange->answer.body)
-                         : metrics_write_json(metrics, &exchange->answer.body);
+        status = as_text ? metrics_write_text(metrics, &exchange->response.body)
+                         : metrics_write_json(metrics, &exchange->response.body);
     metrics_free(metrics);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    return exchange_answer(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : json_media_type());
+    return exchange_respond(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : json_media_type());
 }
 
 static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_text)
@@ -118,7 +118,7 @@ static enum exchange_step handle_stats(struct exchange *exchange)
     bool as_text = false;
     if (choose_stats_form(exchange, &as_text) != VARVE_OK)
         return exchange_refuse(exchange);
-    return answer_metrics(exchange, as_text);
+    return respond_metrics(exchange, as_text);
 }
 
 static const char *const stats_params[] = {"format", NULL};
@@ -131,7 +131,7 @@ const struct route admin_stats_route = {
 
 static enum exchange_step handle_metrics(struct exchange *exchange)
 {
-    return answer_metrics(exchange, true);
+    return respond_metrics(exchange, true);
 }
 
 const struct route admin_metrics_route = {
@@ -146,7 +146,7 @@ const struct route admin_metrics_route = {
 static enum exchange_step handle_version(struct exchange *exchange)
 {
     struct json_writer w;
-    json_writer_init(&w, &exchange->answer.body);
+    json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
     json_write_name(&w, "name");
     json_write_text(&w, "varve");
@@ -165,7 +165,7 @@ static enum exchange_step handle_version(struct exchange *exchange)
     json_write_object_end(&w);
     json_write_object_end(&w);
     enum varve_status status = json_writer_status(&w);
-    return status == VARVE_OK ? exchange_answer(exchange, HTTP_OK, json_media_type())
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
                               : exchange_fail(exchange, status);
 }
 
@@ -178,8 +178,9 @@ const struct route admin_version_route = {
 
 static enum exchange_step handle_openapi(struct exchange *exchange)
 {
-    enum varve_status status = buf_append(&exchange->answer.body, openapi_json, openapi_json_size);
-    return status == VARVE_OK ? exchange_answer(exchange, HTTP_OK, json_media_type())
+    enum varve_status status =
+        buf_append(&exchange->response.body, openapi_json, openapi_json_size);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
                               : exchange_fail(exchange, status);
 }
 
@@ -239,8 +240,8 @@ static enum exchange_step finish_job(struct exchange *exchange, enum varve_statu
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     if (exchange->waits_for_job)
-        return answer_status(exchange, HTTP_OK, "done", NULL);
-    return answer_status(exchange, HTTP_ACCEPTED, "started", NULL);
+        return response_status(exchange, HTTP_OK, "done", NULL);
+    return response_status(exchange, HTTP_ACCEPTED, "started", NULL);
 }
 
 static enum exchange_step start_job(struct exchange *exchange, void (*run)(struct thread_job *job))

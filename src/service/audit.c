@@ -11,7 +11,7 @@
 #include <sys/socket.h>
 
 #include "service/exchange.h"
-#include "service/journal.h"
+#include "service/logger.h"
 #include "service/route.h"
 
 #define PEER_BYTES 96u
@@ -70,17 +70,17 @@ void audit_exchange(struct exchange *exchange)
         return;
     char peer[PEER_BYTES];
     describe_peer(exchange, peer);
-    struct journal_audit line = {
+    struct logger_audit line = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
         .target = buf_slice(&exchange->raw_target),
         .method = exchange->method_text,
         .token = exchange->access.name[0] != '\0' ? exchange->access.name : "-",
         .peer = peer,
         .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
-        .status = exchange->answer.status,
+        .status = exchange->response.status,
         .is_refusal = denial != METER_DENIAL_COUNT,
     };
-    journal_audit(loop->service->journal, &line);
+    logger_audit(loop->service->logger, &line);
 }
 
 void audit_left_out(struct event_loop *loop, uint64_t now_ms)
@@ -92,6 +92,6 @@ void audit_left_out(struct event_loop *loop, uint64_t now_ms)
             continue;
         snprintf(text, sizeof text, "%llu more refusals like these were not logged: %s",
                  (unsigned long long)count, meter_denial_name((enum meter_denial)denial));
-        journal_write(loop->service->journal, VARVE_LOG_WARNING, text);
+        logger_write(loop->service->logger, VARVE_LOG_WARNING, text);
     }
 }

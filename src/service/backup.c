@@ -22,11 +22,11 @@ static enum varve_status prepare_backup(struct exchange *exchange)
                                &exchange->problem);
 }
 
-static enum exchange_step answer_info(struct exchange *exchange, const char *name,
-                                      const struct varve_backup_info *info)
+static enum exchange_step respond_info(struct exchange *exchange, const char *name,
+                                       const struct varve_backup_info *info)
 {
     struct json_writer w;
-    json_writer_init(&w, &exchange->answer.body);
+    json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
     json_write_name(&w, "name");
     json_write_text(&w, name);
@@ -43,7 +43,7 @@ static enum exchange_step answer_info(struct exchange *exchange, const char *nam
     json_write_object_end(&w);
     enum varve_status status = json_writer_status(&w);
     return status == VARVE_OK
-               ? exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
+               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);
 }
 
@@ -90,7 +90,7 @@ static void run_backup(struct thread_job *job)
     struct varve_backup_info info = {0};
     enum varve_status status = backup_folder_make(exchange->loop->service, name, salvage, &info);
     if (status == VARVE_OK)
-        (void)answer_info(exchange, name, &info);
+        (void)respond_info(exchange, name, &info);
     else
         (void)explain(exchange, status);
     exchange_job_done(exchange, VARVE_OK);

@@ -34,9 +34,9 @@ static uint64_t wall_ms(void)
 static void log_failure(const struct service *service, const char *what, const char *name,
                         enum varve_status status, const struct varve_error *error)
 {
-    journal_print(service->journal, VARVE_LOG_WARNING, "%s %s failed: %s: %s%s%s", what, name,
-                  varve_status_text(status), error->path, error->path[0] != '\0' ? ": " : "",
-                  error->text);
+    logger_print(service->logger, VARVE_LOG_WARNING, "%s %s failed: %s: %s%s%s", what, name,
+                 varve_status_text(status), error->path, error->path[0] != '\0' ? ": " : "",
+                 error->text);
 }
 
 static enum varve_status path_make(const struct service *service, const char *name,
@@ -61,9 +61,9 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
         return status;
     }
     atomic_store(&service->backups.newest_ms, wall_ms());
-    journal_print(service->journal, VARVE_LOG_INFO,
-                  "backup %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes", name,
-                  ret_info->revision, ret_info->files, ret_info->bytes);
+    logger_print(service->logger, VARVE_LOG_INFO,
+                 "backup %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes", name,
+                 ret_info->revision, ret_info->files, ret_info->bytes);
     return VARVE_OK;
 }
 
@@ -138,8 +138,8 @@ static void remove_oldest(const struct service *service, const char *last, size_
         if (status == VARVE_OK)
             status = varve_backup_remove((const char *)path.data, &error);
         if (status == VARVE_OK)
-            journal_print(service->journal, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
-                          content.own_oldest, keep);
+            logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
+                         content.own_oldest, keep);
         else
             log_failure(service, "removing backup", content.own_oldest, status, &error);
     }
@@ -166,8 +166,8 @@ static bool folder_lock(struct service *service)
     if (service->backups.lock != NULL ||
         env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
         return true;
-    journal_print(service->journal, VARVE_LOG_WARNING,
-                  "no backup was made: another server makes its own in backup_dir = %s", dir);
+    logger_print(service->logger, VARVE_LOG_WARNING,
+                 "no backup was made: another server makes its own in backup_dir = %s", dir);
     return false;
 }
 
@@ -206,11 +206,11 @@ static void run_opening(struct thread_job *job)
     if (status == VARVE_OK)
         status = content_read(service, "", &content);
     if (status != VARVE_OK)
-        journal_print(service->journal, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s",
-                      dir, status_reason(status));
+        logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
+                     status_reason(status));
     else if (count > 0)
-        journal_print(service->journal, VARVE_LOG_INFO,
-                      "removed %" PRIu64 " incomplete backups from %s", count, dir);
+        logger_print(service->logger, VARVE_LOG_INFO,
+                     "removed %" PRIu64 " incomplete backups from %s", count, dir);
     atomic_store(&service->backups.newest_ms, content.newest_ms);
     atomic_store(&service->backups.is_busy, false);
 }

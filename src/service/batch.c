@@ -26,7 +26,7 @@
 #include "service/batch_body.h"
 #include "service/exchange.h"
 #include "service/headers.h"
-#include "service/json_answer.h"
+#include "service/json_response.h"
 #include "service/limits.h"
 
 /* A hash table with open addressing. An entry is the number of an operation, counted from 1, or 0
@@ -135,9 +135,9 @@ static enum varve_status add_get(struct exchange *exchange, const struct batch_o
 {
     struct batch_work *work = work_of(exchange);
     struct json_results *results = &exchange->results;
-    if (!work->on_worker &&
-        json_results_bytes_max(results) + json_answer_item_bytes_max(op->key, value, op->encoding) >
-            LIMIT_INLINE_JSON_BYTES) {
+    if (!work->on_worker && json_results_bytes_max(results) +
+                                    json_response_item_bytes_max(op->key, value, op->encoding) >
+                                LIMIT_INLINE_JSON_BYTES) {
         work->long_to_make = true;
         return VARVE_WOULD_BLOCK;
     }
@@ -239,7 +239,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     (void)problem_set(&exchange->problem, PROBLEM_RESULT_TOO_LARGE,
                       "the response would be too large; nothing was applied");
     exchange->problem.has_limit = true;
-    exchange->problem.limit = LIMIT_BATCH_ANSWER_BYTES;
+    exchange->problem.limit = LIMIT_BATCH_RESPONSE_BYTES;
     return status;
 }
 
@@ -364,7 +364,7 @@ static enum varve_status apply_ops(struct exchange *exchange)
     if (!work->writes)
         status = check_on_snapshot(exchange);
     if (status == VARVE_OK) /* sending the response to a write must not fail later */
-        status = exchange_reserve_answer(exchange, json_results_bytes_max(&exchange->results));
+        status = exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));
     return status;
 }
 
@@ -393,17 +393,17 @@ static enum varve_status prepare(struct exchange *exchange)
     return status;
 }
 
-static enum exchange_step answer(struct exchange *exchange, uint64_t revision)
+static enum exchange_step response(struct exchange *exchange, uint64_t revision)
 {
-    exchange->answer.has_revision = true;
-    exchange->answer.revision = revision;
+    exchange->response.has_revision = true;
+    exchange->response.revision = revision;
     enum varve_status status =
-        json_results_finish(&exchange->results, revision, &exchange->answer.body);
+        json_results_finish(&exchange->results, revision, &exchange->response.body);
     json_results_deinit(&exchange->results);
     /* The writes are committed, so the response must not say that they failed. */
     if (status != VARVE_OK)
         return exchange_fail(exchange, work_of(exchange)->writes ? VARVE_OUTCOME_UNKNOWN : status);
-    return exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
 static void run_prepare(struct thread_job *job)
@@ -431,7 +431,7 @@ static enum exchange_step commit(struct exchange *exchange, enum varve_status st
         varve_batch_set_check_fn(exchange->batch, may_read_on, work);
         return exchange_commit(exchange, finish_batch);
     }
-    return answer(exchange, work_of(exchange)->revision);
+    return response(exchange, work_of(exchange)->revision);
 }
 
 /* Prepares the batch and commits it. A worker prepares it if that takes long. */
@@ -475,7 +475,7 @@ static enum exchange_step finish_batch(struct exchange *exchange, enum varve_sta
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status == VARVE_OK)
-        return answer(exchange, exchange_revision(exchange));
+        return response(exchange, exchange_revision(exchange));
     (void)explain(exchange, status);
     return give_up(exchange);
 }

@@ -115,7 +115,8 @@ static void reap_connection(struct event_loop *loop, struct connection *c, bool 
 
 void clients_reap(struct event_loop *loop)
 {
-    uint64_t refused = atomic_load_explicit(&loop->service->answers_refused, memory_order_relaxed);
+    uint64_t refused =
+        atomic_load_explicit(&loop->service->responses_refused, memory_order_relaxed);
     bool lacks_room = refused != loop->refused_before;
     bool lacks_place = atomic_load_explicit(&loop->service->streams, memory_order_relaxed) >=
                        loop->settings->config.max_streams;

@@ -58,7 +58,7 @@ enum varve_status call_refuse_integer(struct call *call)
 
 void call_reply_value(struct call *call, struct varve_slice value)
 {
-    if (value.size > LIMIT_FREE_ANSWER_BYTES / 4 &&
+    if (value.size > LIMIT_FREE_RESPONSE_BYTES / 4 &&
         !session_reserve_reply(call->session, value.size))
         reply_error(
             call->reply,

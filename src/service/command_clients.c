@@ -80,8 +80,8 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
         return true;
     meter_add(&host->meter.denials[METER_DENIAL_INVALID_TOKEN], 1);
     if (log_limit_passes(&host->denials[METER_DENIAL_INVALID_TOKEN], host->now_ms))
-        journal_write(host->service->journal, VARVE_LOG_WARNING,
-                      "resp_listen: a client used an unknown token");
+        logger_write(host->service->logger, VARVE_LOG_WARNING,
+                     "resp_listen: a client used an unknown token");
     (void)call_refuse(call, "WRONGPASS the token is unknown");
     return false;
 }

@@ -183,8 +183,8 @@ static void refuse_browser(struct command_loop *loop, struct session *session)
     struct session_host *host = &loop->host;
     meter_add(&host->meter.denials[METER_DENIAL_FOREIGN_ORIGIN], 1);
     if (log_limit_passes(&host->denials[METER_DENIAL_FOREIGN_ORIGIN], host->now_ms))
-        journal_write(
-            host->service->journal, VARVE_LOG_WARNING,
+        logger_write(
+            host->service->logger, VARVE_LOG_WARNING,
             "resp_listen: closed a connection that uses HTTP, because it may come from a web page");
     session->is_gone = true;
 }
@@ -247,7 +247,7 @@ static void follow_phase(struct session *session, bool has_sent, bool has_moved)
     uint64_t now_ms = session->host->now_ms;
     enum connection_phase phase = session->is_lent || session->is_joined || session->is_waiting
                                       ? CONNECTION_WORK
-                                  : !has_sent ? CONNECTION_ANSWER
+                                  : !has_sent ? CONNECTION_RESPONSE
                                   : session_unread(session).size > 0 ||
                                           session->input.drop_bytes > 0 || session->input.drops_line
                                       ? CONNECTION_BODY
@@ -257,9 +257,9 @@ static void follow_phase(struct session *session, bool has_sent, bool has_moved)
     if (phase == CONNECTION_IDLE) {
         peer->phase = phase;
         peer->since_ms = now_ms;
-    } else if (phase == CONNECTION_ANSWER && session->out_reserved > 0) {
+    } else if (phase == CONNECTION_RESPONSE && session->out_reserved > 0) {
         if (peer->phase != phase || !peer->is_charged)
-            connection_enter_charged_answer(peer, now_ms);
+            connection_enter_charged_response(peer, now_ms);
     } else if (phase != peer->phase || has_moved) {
         connection_enter(peer, phase, now_ms);
     }
@@ -391,7 +391,7 @@ static void tick(struct command_loop *loop)
     if (loop->host.now_ms - loop->ticked_ms < TICK_MS)
         return;
     loop->ticked_ms = loop->host.now_ms;
-    uint64_t refused = atomic_load_explicit(&service->answers_refused, memory_order_relaxed);
+    uint64_t refused = atomic_load_explicit(&service->responses_refused, memory_order_relaxed);
     bool lacks_room = refused != loop->refused_before;
     bool lacks_place =
         atomic_load_explicit(&service->connections, memory_order_relaxed) >= places(loop);

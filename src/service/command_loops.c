@@ -12,13 +12,13 @@ static void report(const struct service *service, const char *address, bool is_e
 {
     const struct service_config *config = service->config;
     bool has_tls = config->tls_cert_file[0] != '\0';
-    journal_print(service->journal, VARVE_LOG_INFO, "serving Redis clients on %s%s", address,
-                  has_tls ? " with TLS" : "");
+    logger_print(service->logger, VARVE_LOG_INFO, "serving Redis clients on %s%s", address,
+                 has_tls ? " with TLS" : "");
     if (is_exposed && (!has_tls || config->token_file[0] == '\0'))
-        journal_print(service->journal, VARVE_LOG_WARNING,
-                      "insecure: without both TLS and a token file, others on the network can read "
-                      "and change the data at %s",
-                      address);
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "insecure: without both TLS and a token file, others on the network can read "
+                     "and change the data at %s",
+                     address);
 }
 
 enum varve_status command_loops_open(struct service *service, size_t count,

@@ -239,10 +239,10 @@ enum varve_status walk_flushdb(struct call *call)
     if (status != VARVE_OK)
         return status;
     if (walk->iterator == NULL)
-        journal_print(call->session->host->service->journal, VARVE_LOG_INFO,
-                      "resp_listen: %s deletes all keys",
-                      call->session->access.name[0] != '\0' ? call->session->access.name
-                                                            : "a client");
+        logger_print(call->session->host->service->logger, VARVE_LOG_INFO,
+                     "resp_listen: %s deletes all keys",
+                     call->session->access.name[0] != '\0' ? call->session->access.name
+                                                           : "a client");
     for (status = walk_begin(call, (struct varve_slice){0});
          status == VARVE_OK && varve_batch_count(batch) < FLUSH_KEYS;) {
         status = varve_batch_delete(batch, varve_iterator_key(walk->iterator));

@@ -41,7 +41,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->phase = phase;
     connection->since_ms = now_ms;
     connection->body_bytes = 0;
-    connection->answer_bytes = 0;
+    connection->response_bytes = 0;
     connection->is_charged = false;
     connection->acked_ms = 0;
     connection->starved = false;
@@ -58,7 +58,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
 
 /* Time before the minimum rate applies to a response that is charged to the budget: a distant
  * client needs some round trips until TCP reaches its full speed. */
-#define CHARGED_ANSWER_GRACE_MS 2000u
+#define CHARGED_RESPONSE_GRACE_MS 2000u
 
 struct tcp_view {
     bool is_tcp;
@@ -84,10 +84,10 @@ static struct tcp_view read_tcp_state(const struct connection *connection, uint6
 
 /* Bytes of earlier responses that the kernel has not sent yet must not count as progress of this
  * response. */
-void connection_enter_charged_answer(struct connection *connection, uint64_t now_ms)
+void connection_enter_charged_response(struct connection *connection, uint64_t now_ms)
 {
     int unsent = 0;
-    connection_enter(connection, CONNECTION_ANSWER, now_ms);
+    connection_enter(connection, CONNECTION_RESPONSE, now_ms);
     connection->is_charged = true;
     if (ioctl(connection->fd, TIOCOUTQ, &unsent) != 0 || unsent < 0)
         unsent = 0;
@@ -120,8 +120,8 @@ static enum connection_verdict check_header(struct connection *connection,
 }
 
 /* Returns for how long the client has received nothing although there was data to send. */
-static uint64_t answer_idle_ms(struct connection *connection, const struct tcp_view *view,
-                               uint64_t now_ms)
+static uint64_t response_idle_ms(struct connection *connection, const struct tcp_view *view,
+                                 uint64_t now_ms)
 {
     if (connection->acked_ms == 0 || connection->starved ||
         view->acked_bytes != connection->acked_bytes) {
@@ -140,18 +140,18 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
 
 /* A charged response uses memory that other responses may be waiting for, so the bytes received so
  * far must keep up with the minimum rate. For a small response only the total time is limited. */
-static bool answer_is_overdue(struct connection *connection, const struct service_config *config,
-                              uint64_t now_ms, uint64_t age_ms, bool lacks_room)
+static bool response_is_overdue(struct connection *connection, const struct service_config *config,
+                                uint64_t now_ms, uint64_t age_ms, bool lacks_room)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
-    uint64_t bytes = connection->answer_bytes;
-    if (answer_idle_ms(connection, &view, now_ms) > config->idle_timeout_ms)
+    uint64_t bytes = connection->response_bytes;
+    if (response_idle_ms(connection, &view, now_ms) > config->idle_timeout_ms)
         return true;
     if (connection->is_charged && view.is_tcp) {
         uint64_t before = connection->acked_before;
         bytes = view.acked_bytes > before ? view.acked_bytes - before : 0;
         if (lacks_room &&
-            is_too_slow(age_ms, CHARGED_ANSWER_GRACE_MS, bytes, config->response_min_rate))
+            is_too_slow(age_ms, CHARGED_RESPONSE_GRACE_MS, bytes, config->response_min_rate))
             return true;
     }
     return is_too_slow(age_ms, config->idle_timeout_ms, bytes, config->body_min_rate);
@@ -174,8 +174,8 @@ enum connection_verdict connection_check(struct connection *connection,
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
         return CONNECTION_STAYS; /* connection_check_scan checks streams */
-    case CONNECTION_ANSWER:
-        return overdue_if(answer_is_overdue(connection, config, now_ms, age_ms, lacks_room));
+    case CONNECTION_RESPONSE:
+        return overdue_if(response_is_overdue(connection, config, now_ms, age_ms, lacks_room));
     }
     return CONNECTION_STAYS;
 }
@@ -212,7 +212,7 @@ static enum scan_cut check_stream(struct connection *connection,
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (!view.is_tcp)
-        view.acked_bytes = connection->answer_bytes;
+        view.acked_bytes = connection->response_bytes;
     if (connection->acked_ms != 0) {
         uint64_t passed_ms = connection->starved ? 0 : now_ms - connection->looked_ms;
         uint64_t taken = view.acked_bytes - connection->acked_bytes;
@@ -222,10 +222,10 @@ static enum scan_cut check_stream(struct connection *connection,
                    config->stream_idle_ms);
     }
     connection->looked_ms = now_ms;
-    if (answer_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
+    if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
         return SCAN_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
-                   (lacks_place && connection->busy_lag_ms > (int64_t)CHARGED_ANSWER_GRACE_MS);
+                   (lacks_place && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
     return is_slow ? SCAN_SLOW : SCAN_RUNS;
 }
 

@@ -17,13 +17,13 @@
 struct settings;
 
 enum connection_phase {
-    CONNECTION_NEW,    /* before the first request */
-    CONNECTION_IDLE,   /* between requests */
-    CONNECTION_HEADER, /* a part of a request's header has been received */
-    CONNECTION_BODY,   /* the header is complete, the body is being received */
-    CONNECTION_WORK,   /* the request is complete, its response is not ready */
-    CONNECTION_ANSWER, /* the response is being sent */
-    CONNECTION_STREAM, /* the response is being sent while it is produced */
+    CONNECTION_NEW,      /* before the first request */
+    CONNECTION_IDLE,     /* between requests */
+    CONNECTION_HEADER,   /* a part of a request's header has been received */
+    CONNECTION_BODY,     /* the header is complete, the body is being received */
+    CONNECTION_WORK,     /* the request is complete, its response is not ready */
+    CONNECTION_RESPONSE, /* the response is being sent */
+    CONNECTION_STREAM,   /* the response is being sent while it is produced */
 };
 
 struct connection {
@@ -36,15 +36,15 @@ struct connection {
     struct scan *scan;         /* borrowed: the running scan of its request; NULL: none */
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;
-    uint64_t since_ms;     /* when the phase began */
-    uint64_t body_bytes;   /* BODY: received so far */
-    uint64_t answer_bytes; /* ANSWER: its size; STREAM: passed to libmicrohttpd so far */
-    bool is_charged;       /* ANSWER: the response is charged to the service's memory budget */
-    uint64_t acked_before; /* ANSWER, if charged: acked_bytes when its first byte arrives */
-    uint64_t acked_bytes;  /* ANSWER, STREAM: acknowledged since the connection began */
-    uint64_t acked_ms;     /* ANSWER, STREAM: when acked_bytes last increased; 0: not checked yet */
-    bool starved;          /* STREAM: there is no data to send yet */
-    uint64_t looked_ms;    /* STREAM: when it was last checked */
+    uint64_t since_ms;       /* when the phase began */
+    uint64_t body_bytes;     /* BODY: received so far */
+    uint64_t response_bytes; /* RESPONSE: its size; STREAM: passed to libmicrohttpd so far */
+    bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
+    uint64_t acked_before;   /* RESPONSE, if charged: acked_bytes when its first byte arrives */
+    uint64_t acked_bytes;    /* RESPONSE, STREAM: acknowledged since the connection began */
+    uint64_t acked_ms;  /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
+    bool starved;       /* STREAM: there is no data to send yet */
+    uint64_t looked_ms; /* STREAM: when it was last checked */
     int64_t lag_ms, busy_lag_ms; /* STREAM: lag behind body_min_rate, response_min_rate */
 };
 
@@ -57,9 +57,9 @@ void connection_list_add(struct connection_list *list, struct connection *connec
 void connection_list_remove(struct connection_list *list, struct connection *connection);
 
 void connection_enter(struct connection *connection, enum connection_phase phase, uint64_t now_ms);
-/* Enters CONNECTION_ANSWER with a response that is charged to the service's memory budget, so that
- * a minimum rate applies to it. */
-void connection_enter_charged_answer(struct connection *connection, uint64_t now_ms);
+/* Enters CONNECTION_RESPONSE with a response that is charged to the service's memory budget, so
+ * that a minimum rate applies to it. */
+void connection_enter_charged_response(struct connection *connection, uint64_t now_ms);
 
 enum connection_verdict {
     CONNECTION_STAYS,

@@ -23,7 +23,7 @@ bool cors_is_preflight(field_set fields, const char *method)
 
 static enum exchange_step handle_preflight(struct exchange *exchange)
 {
-    return exchange_answer(exchange, HTTP_NO_CONTENT, NULL);
+    return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
 }
 
 const struct route cors_preflight_route = {

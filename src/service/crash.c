@@ -24,10 +24,10 @@ static void on_fatal(int number)
     (void)raise(number); /* takes effect when the handler returns */
 }
 
-void crash_save_log(const struct journal *journal)
+void crash_save_log(const struct logger *logger)
 {
     static const int fatal[] = {SIGSEGV, SIGABRT, SIGBUS, SIGFPE, SIGILL};
-    atomic_store(&writer_to_settle, journal->writer);
+    atomic_store(&writer_to_settle, logger->writer);
     for (size_t i = 0; i < sizeof fatal / sizeof fatal[0]; i++) {
         struct sigaction before = {0};
         struct sigaction action = {.sa_handler = on_fatal, .sa_flags = (int)SA_RESETHAND};

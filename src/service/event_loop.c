@@ -238,13 +238,13 @@ static void on_daemon_log(void *context, const char *format, va_list args) PRINT
 static void on_daemon_log(void *context, const char *format, va_list args)
 {
     struct event_loop *loop = context;
-    if (!journal_wants(loop->service->journal, VARVE_LOG_DEBUG))
+    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
         return;
     char text[512];
     vsnprintf(text, sizeof text, format, args);
     size_t size = strcspn(text, "\n");
     text[size] = '\0';
-    journal_print(loop->service->journal, VARVE_LOG_DEBUG, "http: %s", text);
+    logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
 }
 
 /* libmicrohttpd's own connection timeout stays off, because clients_reap closes connections.

@@ -14,11 +14,11 @@
 #include "service/headers.h"
 #include "service/limits.h"
 
-enum exchange_step exchange_answer(struct exchange *exchange, unsigned status,
-                                   const char *content_type)
+enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
+                                    const char *content_type)
 {
-    exchange->answer.status = status;
-    exchange->answer.content_type = content_type;
+    exchange->response.status = status;
+    exchange->response.content_type = content_type;
     return EXCHANGE_DONE;
 }
 
@@ -69,16 +69,16 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
     return exchange_refuse(exchange);
 }
 
-enum varve_status exchange_reserve_answer(struct exchange *exchange, size_t size)
+enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size)
 {
-    size_t held = exchange->answer_reserved;
-    if (size <= LIMIT_FREE_ANSWER_BYTES || size <= held)
+    size_t held = exchange->response_reserved;
+    if (size <= LIMIT_FREE_RESPONSE_BYTES || size <= held)
         return VARVE_OK;
-    if (!service_reserve_answer(exchange->loop->service, held, size - held))
+    if (!service_reserve_response(exchange->loop->service, held, size - held))
         return problem_set(
             &exchange->problem, PROBLEM_BUSY,
             "other responses use all the memory for responses (responses_in_flight_bytes)");
-    exchange->answer_reserved = size;
+    exchange->response_reserved = size;
     return VARVE_OK;
 }
 

@@ -21,7 +21,7 @@
 #include "service/event_loop.h"
 #include "service/fields.h"
 #include "service/headers.h"
-#include "service/json_answer.h"
+#include "service/json_response.h"
 #include "service/lifecycle.h"
 #include "service/problem.h"
 #include "service/range_query.h"
@@ -47,16 +47,16 @@ enum {
     HTTP_SERVICE_UNAVAILABLE = 503,
 };
 
-#define ANSWER_LENGTH_UNKNOWN SIZE_MAX
+#define RESPONSE_LENGTH_UNKNOWN SIZE_MAX
 
 /* A response. A zeroed one is empty. */
-struct answer {
+struct response {
     unsigned status;          /* 0: not set yet */
     const char *content_type; /* static; NULL: no body */
     struct buf body;
-    struct varve_value lent; /* owned: a value pinned in the store, sent unless empty */
-    bool is_length_only;     /* for HEAD: no body is made or sent, only its `length` */
-    size_t length;           /* ANSWER_LENGTH_UNKNOWN: the connection closes */
+    struct varve_value pinned; /* owned: a value pinned in the store, sent unless empty */
+    bool is_length_only;       /* for HEAD: no body is made or sent, only its `length` */
+    size_t length;             /* RESPONSE_LENGTH_UNKNOWN: the connection closes */
     bool has_revision;
     uint64_t revision;
     bool has_tag; /* the response has an entity tag, made of revision or page_hash, and tag_form */
@@ -67,9 +67,9 @@ struct answer {
     unsigned retry_after_s; /* 0: none */
 };
 
-static inline struct varve_slice answer_bytes(const struct answer *answer)
+static inline struct varve_slice response_bytes(const struct response *response)
 {
-    return answer->lent.data.size > 0 ? answer->lent.data : buf_slice(&answer->body);
+    return response->pinned.data.size > 0 ? response->pinned.data : buf_slice(&response->body);
 }
 
 /* A response that is produced while it is sent (service/stream.h). A zeroed one has not begun. */
@@ -138,10 +138,10 @@ struct exchange {
 
     /* the response */
     bool varies_by_accept;
-    bool has_problem; /* send the problem instead of `answer` */
+    bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
-    struct answer answer;
-    size_t answer_reserved; /* bytes of the service's budget that it uses */
+    struct response response;
+    size_t response_reserved; /* bytes of the service's budget that it uses */
 };
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
@@ -152,9 +152,9 @@ static inline uint64_t exchange_revision(const struct exchange *exchange)
     return exchange->wait.write.revision;
 }
 
-/* Sets the response's status and type. Handlers append its body to answer.body. */
-enum exchange_step exchange_answer(struct exchange *exchange, unsigned status,
-                                   const char *content_type);
+/* Sets the response's status and type. Handlers append its body to response.body. */
+enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
+                                    const char *content_type);
 /* Chooses the response's type by Accept, as accept_choose does, and adds Vary: Accept to the
  * response. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
@@ -170,7 +170,7 @@ MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uin
 /* Charges a large response of `size` bytes to the service's memory budget before it is made; the
  * rest of its size is charged when it is sent. On failure the problem is set. For the thread that
  * currently uses the exchange. */
-MUST_CHECK enum varve_status exchange_reserve_answer(struct exchange *exchange, size_t size);
+MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
 /* Sends the problem, which must have been set. */
 enum exchange_step exchange_refuse(struct exchange *exchange);
 /* Sends the problem for a `status` of the store. */

@@ -49,8 +49,8 @@ static void exchange_free(struct exchange *exchange)
     buf_deinit(&exchange->header_list);
     buf_deinit(&exchange->body);
     buf_deinit(&exchange->value);
-    buf_deinit(&exchange->answer.body);
-    varve_value_release(&exchange->answer.lent);
+    buf_deinit(&exchange->response.body);
+    varve_value_release(&exchange->response.pinned);
     free(exchange);
 }
 
@@ -90,9 +90,9 @@ void exchange_put_back(struct exchange *exchange)
     loop->exchanges--;
     if (exchange->body_reserved > 0)
         exchange_release_body(exchange);
-    varve_value_release(&exchange->answer.lent);
-    if (exchange->answer_reserved > 0)
-        service_release_answer(loop->service, exchange->answer_reserved);
+    varve_value_release(&exchange->response.pinned);
+    if (exchange->response_reserved > 0)
+        service_release_response(loop->service, exchange->response_reserved);
     end_scan(exchange);
     if (loop->spare_exchange_count >= SPARE_EXCHANGES_MAX) {
         exchange_free(exchange);
@@ -107,13 +107,13 @@ void exchange_put_back(struct exchange *exchange)
     for (size_t i = 0; i < 2; i++)
         buf_deinit(&exchange->stream.chunks[i]);
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
-                          &exchange->value, &exchange->answer.body};
+                          &exchange->value, &exchange->response.body};
     for (size_t i = 0; i < sizeof bufs / sizeof bufs[0]; i++)
         buf_recycle(bufs[i]);
 
-    struct buf answer = exchange->answer.body;
+    struct buf response = exchange->response.body;
     memset((char *)exchange + EXCHANGE_KEPT_BYTES, 0, sizeof *exchange - EXCHANGE_KEPT_BYTES);
-    exchange->answer.body = answer;
+    exchange->response.body = response;
     exchange->next_spare = loop->spare_exchanges;
     loop->spare_exchanges = exchange;
     loop->spare_exchange_count++;

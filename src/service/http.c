@@ -30,24 +30,24 @@
 
 static bool sends_body(const struct exchange *exchange)
 {
-    return exchange->method != METHOD_HEAD && exchange->answer.status != HTTP_NOT_MODIFIED;
+    return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
 }
 
 /* Replaces the response by the problem. */
 static enum varve_status encode_problem(struct exchange *exchange)
 {
-    struct answer *answer = &exchange->answer;
-    varve_value_release(&answer->lent);
-    buf_deinit(&answer->body); /* free it now, because it may be large */
-    answer->status = (unsigned)problem_http_status(&exchange->problem);
-    answer->content_type = PROBLEM_CONTENT_TYPE;
-    answer->has_revision = false;
-    answer->has_tag = false;
-    answer->nosniff = false;
-    answer->is_length_only = false;
-    answer->retry_after_s = problem_retry_after_s(&exchange->problem);
+    struct response *response = &exchange->response;
+    varve_value_release(&response->pinned);
+    buf_deinit(&response->body); /* free it now, because it may be large */
+    response->status = (unsigned)problem_http_status(&exchange->problem);
+    response->content_type = PROBLEM_CONTENT_TYPE;
+    response->has_revision = false;
+    response->has_tag = false;
+    response->nosniff = false;
+    response->is_length_only = false;
+    response->retry_after_s = problem_retry_after_s(&exchange->problem);
     return problem_encode(&exchange->problem, varve_slice_of(exchange->id.text, exchange->id.size),
-                          &answer->body);
+                          &response->body);
 }
 
 /* Counts the request and writes it to the log. */
@@ -59,16 +59,16 @@ static void record(struct exchange *exchange)
     struct meter_event event = {
         .route = exchange->route != NULL ? exchange->route->meter : METER_OTHER,
         .method = exchange->method,
-        .status = exchange->answer.status,
+        .status = exchange->response.status,
         .bytes_in = exchange->body_seen,
-        .bytes_out = sends_body(exchange) ? exchange->peer->answer_bytes : 0,
+        .bytes_out = sends_body(exchange) ? exchange->peer->response_bytes : 0,
         .duration_us = duration_us,
         .is_scan = exchange->scan != NULL && exchange->range_form != RANGE_PAGE,
     };
     meter_record(&loop->meter, &event);
-    if (!journal_wants(loop->service->journal, VARVE_LOG_DEBUG))
+    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
         return;
-    struct journal_request request = {
+    struct logger_request request = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
         .target = buf_slice(&exchange->raw_target),
         .method = exchange->method_text,
@@ -77,51 +77,50 @@ static void record(struct exchange *exchange)
         .bytes_out = event.bytes_out,
         .duration_us = duration_us,
     };
-    journal_request(loop->service->journal, &request);
+    logger_request(loop->service->logger, &request);
 }
 
-static void enter_answer(struct exchange *exchange)
+static void enter_response(struct exchange *exchange)
 {
     struct connection *peer = exchange->peer;
     uint64_t now_ms = exchange->loop->now_ms;
-    if (exchange->answer.streams)
+    if (exchange->response.streams)
         connection_enter(peer, CONNECTION_STREAM, now_ms);
-    else if (exchange->answer_reserved > 0)
-        connection_enter_charged_answer(peer, now_ms);
+    else if (exchange->response_reserved > 0)
+        connection_enter_charged_response(peer, now_ms);
     else
-        connection_enter(peer, CONNECTION_ANSWER, now_ms);
+        connection_enter(peer, CONNECTION_RESPONSE, now_ms);
 }
 
 /* Passes the response to libmicrohttpd. MHD_NO closes the connection without a response. */
-static enum MHD_Result queue_answer(struct exchange *exchange)
+static enum MHD_Result queue_response(struct exchange *exchange)
 {
-    struct answer *answer = &exchange->answer;
+    struct response *response = &exchange->response;
     if (exchange->has_problem && encode_problem(exchange) != VARVE_OK)
         return MHD_NO;
-    if (exchange_reserve_answer(exchange, answer_bytes(answer).size) != VARVE_OK) {
+    if (exchange_reserve_response(exchange, response_bytes(response).size) != VARVE_OK) {
         exchange->has_problem = true;
         if (encode_problem(exchange) != VARVE_OK)
             return MHD_NO;
     }
-    struct MHD_Response *response = response_make(exchange);
-    if (response == NULL)
+    struct MHD_Response *out = response_make(exchange);
+    if (out == NULL)
         return MHD_NO;
-    enum MHD_Result result =
-        MHD_queue_response(exchange->wait.connection, answer->status, response);
-    MHD_destroy_response(response); /* the queue holds its own reference */
+    enum MHD_Result result = MHD_queue_response(exchange->wait.connection, response->status, out);
+    MHD_destroy_response(out); /* the queue holds its own reference */
     if (result == MHD_YES) {
         exchange->phase = EXCHANGE_ANSWERED;
-        enter_answer(exchange);
-        exchange->peer->answer_bytes = answer_bytes(answer).size;
-        if (!answer->streams)
+        enter_response(exchange);
+        exchange->peer->response_bytes = response_bytes(response).size;
+        if (!response->streams)
             record(exchange);
     }
     return result;
 }
 
-static enum MHD_Result send_answer(struct exchange *exchange)
+static enum MHD_Result send_response(struct exchange *exchange)
 {
-    enum MHD_Result result = queue_answer(exchange);
+    enum MHD_Result result = queue_response(exchange);
     audit_exchange(exchange);
     return result;
 }
@@ -132,7 +131,7 @@ static enum MHD_Result take_step(struct exchange *exchange, enum exchange_step s
         return MHD_YES;
     if (step == EXCHANGE_DROPS)
         return MHD_NO;
-    return send_answer(exchange);
+    return send_response(exchange);
 }
 
 /* Requests */
@@ -237,7 +236,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     exchange->drops_body = true;
     bool has_body = exchange->framing.chunked || exchange->framing.length > 0;
     if (has_body || problem_closes(&exchange->problem))
-        return send_answer(exchange);
+        return send_response(exchange);
     return MHD_YES;
 }
 
@@ -284,7 +283,7 @@ static bool has_iterator(const struct exchange *exchange)
 }
 
 /* Frees what `step` says. Returns `step`. */
-static enum lifecycle_step settle(struct exchange *exchange, enum lifecycle_step step)
+static enum lifecycle_step release(struct exchange *exchange, enum lifecycle_step step)
 {
     if (step == LIFECYCLE_CLOSE_SCAN)
         exchange_close_scan(exchange);
@@ -297,7 +296,7 @@ static enum lifecycle_step settle(struct exchange *exchange, enum lifecycle_step
 static void cancel_scan(struct exchange *exchange)
 {
     scan_cut(exchange->scan, SCAN_CLIENT_GONE);
-    if (exchange->answer.streams)
+    if (exchange->response.streams)
         meter_add(&exchange->loop->meter.scans_cut[scan_cut_reason(exchange->scan)], 1);
 }
 
@@ -310,7 +309,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     loop->moved = true;
     if (done == NULL)
         return;
-    if (done->answer.streams)
+    if (done->response.streams)
         record(done);
     connection_enter(done->peer, CONNECTION_IDLE, loop->now_ms);
     done->peer->scan = NULL;
@@ -319,7 +318,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
         cancel_scan(done);
     bool has_scan = !done->wait.life.lent && has_iterator(done);
-    (void)settle(done, event_loop_close(loop, &done->wait, has_scan));
+    (void)release(done, event_loop_close(loop, &done->wait, has_scan));
 }
 
 static enum lifecycle_step on_delivered(struct event_loop_wait *wait)
@@ -329,7 +328,7 @@ static enum lifecycle_step on_delivered(struct event_loop_wait *wait)
     enum lifecycle_step step = lifecycle_deliver(&wait->life, has_iterator(exchange));
     if (wait->life.peer != LIFECYCLE_GONE && exchange->phase == EXCHANGE_ANSWERED)
         stream_on_filled(exchange);
-    return settle(exchange, step);
+    return release(exchange, step);
 }
 
 static void on_tick(struct event_loop *loop)

@@ -16,8 +16,8 @@
 #include "service/entity_tag.h"
 #include "service/exchange.h"
 #include "service/headers.h"
-#include "service/json_answer.h"
 #include "service/json_body.h"
+#include "service/json_response.h"
 #include "service/limits.h"
 
 /* Collects the entity tags of all fields with that name. On failure the problem is set. Call
@@ -121,22 +121,22 @@ static bool pins_much_memory(const struct varve_value *value)
 /* May take ownership of `value`, which is then empty. */
 static enum varve_status write_value(struct exchange *exchange, struct varve_value *value)
 {
-    struct buf *out = &exchange->answer.body;
+    struct buf *out = &exchange->response.body;
     if (exchange->representation == REPRESENTATION_RAW) {
-        if (value->data.size <= LIMIT_FREE_ANSWER_BYTES || pins_much_memory(value))
+        if (value->data.size <= LIMIT_FREE_RESPONSE_BYTES || pins_much_memory(value))
             return buf_append_slice(out, value->data);
-        exchange->answer.lent = *value;
+        exchange->response.pinned = *value;
         *value = (struct varve_value){0};
         return VARVE_OK;
     }
     struct json_stamp stamp = {.revision = value->revision, .expires_at = value->expires_at};
-    return json_answer_item(out, exchange->target.key, value->data, exchange->encoding, stamp);
+    return json_response_item(out, exchange->target.key, value->data, exchange->encoding, stamp);
 }
 
 static bool is_long_to_make(const struct exchange *exchange, struct varve_slice value)
 {
     return exchange->representation == REPRESENTATION_JSON &&
-           json_answer_item_bytes_max(exchange->target.key, value, exchange->encoding) >
+           json_response_item_bytes_max(exchange->target.key, value, exchange->encoding) >
                LIMIT_INLINE_JSON_BYTES;
 }
 
@@ -144,51 +144,51 @@ static bool is_long_to_make(const struct exchange *exchange, struct varve_slice 
  * been escaped, so it is omitted for a long text. */
 static enum varve_status measure_value(struct exchange *exchange, struct varve_value *value)
 {
-    struct answer *answer = &exchange->answer;
+    struct response *response = &exchange->response;
     struct json_stamp stamp = {.revision = value->revision, .expires_at = value->expires_at};
     bool is_json = exchange->representation == REPRESENTATION_JSON;
     bool is_text = is_json && exchange->encoding != VALUE_BASE64;
     if (is_text && !is_long_to_make(exchange, value->data))
         return write_value(exchange, value);
-    answer->is_length_only = true;
-    answer->length = is_text ? ANSWER_LENGTH_UNKNOWN : value->data.size;
-    return is_json && !is_text ? json_answer_item_bytes(exchange->target.key, value->data.size,
-                                                        stamp, &answer->length)
+    response->is_length_only = true;
+    response->length = is_text ? RESPONSE_LENGTH_UNKNOWN : value->data.size;
+    return is_json && !is_text ? json_response_item_bytes(exchange->target.key, value->data.size,
+                                                          stamp, &response->length)
                                : VARVE_OK;
 }
 
 /* May take ownership of `value`, which is then empty. */
-static enum exchange_step answer_value(struct exchange *exchange, struct varve_value *value)
+static enum exchange_step respond_value(struct exchange *exchange, struct varve_value *value)
 {
-    struct answer *answer = &exchange->answer;
+    struct response *response = &exchange->response;
     enum varve_status status = check_if_match(exchange, value->revision);
     if (status == VARVE_OK)
         status = exchange_check_known(exchange, value->revision, tag_form(exchange));
     if (status_failed(status))
         return exchange_refuse(exchange);
-    answer->has_revision = true;
-    answer->revision = value->revision;
-    answer->has_tag = true;
-    answer->tag_form = tag_form(exchange);
-    answer->nosniff = exchange->representation == REPRESENTATION_RAW;
+    response->has_revision = true;
+    response->revision = value->revision;
+    response->has_tag = true;
+    response->tag_form = tag_form(exchange);
+    response->nosniff = exchange->representation == REPRESENTATION_RAW;
     unsigned code = status == VARVE_CONFLICT ? HTTP_NOT_MODIFIED : HTTP_OK;
     bool is_sent = code == HTTP_OK && exchange->method != METHOD_HEAD;
     if (is_sent &&
-        exchange_reserve_answer(exchange, encoded_bytes(exchange, value->data.size)) != VARVE_OK)
+        exchange_reserve_response(exchange, encoded_bytes(exchange, value->data.size)) != VARVE_OK)
         return exchange_refuse(exchange);
     status = is_sent ? write_value(exchange, value) : measure_value(exchange, value);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    return exchange_answer(exchange, code, representation_types[exchange->representation]);
+    return exchange_respond(exchange, code, representation_types[exchange->representation]);
 }
 
 /* Responds with the result of the lookup, and releases `value`. */
-static enum exchange_step answer_get(struct exchange *exchange, enum varve_status status,
-                                     struct varve_value *value)
+static enum exchange_step respond_get(struct exchange *exchange, enum varve_status status,
+                                      struct varve_value *value)
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    enum exchange_step step = answer_value(exchange, value);
+    enum exchange_step step = respond_value(exchange, value);
     varve_value_release(value);
     return step;
 }
@@ -198,7 +198,7 @@ static void run_get(struct thread_job *job)
     struct exchange *exchange = exchange_of_job(job);
     struct varve_value value = {0};
     enum varve_status status = varve_get(exchange->db, exchange->target.key, NULL, &value);
-    (void)answer_get(exchange, status, &value);
+    (void)respond_get(exchange, status, &value);
     exchange_job_done(exchange, VARVE_OK);
 }
 
@@ -213,7 +213,7 @@ static enum exchange_step handle_get(struct exchange *exchange)
         varve_value_release(&value); /* looking the value up again costs less than encoding it */
         return exchange_work(exchange, THREAD_JOB_HIGH, run_get, exchange_is_answered);
     }
-    return answer_get(exchange, status, &value);
+    return respond_get(exchange, status, &value);
 }
 
 static const char *const get_params[] = {"raw", "encoding", NULL};
@@ -336,16 +336,16 @@ static enum exchange_step finish_put(struct exchange *exchange, enum varve_statu
 {
     if (status != VARVE_OK)
         return fail_write(exchange, status);
-    struct answer *answer = &exchange->answer;
-    answer->has_revision = true;
-    answer->revision = exchange_revision(exchange);
-    answer->has_tag = true;
-    answer->tag_form = ENTITY_RAW;
-    status = json_answer_written(&answer->body, exchange->target.key, answer->revision);
+    struct response *response = &exchange->response;
+    response->has_revision = true;
+    response->revision = exchange_revision(exchange);
+    response->has_tag = true;
+    response->tag_form = ENTITY_RAW;
+    status = json_response_written(&response->body, exchange->target.key, response->revision);
     /* The write is committed, so the response must not say that it failed. */
     if (status != VARVE_OK)
         return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
-    return exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
 /* `made` is the status of make_put. */
@@ -386,9 +386,9 @@ static enum exchange_step finish_delete(struct exchange *exchange, enum varve_st
 {
     if (status != VARVE_OK)
         return fail_write(exchange, status);
-    exchange->answer.has_revision = true;
-    exchange->answer.revision = exchange_revision(exchange);
-    return exchange_answer(exchange, HTTP_NO_CONTENT, NULL);
+    exchange->response.has_revision = true;
+    exchange->response.revision = exchange_revision(exchange);
+    return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
 }
 
 static enum exchange_step handle_delete(struct exchange *exchange)

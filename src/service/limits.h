@@ -21,8 +21,8 @@
 #define LIMIT_TTL_S 315360000u                    /* ten years */
 #define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies are charged to their budget */
 #define LIMIT_BODY_STEP_BYTES (64u << 10)         /* size of the steps in which they are charged */
-#define LIMIT_FREE_ANSWER_BYTES (64u << 10)       /* larger responses are charged to their budget */
-#define LIMIT_BATCH_ANSWER_BYTES (32u << 20)      /* response to a batch; above: 413 */
+#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)     /* larger responses are charged to their budget */
+#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20)    /* response to a batch; above: 413 */
 #define LIMIT_BATCH_READ_BYTES (256u << 20) /* values that a batch gets or checks; above: 413 */
 #define LIMIT_INLINE_READ_BYTES (1u << 20)  /* if a batch reads more, a worker does it */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u      /* page size without `limit` */

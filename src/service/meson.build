@@ -2,13 +2,13 @@
 service_sources = files(
   # Text, numbers and errors in requests and responses.
   'problem.c', 'header_text.c', 'fields.c', 'headers.c', 'query.c', 'target.c', 'wire.c',
-  'authority.c', 'entity_tag.c', 'cursor.c', 'json_text.c', 'json_answer.c', 'json_reader.c',
+  'authority.c', 'entity_tag.c', 'cursor.c', 'json_text.c', 'json_response.c', 'json_reader.c',
   'json_body.c', 'batch_body.c', 'body_digest.c',
   # Settings, certificates and tokens; access rights.
   'config_value.c', 'config.c', 'config_name.c', 'config_load.c', 'tls.c',
   'tokens.c', 'access.c', 'browser.c', 'settings.c',
   # The log, and statistics of the process.
-  'journald.c', 'log_writer.c', 'journal.c', 'log_limit.c', 'crash.c', 'stop_limit.c',
+  'journald.c', 'log_writer.c', 'logger.c', 'log_limit.c', 'crash.c', 'stop_limit.c',
   'process_info.c',
   # State that the event loops share; scans; the event loop.
   'file_shares.c', 'memory_shares.c',

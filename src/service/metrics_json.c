@@ -73,12 +73,12 @@ static void write_server(struct json_writer *w, const struct metrics *metrics)
     write_uint(w, "connections_refused", atomic_load(&metrics->meter.connections_refused));
     write_uint(w, "connections_timed_out", atomic_load(&metrics->meter.connections_timed_out));
     write_uint(w, "body_bytes_in_flight", atomic_load(&service->body_bytes));
-    write_uint(w, "response_bytes_in_flight", atomic_load(&service->answer_bytes));
-    write_uint(w, "responses_refused", atomic_load(&service->answers_refused));
+    write_uint(w, "response_bytes_in_flight", atomic_load(&service->response_bytes));
+    write_uint(w, "responses_refused", atomic_load(&service->responses_refused));
     write_scans(w, metrics);
     write_uint(w, "reloads", atomic_load(&service->reloads));
     write_uint(w, "reloads_failed", atomic_load(&service->reloads_failed));
-    write_uint(w, "log_lines_dropped", journal_dropped(service->journal));
+    write_uint(w, "log_lines_dropped", logger_dropped(service->logger));
     begin_group(w, "auth_failures");
     for (int denial = 0; denial < METER_DENIAL_COUNT; denial++)
         write_uint(w, meter_denial_name((enum meter_denial)denial),

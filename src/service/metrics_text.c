@@ -412,7 +412,7 @@ static void add_service(struct text *text, const struct metrics *metrics)
              atomic_load(&service->reloads_failed));
     add_metric(text, "varve_log_lines_dropped_total", COUNTER,
                "Log lines that were dropped because nobody read the log.",
-               journal_dropped(service->journal));
+               logger_dropped(service->logger));
     if (metrics->settings->tls != NULL)
         add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
                    "When the certificate expires, in unix seconds.",
@@ -441,12 +441,12 @@ static void add_service(struct text *text, const struct metrics *metrics)
     add_metric(text, "varve_http_body_bytes_in_flight", GAUGE, "Bytes reserved for bodies.",
                atomic_load(&service->body_bytes));
     add_metric(text, "varve_http_response_bytes_in_flight", GAUGE,
-               "Bytes reserved for large responses.", atomic_load(&service->answer_bytes));
+               "Bytes reserved for large responses.", atomic_load(&service->response_bytes));
     add_metric(text, "varve_http_response_bytes_in_flight_limit", GAUGE,
-               "Memory limit for large responses.", atomic_load(&service->answer_bytes_max));
+               "Memory limit for large responses.", atomic_load(&service->response_bytes_max));
     add_metric(text, "varve_http_responses_refused_total", COUNTER,
                "Responses refused because of the memory limit for large responses.",
-               atomic_load(&service->answers_refused));
+               atomic_load(&service->responses_refused));
     add_scans(text, metrics);
     add_figures(text, metrics_command_figures, metrics_command_figure_count, meter);
 }

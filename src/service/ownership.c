@@ -18,7 +18,7 @@ static bool is_open_to_us(const char *path, int mode)
     return faccessat(AT_FDCWD, path, mode, AT_EACCESS) == 0 || errno != EACCES;
 }
 
-void ownership_report(const struct journal *journal, const char *dir)
+void ownership_report(const struct logger *logger, const char *dir)
 {
     static const struct {
         const char *name;
@@ -31,10 +31,10 @@ void ownership_report(const struct journal *journal, const char *dir)
         if (is_open_to_us(path, parts[i].mode) || stat(path, &info) != 0 ||
             info.st_uid == geteuid())
             continue;
-        journal_print(journal, VARVE_LOG_ERROR,
-                      "%s belongs to user %u, but varved runs as user %u; to give it the store, "
-                      "run as root: chown -R %u %s",
-                      path, (unsigned)info.st_uid, (unsigned)geteuid(), (unsigned)geteuid(), dir);
+        logger_print(logger, VARVE_LOG_ERROR,
+                     "%s belongs to user %u, but varved runs as user %u; to give it the store, "
+                     "run as root: chown -R %u %s",
+                     path, (unsigned)info.st_uid, (unsigned)geteuid(), (unsigned)geteuid(), dir);
         return;
     }
 }

@@ -5,10 +5,10 @@
 #ifndef SERVICE_OWNERSHIP_H
 #define SERVICE_OWNERSHIP_H
 
-#include "service/journal.h"
+#include "service/logger.h"
 
 /* If the store in `dir`, or a file in it, is inaccessible because it belongs to another user, as
  * after a restore by root, writes to the log what to do. */
-void ownership_report(const struct journal *journal, const char *dir);
+void ownership_report(const struct logger *logger, const char *dir);
 
 #endif

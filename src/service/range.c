@@ -12,7 +12,7 @@
 
 #include "service/exchange.h"
 #include "service/headers.h"
-#include "service/json_answer.h"
+#include "service/json_response.h"
 #include "service/range_query.h"
 #include "service/scan.h"
 #include "service/settings.h"
@@ -83,7 +83,7 @@ static enum varve_status hold_page(struct exchange *exchange)
 {
     enum varve_status status = take_slot(exchange);
     if (status == VARVE_OK)
-        status = exchange_reserve_answer(exchange, exchange->answer.body.size);
+        status = exchange_reserve_response(exchange, exchange->response.body.size);
     if (status != VARVE_OK) {
         scan_close(exchange->scan);
         exchange_refuse(exchange);
@@ -94,7 +94,7 @@ static enum varve_status hold_page(struct exchange *exchange)
 static void run_page(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
-    enum varve_status status = scan_page(exchange->scan, &exchange->answer.body);
+    enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
     if (status == VARVE_OK)
         status = hold_page(exchange);
     if (status == VARVE_OK)
@@ -105,22 +105,22 @@ static void run_page(struct thread_job *job)
 
 /* Sends the page, or a 304 if the client has it already. The tag is that of the content, so writes
  * outside the page do not change it. */
-static enum exchange_step answer_page(struct exchange *exchange)
+static enum exchange_step respond_page(struct exchange *exchange)
 {
     const char *type = representation_types[REPRESENTATION_JSON];
-    struct answer *answer = &exchange->answer;
-    answer->has_revision = true;
-    answer->revision = exchange->scan->revision;
-    answer->has_tag = true;
-    answer->tag_form = ENTITY_PAGE;
-    answer->page_hash = exchange->scan->page_hash;
-    enum varve_status status = exchange_check_known(exchange, answer->page_hash, ENTITY_PAGE);
+    struct response *response = &exchange->response;
+    response->has_revision = true;
+    response->revision = exchange->scan->revision;
+    response->has_tag = true;
+    response->tag_form = ENTITY_PAGE;
+    response->page_hash = exchange->scan->page_hash;
+    enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
     if (status == VARVE_OK)
-        return exchange_answer(exchange, HTTP_OK, type);
+        return exchange_respond(exchange, HTTP_OK, type);
     if (status != VARVE_CONFLICT)
         return exchange_refuse(exchange);
-    buf_clear(&answer->body);
-    return exchange_answer(exchange, HTTP_NOT_MODIFIED, type);
+    buf_clear(&response->body);
+    return exchange_respond(exchange, HTTP_NOT_MODIFIED, type);
 }
 
 /* The continuation of counts and pages. */
@@ -141,23 +141,23 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
         return EXCHANGE_DROPS;
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT
-                     ? json_answer_count(&exchange->answer.body, scan->count, scan->revision)
+                     ? json_response_count(&exchange->response.body, scan->count, scan->revision)
                      : VARVE_OK;
     if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
-        return answer_page(exchange);
+        return respond_page(exchange);
     if (status == VARVE_OK)
-        return exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
     (void)scan_explain(scan, status, &exchange->problem);
     return exchange_refuse(exchange);
 }
 
 /* For HEAD of a count or stream: the range is not scanned, so the length is not known. */
-static enum exchange_step answer_head(struct exchange *exchange)
+static enum exchange_step respond_head(struct exchange *exchange)
 {
     bool is_stream = exchange->range_form == RANGE_STREAM;
-    exchange->answer.is_length_only = true;
-    exchange->answer.length = ANSWER_LENGTH_UNKNOWN;
-    return exchange_answer(
+    exchange->response.is_length_only = true;
+    exchange->response.length = RESPONSE_LENGTH_UNKNOWN;
+    return exchange_respond(
         exchange, HTTP_OK,
         representation_types[is_stream ? REPRESENTATION_NDJSON : REPRESENTATION_JSON]);
 }
@@ -169,7 +169,7 @@ static enum exchange_step handle_range(struct exchange *exchange)
     if (exchange->range_form == RANGE_PAGE)
         return exchange_scan(exchange, run_page, finish_scan);
     if (exchange->method == METHOD_HEAD)
-        return answer_head(exchange);
+        return respond_head(exchange);
     if (exchange->range_form == RANGE_COUNT)
         return exchange_scan(exchange, run_count, finish_scan);
     return stream_begin(exchange);

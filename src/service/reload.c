@@ -7,25 +7,25 @@
 
 #include "service/settings.h"
 
-static void report_failure(const struct journal *journal, const struct varve_error *error)
+static void report_failure(const struct logger *logger, const struct varve_error *error)
 {
-    journal_print(journal, VARVE_LOG_ERROR, "reload failed, and nothing was changed: %s%s%s",
-                  error->path, error->path[0] != '\0' ? ": " : "", error->text);
+    logger_print(logger, VARVE_LOG_ERROR, "reload failed, and nothing was changed: %s%s%s",
+                 error->path, error->path[0] != '\0' ? ": " : "", error->text);
 }
 
 static void report_change(void *context, const struct config_change *change)
 {
-    const struct journal *journal = context;
+    const struct logger *logger = context;
     if (change->needs_restart)
-        journal_print(journal, VARVE_LOG_WARNING,
-                      "reload: %s = %s needs a restart; until then it stays %s", change->name,
-                      change->to, change->from);
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "reload: %s = %s needs a restart; until then it stays %s", change->name,
+                     change->to, change->from);
     else
-        journal_print(journal, VARVE_LOG_INFO, "reload: %s = %s, which was %s", change->name,
-                      change->to, change->from);
+        logger_print(logger, VARVE_LOG_INFO, "reload: %s = %s, which was %s", change->name,
+                     change->to, change->from);
 }
 
-static void report_certificate(const struct journal *journal, const struct settings *settings)
+static void report_certificate(const struct logger *logger, const struct settings *settings)
 {
     char date[32] = "";
     time_t expires_at = tls_expires_at(settings->tls);
@@ -33,32 +33,32 @@ static void report_certificate(const struct journal *journal, const struct setti
     struct tm utc = {0};
     if (gmtime_r(&expires_at, &utc) != NULL)
         strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%SZ", &utc);
-    journal_print(journal, has_expired ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
-                  "the certificate in %s %s %s", settings->config.tls_cert_file,
-                  has_expired ? "expired at" : "is valid until", date);
+    logger_print(logger, has_expired ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
+                 "the certificate in %s %s %s", settings->config.tls_cert_file,
+                 has_expired ? "expired at" : "is valid until", date);
 }
 
-void reload_report_files(const struct journal *journal, const struct settings *settings)
+void reload_report_files(const struct logger *logger, const struct settings *settings)
 {
     if (settings->tokens != NULL)
-        journal_print(journal, VARVE_LOG_INFO, "%zu tokens in %s",
-                      token_list_count(settings->tokens), settings->config.token_file);
+        logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s", token_list_count(settings->tokens),
+                     settings->config.token_file);
     if (settings->tls != NULL)
-        report_certificate(journal, settings);
+        report_certificate(logger, settings);
     if (settings->config.backup_interval_ms > 0 && settings->config.backup_dir[0] == '\0')
-        journal_print(
-            journal, VARVE_LOG_WARNING,
+        logger_print(
+            logger, VARVE_LOG_WARNING,
             "backup_interval_ms has no effect: no folder for backups is configured (backup_dir)");
 }
 
-void reload_report_overridden(const struct journal *journal, const struct service_config *config)
+void reload_report_overridden(const struct logger *logger, const struct service_config *config)
 {
     struct config_setting setting;
     for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
         if ((config->overridden >> i & 1) != 0)
-            journal_print(journal, VARVE_LOG_INFO,
-                          "%s is %s: a flag or a variable overrides the file", setting.name,
-                          setting.text);
+            logger_print(logger, VARVE_LOG_INFO,
+                         "%s is %s: a flag or a variable overrides the file", setting.name,
+                         setting.text);
     }
 }
 
@@ -81,21 +81,21 @@ static enum varve_status load(const struct service_config *running,
 }
 
 void reload_run(struct service *service, const struct reload_sources *sources,
-                struct journal *journal)
+                struct logger *logger)
 {
     struct service_config before = service->mu.settings->config, fresh;
     struct settings *settings = NULL;
     struct varve_error error = {0};
     if (load(&before, sources, &fresh, &settings, &error) != VARVE_OK) {
         atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
-        report_failure(journal, &error);
+        report_failure(logger, &error);
         return;
     }
-    atomic_store_explicit(&journal->level, settings->config.log_level, memory_order_relaxed);
+    atomic_store_explicit(&logger->level, settings->config.log_level, memory_order_relaxed);
     service_set_settings(service, settings);
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
-    config_take_over(&before, &fresh, report_change, (void *)(uintptr_t)journal);
-    reload_report_overridden(journal, &fresh);
-    reload_report_files(journal, settings);
-    journal_print(journal, VARVE_LOG_INFO, "reload: done");
+    config_take_over(&before, &fresh, report_change, (void *)(uintptr_t)logger);
+    reload_report_overridden(logger, &fresh);
+    reload_report_files(logger, settings);
+    logger_print(logger, VARVE_LOG_INFO, "reload: done");
 }

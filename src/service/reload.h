@@ -5,7 +5,7 @@
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H
 
-#include "service/journal.h"
+#include "service/logger.h"
 #include "service/service.h"
 
 /* The parameters of config_load. Borrowed while varved runs. */
@@ -20,12 +20,12 @@ struct reload_sources {
  * use the new settings from their next iteration on, and settings that need a restart are logged.
  * Only the thread that sets the service's settings may call it. */
 void reload_run(struct service *service, const struct reload_sources *sources,
-                struct journal *journal);
+                struct logger *logger);
 
 /* Logs the settings of the file that a flag or a variable overrides. */
-void reload_report_overridden(const struct journal *journal, const struct service_config *config);
+void reload_report_overridden(const struct logger *logger, const struct service_config *config);
 
 /* Logs the number of tokens and when the certificate expires. */
-void reload_report_files(const struct journal *journal, const struct settings *settings);
+void reload_report_files(const struct logger *logger, const struct settings *settings);
 
 #endif

@@ -12,80 +12,80 @@
  * chunks. */
 #define STREAM_BLOCK_BYTES (32u << 10)
 
-static bool add_header(struct MHD_Response *response, const char *name, const char *value)
+static bool add_header(struct MHD_Response *out, const char *name, const char *value)
 {
-    return MHD_add_response_header(response, name, value) == MHD_YES;
+    return MHD_add_response_header(out, name, value) == MHD_YES;
 }
 
-static bool add_revision_headers(struct MHD_Response *response, const struct answer *answer)
+static bool add_revision_headers(struct MHD_Response *out, const struct response *response)
 {
-    if (answer->has_tag) {
+    if (response->has_tag) {
         /* Weak for pages, because their "revision" grows even if nothing else changes. */
-        bool is_page = answer->tag_form == ENTITY_PAGE;
+        bool is_page = response->tag_form == ENTITY_PAGE;
         char tag[2 + ENTITY_TAG_BYTES] = "W/";
-        entity_tag_format(is_page ? answer->page_hash : answer->revision, answer->tag_form,
+        entity_tag_format(is_page ? response->page_hash : response->revision, response->tag_form,
                           tag + 2);
-        if (!add_header(response, "ETag", is_page ? tag : tag + 2))
+        if (!add_header(out, "ETag", is_page ? tag : tag + 2))
             return false;
     }
     char text[DIGITS_MAX + 1];
-    text[digits_write(answer->revision, text)] = '\0';
-    return add_header(response, "X-Varve-Revision", text);
+    text[digits_write(response->revision, text)] = '\0';
+    return add_header(out, "X-Varve-Revision", text);
 }
 
-static bool add_retry_after(struct MHD_Response *response, unsigned seconds)
+static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
 {
     if (seconds == 0)
         return true;
     char text[DIGITS_MAX + 1];
     text[digits_write(seconds, text)] = '\0';
-    return add_header(response, "Retry-After", text);
+    return add_header(out, "Retry-After", text);
 }
 
 /* Tells clients for how long an idle connection stays open. Only clients that send Connection:
  * keep-alive read this field. */
-static bool add_keep_alive(struct MHD_Response *response, const struct exchange *exchange)
+static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct header *connection = fields_find(&exchange->fields, FIELD_CONNECTION);
     uint64_t timeout_s = exchange->loop->settings->config.idle_timeout_ms / 1000;
-    if (connection == NULL || timeout_s == 0 || exchange->answer.length == ANSWER_LENGTH_UNKNOWN ||
+    if (connection == NULL || timeout_s == 0 ||
+        exchange->response.length == RESPONSE_LENGTH_UNKNOWN ||
         !header_value_is(header_trim(connection->value), "keep-alive"))
         return true;
     char text[sizeof "timeout=" + DIGITS_MAX] = "timeout=";
     (void)digits_write(timeout_s, text + strlen(text));
-    return add_header(response, "Keep-Alive", text) &&
-           MHD_set_response_options(response, MHD_RF_SEND_KEEP_ALIVE_HEADER, MHD_RO_END) == MHD_YES;
+    return add_header(out, "Keep-Alive", text) &&
+           MHD_set_response_options(out, MHD_RF_SEND_KEEP_ALIVE_HEADER, MHD_RO_END) == MHD_YES;
 }
 
 /* Tells caches on which request fields the response depends. */
-static bool add_vary(struct MHD_Response *response, const struct exchange *exchange)
+static bool add_vary(struct MHD_Response *out, const struct exchange *exchange)
 {
     bool by_origin = cors_varies(exchange);
     if (!exchange->varies_by_accept)
-        return !by_origin || add_header(response, "Vary", "Origin");
-    return add_header(response, "Vary", by_origin ? "Accept, Origin" : "Accept");
+        return !by_origin || add_header(out, "Vary", "Origin");
+    return add_header(out, "Vary", by_origin ? "Accept, Origin" : "Accept");
 }
 
-static bool add_headers(struct MHD_Response *response, const struct exchange *exchange)
+static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
-    const struct answer *answer = &exchange->answer;
+    const struct response *response = &exchange->response;
     bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
                   service_state(exchange->loop->service) == SERVICE_DRAINING;
-    return add_header(response, "X-Request-Id", exchange->id.text) &&
-           (answer->content_type == NULL ||
-            add_header(response, "Content-Type", answer->content_type)) &&
-           (!answer->has_revision || add_revision_headers(response, answer)) &&
-           (!answer->nosniff || add_header(response, "X-Content-Type-Options", "nosniff")) &&
-           add_retry_after(response, answer->retry_after_s) &&
+    return add_header(out, "X-Request-Id", exchange->id.text) &&
+           (response->content_type == NULL ||
+            add_header(out, "Content-Type", response->content_type)) &&
+           (!response->has_revision || add_revision_headers(out, response)) &&
+           (!response->nosniff || add_header(out, "X-Content-Type-Options", "nosniff")) &&
+           add_retry_after(out, response->retry_after_s) &&
            (!exchange->has_problem || exchange->problem.allow == NULL ||
-            add_header(response, "Allow", exchange->problem.allow)) &&
+            add_header(out, "Allow", exchange->problem.allow)) &&
            (!exchange->has_problem || exchange->problem.challenge == NULL ||
-            add_header(response, "WWW-Authenticate", exchange->problem.challenge)) &&
+            add_header(out, "WWW-Authenticate", exchange->problem.challenge)) &&
            (!exchange->has_problem || exchange->problem.code != PROBLEM_UNSUPPORTED_ENCODING ||
-            add_header(response, "Accept-Encoding", "identity")) &&
-           add_vary(response, exchange) && cors_add_headers(response, exchange) &&
-           (closes ? add_header(response, "Connection", "close")
-                   : add_keep_alive(response, exchange));
+            add_header(out, "Accept-Encoding", "identity")) &&
+           add_vary(out, exchange) && cors_add_headers(out, exchange) &&
+           (closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange));
 }
 
 /* Content reader of a body that is not sent. */
@@ -98,14 +98,13 @@ static ssize_t read_nothing(void *context, uint64_t offset, char *data, size_t s
  * even here. The strict HTTP/1.0 mode makes it close the connection instead. */
 static struct MHD_Response *make_length(size_t length)
 {
-    bool is_known = length != ANSWER_LENGTH_UNKNOWN;
-    struct MHD_Response *response = MHD_create_response_from_callback(
+    bool is_known = length != RESPONSE_LENGTH_UNKNOWN;
+    struct MHD_Response *out = MHD_create_response_from_callback(
         is_known ? length : MHD_SIZE_UNKNOWN, 1, read_nothing, NULL, NULL);
-    if (response == NULL || is_known ||
-        MHD_set_response_options(response, MHD_RF_HTTP_1_0_COMPATIBLE_STRICT, MHD_RO_END) ==
-            MHD_YES)
-        return response;
-    MHD_destroy_response(response);
+    if (out == NULL || is_known ||
+        MHD_set_response_options(out, MHD_RF_HTTP_1_0_COMPATIBLE_STRICT, MHD_RO_END) == MHD_YES)
+        return out;
+    MHD_destroy_response(out);
     return NULL;
 }
 
@@ -119,22 +118,22 @@ static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_
 
 static struct MHD_Response *make_body(struct exchange *exchange)
 {
-    const struct answer *answer = &exchange->answer;
-    if (answer->streams)
+    const struct response *response = &exchange->response;
+    if (response->streams)
         return MHD_create_response_from_callback(MHD_SIZE_UNKNOWN, STREAM_BLOCK_BYTES, read_stream,
                                                  exchange, NULL);
-    if (answer->is_length_only)
-        return make_length(answer->length);
-    struct varve_slice body = answer_bytes(answer);
+    if (response->is_length_only)
+        return make_length(response->length);
+    struct varve_slice body = response_bytes(response);
     return MHD_create_response_from_buffer(body.size, (void *)(uintptr_t)body.data,
                                            MHD_RESPMEM_PERSISTENT);
 }
 
 struct MHD_Response *response_make(struct exchange *exchange)
 {
-    struct MHD_Response *response = make_body(exchange);
-    if (response == NULL || add_headers(response, exchange))
-        return response;
-    MHD_destroy_response(response);
+    struct MHD_Response *out = make_body(exchange);
+    if (out == NULL || add_headers(out, exchange))
+        return out;
+    MHD_destroy_response(out);
     return NULL;
 }

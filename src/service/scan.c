@@ -176,12 +176,12 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     struct varve_slice key = varve_iterator_key(scan->iterator);
     struct varve_slice value = varve_iterator_value(scan->iterator);
     struct json_stamp stamp = stamp_of(scan->iterator);
-    size_t bytes_max = json_answer_item_bytes_max(
+    size_t bytes_max = json_response_item_bytes_max(
         key, range->keys_only ? (struct varve_slice){0} : value, range->encoding);
     enum varve_status status = VARVE_OK;
     if (!scan->in_item && bytes_max <= room) {
-        status = range->keys_only ? json_answer_key(out, key, value.size, stamp)
-                                  : json_answer_item(out, key, value, range->encoding, stamp);
+        status = range->keys_only ? json_response_key(out, key, value.size, stamp)
+                                  : json_response_item(out, key, value, range->encoding, stamp);
     } else if (!scan->in_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
         *ret_full = true;
     } else if (room < JSON_ITEM_PART_BYTES_MIN) {
@@ -216,8 +216,8 @@ static enum varve_status end_stream(const struct scan *scan, bool has_more, stru
     struct buf cursor = {0};
     enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
     if (status == VARVE_OK)
-        status = json_answer_stream_end(out, scan->count, scan->revision, buf_slice(&cursor),
-                                        varve_iterator_skipped(scan->iterator));
+        status = json_response_stream_end(out, scan->count, scan->revision, buf_slice(&cursor),
+                                          varve_iterator_skipped(scan->iterator));
     if (status == VARVE_OK)
         status = buf_append_byte(out, '\n');
     buf_deinit(&cursor);

@@ -16,7 +16,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/json_answer.h"
+#include "service/json_response.h"
 #include "service/problem.h"
 #include "service/range_query.h"
 

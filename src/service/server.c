@@ -50,7 +50,7 @@
 
 struct server {
     struct service service;
-    struct journal *journal;              /* borrowed */
+    struct logger *logger;                /* borrowed */
     const struct reload_sources *sources; /* borrowed */
     int signal_fd;
     int opened_fd;        /* signals that the store is open or that opening failed */
@@ -123,11 +123,11 @@ static void divide_files(struct server *server)
     service->connection_files = shares.connections;
     server->options.open_tables_max = shares.tables;
     if (served < config->max_connections || shares.tables < config->engine.open_tables_max)
-        journal_print(service->journal, VARVE_LOG_WARNING,
-                      "the process may open only %zu files (ulimit -n), so that it serves %zu "
-                      "connections instead of %zu, and keeps %zu tables open instead of %zu",
-                      files, served, config->max_connections, shares.tables,
-                      config->engine.open_tables_max);
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "the process may open only %zu files (ulimit -n), so that it serves %zu "
+                     "connections instead of %zu, and keeps %zu tables open instead of %zu",
+                     files, served, config->max_connections, shares.tables,
+                     config->engine.open_tables_max);
 }
 
 /* Returns how much memory the process may use, according to the machine and its control groups. */
@@ -143,12 +143,12 @@ static void divide_memory(struct server *server)
     struct varve_options *options = &server->options;
     const uint64_t limit = server->service.memory_limit;
     if (memory_shares_fit(limit, options))
-        journal_print(server->journal, VARVE_LOG_WARNING,
-                      "the process may use %llu MiB of memory, so the store uses %zu MiB at most, "
-                      "with a cache of %zu MiB and memtables of %zu MiB; set memory_budget to "
-                      "change that",
-                      (unsigned long long)(limit >> 20), options->memory_budget_bytes >> 20,
-                      options->block_cache_bytes >> 20, options->memtable_bytes >> 20);
+        logger_print(server->logger, VARVE_LOG_WARNING,
+                     "the process may use %llu MiB of memory, so the store uses %zu MiB at most, "
+                     "with a cache of %zu MiB and memtables of %zu MiB; set memory_budget to "
+                     "change that",
+                     (unsigned long long)(limit >> 20), options->memory_budget_bytes >> 20,
+                     options->block_cache_bytes >> 20, options->memtable_bytes >> 20);
 }
 
 /* Returns the next pending signal; 0: there is none. */
@@ -230,8 +230,8 @@ static void *open_store(void *context)
 
 static enum varve_status start_opener(struct server *server, struct varve_error *ret_error)
 {
-    server->options.log = journal_log;
-    server->options.log_context = (void *)(uintptr_t)server->service.journal;
+    server->options.log = logger_log;
+    server->options.log_context = (void *)(uintptr_t)server->service.logger;
     int error = pthread_create(&server->opener, NULL, open_store, server);
     if (error != 0)
         return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "cannot start a thread: %s",
@@ -255,21 +255,21 @@ static void report_access(const struct server *server, const char *address, bool
     const struct service *service = &server->service;
     const struct settings *settings = service->mu.settings;
     if (is_exposed && settings->tokens == NULL)
-        journal_print(service->journal, VARVE_LOG_WARNING,
-                      "insecure: everyone who can reach %s can read and write everything", address);
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "insecure: everyone who can reach %s can read and write everything", address);
     if (settings->config.insecure && settings->tokens == NULL &&
         settings->config.server_names[0] == '\0')
-        journal_print(service->journal, VARVE_LOG_WARNING,
-                      "insecure: requests for any host are served, so a web page that points a "
-                      "name of its own at %s (DNS rebinding) can read and write everything; set "
-                      "server_names to prevent that",
-                      address);
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "insecure: requests for any host are served, so a web page that points a "
+                     "name of its own at %s (DNS rebinding) can read and write everything; set "
+                     "server_names to prevent that",
+                     address);
     if (is_exposed && settings->tls == NULL)
-        journal_print(service->journal, VARVE_LOG_WARNING,
-                      "insecure: without TLS, others on the network can read and change the data "
-                      "of connections to %s",
-                      address);
-    reload_report_files(service->journal, settings);
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "insecure: without TLS, others on the network can read and change the data "
+                     "of connections to %s",
+                     address);
+    reload_report_files(service->logger, settings);
 }
 
 /* Returns the prefix that makes `path` absolute; empty if it already is. Otherwise the log would
@@ -312,11 +312,11 @@ static enum varve_status start(struct server *server, struct varve_error *ret_er
     uint64_t watchdog_us = 0;
     if (sd_watchdog_enabled(0, &watchdog_us) > 0)
         server->watchdog_ms = watchdog_us / 1000;
-    journal_print(server->service.journal, VARVE_LOG_INFO,
-                  "varved %s listens on %s%s, %zu event loops, data in %s%s", varve_version(),
-                  address, server->service.mu.settings->tls != NULL ? " with TLS" : "",
-                  server->service.loop_count, working_dir(data_dir, dir), data_dir);
-    reload_report_overridden(server->journal, server->service.config);
+    logger_print(server->service.logger, VARVE_LOG_INFO,
+                 "varved %s listens on %s%s, %zu event loops, data in %s%s", varve_version(),
+                 address, server->service.mu.settings->tls != NULL ? " with TLS" : "",
+                 server->service.loop_count, working_dir(data_dir, dir), data_dir);
+    reload_report_overridden(server->logger, server->service.config);
     report_access(server, address, is_exposed);
     return VARVE_OK;
 }
@@ -352,7 +352,7 @@ static enum varve_status end_opening(struct server *server)
     if (server->open_status != VARVE_OK)
         return server->open_status;
     atomic_store_explicit(&server->service.state, SERVICE_READY, memory_order_release);
-    journal_print(server->service.journal, VARVE_LOG_INFO, "the store is open");
+    logger_print(server->service.logger, VARVE_LOG_INFO, "the store is open");
     backup_folder_open(&server->service);
     sd_notify(0, "READY=1\nSTATUS=serving");
     return VARVE_OK;
@@ -361,11 +361,11 @@ static enum varve_status end_opening(struct server *server)
 static void reload(struct server *server)
 {
     bool is_ready = service_state(&server->service) == SERVICE_READY;
-    journal_print(server->journal, VARVE_LOG_INFO, "SIGHUP: reloading the configuration");
+    logger_print(server->logger, VARVE_LOG_INFO, "SIGHUP: reloading the configuration");
     if (is_ready)
         sd_notifyf(0, "RELOADING=1\nMONOTONIC_USEC=%llu\nSTATUS=reloading",
                    (unsigned long long)event_loop_clock_us());
-    reload_run(&server->service, server->sources, server->journal);
+    reload_run(&server->service, server->sources, server->logger);
     if (is_ready)
         sd_notify(0, "READY=1\nSTATUS=serving");
 }
@@ -378,8 +378,8 @@ static bool handle_signal(struct server *server)
         reload(server);
     if (number != SIGTERM && number != SIGINT)
         return false;
-    journal_print(server->journal, VARVE_LOG_INFO, "%s: shutting down",
-                  number == SIGTERM ? "SIGTERM" : "SIGINT");
+    logger_print(server->logger, VARVE_LOG_INFO, "%s: shutting down",
+                 number == SIGTERM ? "SIGTERM" : "SIGINT");
     return true;
 }
 
@@ -388,7 +388,7 @@ static bool handle_signal(struct server *server)
 static struct stop_limit *open_limit_begin(struct server *server)
 {
     uint64_t limit_ms = server->service.mu.settings->config.drain_timeout_ms;
-    return stop_limit_begin(server->journal, "opened", limit_ms, SERVER_EXIT_OK);
+    return stop_limit_begin(server->logger, "opened", limit_ms, SERVER_EXIT_OK);
 }
 
 /* Returns when the server has to stop, or if the store could not be opened. */
@@ -449,7 +449,7 @@ static enum varve_status stop(struct server *server)
     if (service->mu.settings != NULL)
         timeout_ms = service->mu.settings->config.drain_timeout_ms;
     struct stop_limit *limit =
-        stop_limit_begin(server->journal, "closed", timeout_ms + CLOSE_MS_MAX, SERVER_EXIT_FAILURE);
+        stop_limit_begin(server->logger, "closed", timeout_ms + CLOSE_MS_MAX, SERVER_EXIT_FAILURE);
     for (size_t i = 0; i < server->loops_started; i++)
         event_loop_drain(service->loops[i], now_ms + timeout_ms / 2, now_ms + timeout_ms);
     command_loops_drain(service, now_ms + timeout_ms / 2, now_ms + timeout_ms);
@@ -480,7 +480,7 @@ static enum varve_status stop(struct server *server)
     return status;
 }
 
-static enum server_exit report_failure(const struct journal *journal, const char *what,
+static enum server_exit report_failure(const struct logger *logger, const char *what,
                                        const struct varve_error *error)
 {
     char place[sizeof error->path + 64] = "";
@@ -489,8 +489,8 @@ static enum server_exit report_failure(const struct journal *journal, const char
                  (unsigned long long)error->offset);
     else if (error->path[0] != '\0')
         snprintf(place, sizeof place, " (%s)", error->path);
-    journal_print(journal, VARVE_LOG_ERROR, "%s: %s%s", what,
-                  error->text[0] != '\0' ? error->text : varve_status_text(error->status), place);
+    logger_print(logger, VARVE_LOG_ERROR, "%s: %s%s", what,
+                 error->text[0] != '\0' ? error->text : varve_status_text(error->status), place);
     switch (error->status) {
     case VARVE_LOCKED:
         return SERVER_EXIT_LOCKED;
@@ -505,7 +505,7 @@ static enum server_exit report_failure(const struct journal *journal, const char
 }
 
 enum server_exit server_run(const struct service_config *config,
-                            const struct reload_sources *sources, struct journal *journal)
+                            const struct reload_sources *sources, struct logger *logger)
 {
     struct server *server = calloc(1, sizeof *server);
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -515,8 +515,8 @@ enum server_exit server_run(const struct service_config *config,
     server->opened_fd = -1;
     mutex_init(&server->service.mu.lock);
     server->service.config = config;
-    server->service.journal = journal;
-    server->journal = journal;
+    server->service.logger = logger;
+    server->logger = logger;
     server->sources = sources;
     server->service.started_at = time(NULL);
     server->open_error.offset = STATUS_NO_OFFSET;
@@ -525,22 +525,22 @@ enum server_exit server_run(const struct service_config *config,
     if (getrandom(&server->service.random, sizeof server->service.random, 0) < 0)
         server->service.random = event_loop_clock_us();
     if (start(server, &error) != VARVE_OK) {
-        result = report_failure(journal, "cannot start", &error);
+        result = report_failure(logger, "cannot start", &error);
     } else if (wait_for_end(server) != VARVE_OK) {
         server->open_error.status = server->open_status;
-        result = report_failure(journal, "cannot open the store", &server->open_error);
-        ownership_report(journal, config->data_dir);
+        result = report_failure(logger, "cannot open the store", &server->open_error);
+        ownership_report(logger, config->data_dir);
     } else {
         drain(server);
     }
     enum varve_status closed = stop(server);
     if (closed != VARVE_OK) {
-        journal_print(journal, VARVE_LOG_ERROR, "the store did not close cleanly: %s",
-                      varve_status_text(closed));
+        logger_print(logger, VARVE_LOG_ERROR, "the store did not close cleanly: %s",
+                     varve_status_text(closed));
         result = SERVER_EXIT_FAILURE;
     }
     if (result == SERVER_EXIT_OK)
-        journal_print(journal, VARVE_LOG_INFO, "stopped");
+        logger_print(logger, VARVE_LOG_INFO, "stopped");
     free(server);
     return result;
 }

@@ -7,7 +7,7 @@
 
 #include "base/status.h"
 #include "service/config.h"
-#include "service/journal.h"
+#include "service/logger.h"
 #include "service/reload.h"
 
 /* The exit status of varved. */
@@ -23,6 +23,6 @@ enum server_exit {
  * SIGPIPE and SIGXFSZ for the whole process, so call it from the main thread, before other threads
  * start. */
 enum server_exit server_run(const struct service_config *config,
-                            const struct reload_sources *sources, struct journal *journal);
+                            const struct reload_sources *sources, struct logger *logger);
 
 #endif

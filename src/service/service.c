@@ -20,7 +20,7 @@ void service_set_settings(struct service *service, struct settings *settings)
         &service->body_bytes_max,
         memory_shares_in_flight(limit, config->bodies_in_flight_bytes, config->max_body_bytes),
         memory_order_relaxed);
-    atomic_store_explicit(&service->answer_bytes_max,
+    atomic_store_explicit(&service->response_bytes_max,
                           memory_shares_in_flight(limit, config->responses_in_flight_bytes, 0),
                           memory_order_relaxed);
     settings_unref(old);
@@ -69,20 +69,20 @@ void service_release_body(struct service *service, size_t size)
     atomic_fetch_sub_explicit(&service->body_bytes, size, memory_order_relaxed);
 }
 
-bool service_reserve_answer(struct service *service, size_t held, size_t size)
+bool service_reserve_response(struct service *service, size_t held, size_t size)
 {
-    size_t limit = atomic_load_explicit(&service->answer_bytes_max, memory_order_relaxed);
-    size_t before = atomic_fetch_add_explicit(&service->answer_bytes, size, memory_order_relaxed);
+    size_t limit = atomic_load_explicit(&service->response_bytes_max, memory_order_relaxed);
+    size_t before = atomic_fetch_add_explicit(&service->response_bytes, size, memory_order_relaxed);
     if (before == held || (size <= limit && before <= limit - size))
         return true;
-    atomic_fetch_sub_explicit(&service->answer_bytes, size, memory_order_relaxed);
-    atomic_fetch_add_explicit(&service->answers_refused, 1, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
+    atomic_fetch_add_explicit(&service->responses_refused, 1, memory_order_relaxed);
     return false;
 }
 
-void service_release_answer(struct service *service, size_t size)
+void service_release_response(struct service *service, size_t size)
 {
-    atomic_fetch_sub_explicit(&service->answer_bytes, size, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
 }
 
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit)

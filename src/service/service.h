@@ -15,7 +15,7 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config.h"
-#include "service/journal.h"
+#include "service/logger.h"
 
 struct command_loop;
 struct event_loop;
@@ -31,7 +31,7 @@ enum service_state {
 
 struct service {
     const struct service_config *config; /* borrowed: the configuration at the start */
-    const struct journal *journal;       /* borrowed */
+    const struct logger *logger;         /* borrowed */
     struct event_loop **loops;           /* complete before an event loop runs */
     size_t loop_count;
     struct command_loop **command_loops; /* of resp_listen; complete before a loop runs */
@@ -65,14 +65,14 @@ struct service {
 
     uint64_t memory_limit; /* of the process; 0: unknown; must be set before the settings */
 
-    _Atomic size_t connections;       /* open connections of all event loops */
-    _Atomic size_t scans;             /* running counts, and pages that take long */
-    _Atomic size_t streams;           /* running streams */
-    _Atomic size_t body_bytes;        /* bytes reserved for request bodies */
-    _Atomic size_t body_bytes_max;    /* from the current settings */
-    _Atomic size_t answer_bytes;      /* bytes reserved for large responses */
-    _Atomic size_t answer_bytes_max;  /* from the current settings */
-    _Atomic uint64_t answers_refused; /* because their memory budget was used up */
+    _Atomic size_t connections;         /* open connections of all event loops */
+    _Atomic size_t scans;               /* running counts, and pages that take long */
+    _Atomic size_t streams;             /* running streams */
+    _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
+    _Atomic size_t body_bytes_max;      /* from the current settings */
+    _Atomic size_t response_bytes;      /* bytes reserved for large responses */
+    _Atomic size_t response_bytes_max;  /* from the current settings */
+    _Atomic uint64_t responses_refused; /* because their memory budget was used up */
 };
 
 /* Replaces the current settings. Takes ownership of the reference. */
@@ -101,8 +101,8 @@ void service_release_body(struct service *service, size_t size);
 
 /* The memory budget for responses. `size` is reserved in addition to `held`, which the response
  * already has. A response always gets its memory if no other one uses the budget. Thread safe. */
-bool service_reserve_answer(struct service *service, size_t held, size_t size);
-void service_release_answer(struct service *service, size_t size);
+bool service_reserve_response(struct service *service, size_t held, size_t size);
+void service_release_response(struct service *service, size_t size);
 
 /* Registers another scan or stream. Returns false if `limit` of them are running already. */
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit);

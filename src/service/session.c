@@ -91,7 +91,7 @@ void session_walk_end(struct session_walk *walk)
 void session_free(struct session *session)
 {
     service_release_body(session->host->service, session->in_reserved);
-    service_release_answer(session->host->service, session->out_reserved);
+    service_release_response(session->host->service, session->out_reserved);
     transport_deinit(&session->transport);
     session_queue_clear(session);
     session_walk_end(&session->walk);
@@ -218,10 +218,10 @@ enum varve_status session_receive(struct session *session)
 bool session_reserve_reply(struct session *session, size_t size)
 {
     size_t total = session->reply.out.size - session->out_at + size;
-    if (total <= LIMIT_FREE_ANSWER_BYTES || total <= session->out_reserved)
+    if (total <= LIMIT_FREE_RESPONSE_BYTES || total <= session->out_reserved)
         return true;
-    size_t more = total - session->out_reserved + LIMIT_FREE_ANSWER_BYTES;
-    if (!service_reserve_answer(session->host->service, session->out_reserved, more))
+    size_t more = total - session->out_reserved + LIMIT_FREE_RESPONSE_BYTES;
+    if (!service_reserve_response(session->host->service, session->out_reserved, more))
         return false;
     session->out_reserved += more;
     return true;
@@ -230,8 +230,8 @@ bool session_reserve_reply(struct session *session, size_t size)
 bool session_has_reply_room(struct session *session)
 {
     size_t waiting = session->reply.out.size - session->out_at;
-    return waiting < LIMIT_FREE_ANSWER_BYTES ||
-           (waiting < LIMIT_BATCH_ANSWER_BYTES && session_reserve_reply(session, 0));
+    return waiting < LIMIT_FREE_RESPONSE_BYTES ||
+           (waiting < LIMIT_BATCH_RESPONSE_BYTES && session_reserve_reply(session, 0));
 }
 
 static void forget_sent(struct session *session)
@@ -240,9 +240,9 @@ static void forget_sent(struct session *session)
     out->size = 0;
     session->out_at = 0;
     session->run_out = 0;
-    if (out->capacity > LIMIT_FREE_ANSWER_BYTES)
+    if (out->capacity > LIMIT_FREE_RESPONSE_BYTES)
         buf_deinit(out);
-    service_release_answer(session->host->service, session->out_reserved);
+    service_release_response(session->host->service, session->out_reserved);
     session->out_reserved = 0;
 }
 
@@ -250,7 +250,7 @@ static void forget_sent(struct session *session)
 static void pack_replies(struct session *session)
 {
     struct buf *out = &session->reply.out;
-    if (session->is_joined || session->out_at < LIMIT_FREE_ANSWER_BYTES ||
+    if (session->is_joined || session->out_at < LIMIT_FREE_RESPONSE_BYTES ||
         session->out_at < out->size / 2)
         return;
     out->size -= session->out_at;

@@ -9,14 +9,14 @@
 #include "service/tokens.h"
 #include "json/json_writer.h"
 
-static enum exchange_step answer_set(struct exchange *exchange, enum varve_status status)
+static enum exchange_step respond_set(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (buf_append_slice(&exchange->answer.body, varve_slice_str("{\"status\":\"ok\"}")) !=
+    if (buf_append_slice(&exchange->response.body, varve_slice_str("{\"status\":\"ok\"}")) !=
         VARVE_OK)
         return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
-    return exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
 /* On failure the problem is set. */
@@ -35,7 +35,7 @@ static enum varve_status make_set(struct exchange *exchange)
 
 static enum exchange_step commit_set(struct exchange *exchange, enum varve_status made)
 {
-    return made == VARVE_OK ? exchange_commit(exchange, answer_set) : exchange_refuse(exchange);
+    return made == VARVE_OK ? exchange_commit(exchange, respond_set) : exchange_refuse(exchange);
 }
 
 static void run_make_set(struct thread_job *job)
@@ -57,7 +57,7 @@ static enum varve_status write_value(struct exchange *exchange, struct varve_sli
     if (!utf8_is_text(value))
         return problem_set(&exchange->problem, PROBLEM_NOT_ACCEPTABLE,
                            "the value is not text; /kv?key= returns its bytes");
-    json_writer_init(&writer, &exchange->answer.body);
+    json_writer_init(&writer, &exchange->response.body);
     json_write_object_begin(&writer);
     json_write_name(&writer, "value");
     json_write_string(&writer, value);
@@ -74,11 +74,11 @@ static void run_get(struct thread_job *job)
     enum varve_status status = varve_get(exchange->db, key->value, NULL, &value);
     if (status != VARVE_OK)
         (void)exchange_fail(exchange, status);
-    else if (exchange_reserve_answer(exchange, value.data.size) != VARVE_OK ||
+    else if (exchange_reserve_response(exchange, value.data.size) != VARVE_OK ||
              write_value(exchange, value.data) != VARVE_OK)
         (void)exchange_refuse(exchange);
     else
-        (void)exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+        (void)exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
     varve_value_release(&value);
     exchange_job_done(exchange, VARVE_OK);
 }

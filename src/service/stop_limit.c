@@ -11,7 +11,7 @@
 #define LOG_PATIENCE_MS 1000
 
 struct stop_limit {
-    const struct journal *journal;
+    const struct logger *logger;
     const char *what;
     uint64_t limit_ms;
     int exit_code;
@@ -34,22 +34,22 @@ static void *wait_for_end(void *context)
     mutex_unlock(&limit->mu.lock);
     if (ended)
         return NULL;
-    journal_print(limit->journal, VARVE_LOG_ERROR,
-                  "the store has not %s within %llu s, and its disk may not respond: varved exits "
-                  "now, and the next start recovers all acknowledged writes from the log",
-                  limit->what, (unsigned long long)limit->limit_ms / 1000);
-    if (limit->journal->writer != NULL)
-        (void)log_writer_settle(limit->journal->writer, LOG_PATIENCE_MS);
+    logger_print(limit->logger, VARVE_LOG_ERROR,
+                 "the store has not %s within %llu s, and its disk may not respond: varved exits "
+                 "now, and the next start recovers all acknowledged writes from the log",
+                 limit->what, (unsigned long long)limit->limit_ms / 1000);
+    if (limit->logger->writer != NULL)
+        (void)log_writer_settle(limit->logger->writer, LOG_PATIENCE_MS);
     _exit(limit->exit_code);
 }
 
-struct stop_limit *stop_limit_begin(const struct journal *journal, const char *what,
+struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
                                     uint64_t limit_ms, int exit_code)
 {
     struct stop_limit *limit = calloc(1, sizeof *limit);
     if (limit != NULL) {
         *limit = (struct stop_limit){
-            .journal = journal, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
+            .logger = logger, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
         mutex_init(&limit->mu.lock);
         cond_init(&limit->mu.wake);
         if (pthread_create(&limit->thread, NULL, wait_for_end, limit) == 0)
@@ -58,8 +58,8 @@ struct stop_limit *stop_limit_begin(const struct journal *journal, const char *w
         mutex_deinit(&limit->mu.lock);
         free(limit);
     }
-    journal_print(journal, VARVE_LOG_WARNING,
-                  "cannot start a thread, so there is no time limit for the shutdown");
+    logger_print(logger, VARVE_LOG_WARNING,
+                 "cannot start a thread, so there is no time limit for the shutdown");
     return NULL;
 }
 

@@ -8,13 +8,13 @@
 
 #include <stdint.h>
 
-#include "service/journal.h"
+#include "service/logger.h"
 
 /* Writes a log line and exits with `exit_code` after `limit_ms`, unless stop_limit_end is called
- * before. `what` is "closed" or "opened", for the log line. `journal` and `what` are borrowed until
+ * before. `what` is "closed" or "opened", for the log line. `logger` and `what` are borrowed until
  * then. Returns NULL and logs that if the thread cannot be created. */
 struct stop_limit;
-struct stop_limit *stop_limit_begin(const struct journal *journal, const char *what,
+struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
                                     uint64_t limit_ms, int exit_code);
 void stop_limit_end(struct stop_limit *limit); /* accepts NULL */
 

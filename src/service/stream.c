@@ -70,14 +70,14 @@ static enum exchange_step finish_first(struct exchange *exchange, enum varve_sta
     }
     turn(exchange);
     meter_add(&exchange->loop->meter.streams_started, 1);
-    exchange->answer.streams = true;
-    return exchange_answer(exchange, HTTP_OK, representation_types[REPRESENTATION_NDJSON]);
+    exchange->response.streams = true;
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_NDJSON]);
 }
 
 enum exchange_step stream_begin(struct exchange *exchange)
 {
     size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
-    if (exchange_reserve_answer(exchange, size) != VARVE_OK)
+    if (exchange_reserve_response(exchange, size) != VARVE_OK)
         return exchange_refuse(exchange);
     return exchange_scan(exchange, run_fill, finish_first);
 }
@@ -99,7 +99,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
     size = size < rest ? size : rest;
     memcpy(buffer, chunk->data + stream->sent, size);
     stream->sent += size;
-    exchange->peer->answer_bytes += size;
+    exchange->peer->response_bytes += size;
     return (ssize_t)size;
 }
 
@@ -110,8 +110,8 @@ void stream_on_filled(struct exchange *exchange)
     take_chunk(exchange, status);
     if (status_failed(status) && scan_cut_reason(exchange->scan) == SCAN_RUNS) {
         scan_cut(exchange->scan, SCAN_FAILED);
-        journal_print(exchange->loop->service->journal, VARVE_LOG_ERROR,
-                      "request %s: the stream is cut off after %llu items: %s", exchange->id.text,
-                      (unsigned long long)exchange->scan->count, varve_status_text(status));
+        logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
+                     "request %s: the stream is cut off after %llu items: %s", exchange->id.text,
+                     (unsigned long long)exchange->scan->count, varve_status_text(status));
     }
 }

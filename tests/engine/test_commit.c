@@ -31,7 +31,7 @@ struct world {
     struct core core;
     struct stall stall;
     struct mutex lock;
-    struct view_slot view;
+    struct read_state_slot read_state;
     struct memtable_pool *pool;
     struct memtable *memtable;
     struct lookup_env lookups;
@@ -95,7 +95,7 @@ static enum varve_status write_frame(struct commit_env *env, const struct commit
 static void publish(struct commit_env *env, const struct commit_group *group)
 {
     struct world *world = world_of(env);
-    uint64_t sequence = atomic_load(&world->view.visible);
+    uint64_t sequence = atomic_load(&world->read_state.visible);
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         struct batch_reader reader = {0};
         struct batch_op op = {0};
@@ -107,7 +107,7 @@ static void publish(struct commit_env *env, const struct commit_group *group)
         must_ok(batch_reader_next(&reader, &op));
         memtable_add(world->memtable, sequence, &op);
     }
-    atomic_store(&world->view.visible, sequence);
+    atomic_store(&world->read_state.visible, sequence);
 }
 
 static bool has_idle_work(struct commit_env *env)
@@ -145,7 +145,7 @@ static void world_open(struct world *world, bool stepped)
 {
     const struct thread_pool_options workers = {.name = "test", .high_priority_workers = 1};
     struct varve_options options;
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
     struct version *version = NULL;
     varve_options_init(&options);
     *world = (struct world){.receiver.deliver = deliver, .crash = crash_env_new(1)};
@@ -159,19 +159,19 @@ static void world_open(struct world *world, bool stepped)
     must_ok(memtable_reserve(world->memtable, 1, first.key.size));
     memtable_add(world->memtable, BASE, &first);
     must_ok(version_new_empty(&version));
-    must_ok(view_new(&view));
-    view_follow(view, NULL, version, world->memtable, NULL);
+    must_ok(read_state_new(&read_state));
+    read_state_follow(read_state, NULL, version, world->memtable, NULL);
     version_unref(version);
-    view_slot_init(&world->view);
-    (void)view_slot_replace(&world->view, view);
-    atomic_store(&world->view.visible, BASE);
+    read_state_slot_init(&world->read_state);
+    (void)read_state_slot_replace(&world->read_state, read_state);
+    atomic_store(&world->read_state.visible, BASE);
     mutex_init(&world->lock);
     stall_init(&world->stall, &world->core, NULL);
-    world->lookups = (struct lookup_env){.core = &world->core, .view = &world->view};
+    world->lookups = (struct lookup_env){.core = &world->core, .read_state = &world->read_state};
     must_ok(block_cache_new(1 << 20, 0, &world->core.memory, &world->lookups.blocks));
     world->env = (struct commit_env){.core = &world->core,
                                      .stall = &world->stall,
-                                     .view = &world->view,
+                                     .read_state = &world->read_state,
                                      .lock = &world->lock,
                                      .observe = observe,
                                      .find_room = find_room,
@@ -187,7 +187,7 @@ static void world_close(struct world *world)
     commit_stop(&world->commit);
     commit_deinit(&world->commit);
     thread_pool_free(world->core.pool);
-    view_slot_deinit(&world->view);
+    read_state_slot_deinit(&world->read_state);
     memtable_unref(world->memtable);
     memtable_pool_free(world->pool);
     block_cache_free(world->lookups.blocks);
@@ -276,7 +276,7 @@ START_TEST(group_commit)
     ck_assert_uint_eq(world->locked_reads, cases[_i].flushes == 100);
     ck_assert_uint_lt(world->reads, 10);
     if (cases[_i].write != VARVE_OK)
-        ck_assert_uint_eq(atomic_load(&world->view.visible), BASE);
+        ck_assert_uint_eq(atomic_load(&world->read_state.visible), BASE);
     world_close(world);
     free(world);
 }
@@ -368,7 +368,7 @@ START_TEST(callers_become_leaders_in_turn)
         committed += writers[i].committed;
     }
     ck_assert_uint_gt(committed, 0);
-    ck_assert_uint_eq(atomic_load(&world->view.visible), BASE + committed);
+    ck_assert_uint_eq(atomic_load(&world->read_state.visible), BASE + committed);
     world_close(world);
     free(world);
 }

@@ -35,7 +35,7 @@ static void parts_init(struct parts *p)
 {
     struct varve_options options;
     struct memtable *memtable = NULL;
-    struct view *view = NULL;
+    struct read_state *read_state = NULL;
     rig_options(&options);
     *p = (struct parts){.crash = crash_env_new(1)};
     must_ok(core_init(&p->core, RIG_STORE, &options, crash_env_env(p->crash), true, NULL));
@@ -52,10 +52,10 @@ static void parts_init(struct parts *p)
     manifest->mu.broken = true; /* there is no manifest file yet; the first edit creates one */
     must_ok(memtable_pool_new(1 << 16, 0, 1 << 10, &p->core.memory, &p->memtables));
     must_ok(memtable_new(p->memtables, 1, version_expected(manifest->mu.state.version), &memtable));
-    must_ok(view_new(&view));
-    view_follow(view, NULL, manifest->mu.state.version, memtable, NULL);
+    must_ok(read_state_new(&read_state));
+    read_state_follow(read_state, NULL, manifest->mu.state.version, memtable, NULL);
     memtable_unref(memtable);
-    version_set_begin(&p->versions, view, 100);
+    version_set_begin(&p->versions, read_state, 100);
 }
 
 static void parts_deinit(struct parts *p)

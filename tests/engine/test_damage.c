@@ -470,10 +470,10 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
     for (unsigned i = 0; i < commits; i++)
         rig_put(db, "key", value, VARVE_SYNC_OFF);
     must_ok(varve_flush(db, true));
-    struct view *view = view_slot_acquire(&db->versions.view, &sequence);
-    const struct table *table = view->version->levels[0].runs[0].tables[0];
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    const struct table *table = read_state->version->levels[0].runs[0].tables[0];
     must_ok(filename_path(ret_path, tmpdir_path(dir, name), FILE_TABLE, table->meta.file_id));
-    view_unref(view);
+    read_state_unref(read_state);
     must_ok(varve_close(db));
 }
 
@@ -538,8 +538,8 @@ static void damage_file(struct varve_db *db, struct prng *prng)
 {
     char path[FILENAME_BYTES_MAX];
     uint64_t sequence = 0;
-    struct view *view = view_slot_acquire(&db->versions.view, &sequence);
-    const struct level *level = &view->version->levels[prng_chance(prng, 50) ? 0 : 6];
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    const struct level *level = &read_state->version->levels[prng_chance(prng, 50) ? 0 : 6];
     if (level->run_count > 0) {
         const struct manifest_table *meta = &level->runs[0].tables[0]->meta;
         must_ok(filename_path(path, db->core.dir, FILE_TABLE, meta->file_id));
@@ -549,7 +549,7 @@ static void damage_file(struct varve_db *db, struct prng *prng)
         must(fputc((int)prng_below(prng, 256), file) != EOF);
         must(fclose(file) == 0);
     }
-    view_unref(view);
+    read_state_unref(read_state);
 }
 
 static void expect_writer(const struct writer *writer)
@@ -587,7 +587,8 @@ START_TEST(test_damage_under_load)
     }
     for (uint64_t done = 0; done < WRITERS * WRITER_WRITES * 3 / 4;) {
         uint64_t before = done;
-        for (; done < before + WRITER_WRITES / 4; done = atomic_load(&db->versions.view.visible))
+        for (; done < before + WRITER_WRITES / 4;
+             done = atomic_load(&db->versions.read_state.visible))
             sleep_us(100);
         damage_file(db, &prng);
     }

@@ -145,7 +145,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
 
 static const struct version *version_now(const struct world *world)
 {
-    return world->db->versions.view.rw.view->version;
+    return world->db->versions.read_state.rw.read_state->version;
 }
 
 /* The sum of the statistics of all tables, from the manifest and from the tables themselves. */

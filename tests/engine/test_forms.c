@@ -89,12 +89,12 @@ static double filter_bits(struct fixture *f, const struct manifest_table *meta)
 static void expect_form(struct fixture *f, size_t level, enum compression compression, double bits)
 {
     uint64_t sequence = 0, tables = 0;
-    struct view *view = view_slot_acquire(&f->db->versions.view, &sequence);
+    struct read_state *read_state = read_state_slot_acquire(&f->db->versions.read_state, &sequence);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; r < view->version->levels[l].run_count; r++)
-            for (size_t t = 0; t < view->version->levels[l].runs[r].table_count; t++) {
+        for (size_t r = 0; r < read_state->version->levels[l].run_count; r++)
+            for (size_t t = 0; t < read_state->version->levels[l].runs[r].table_count; t++) {
                 const struct manifest_table *meta =
-                    &view->version->levels[l].runs[r].tables[t]->meta;
+                    &read_state->version->levels[l].runs[r].tables[t]->meta;
                 bool shrunk = meta->file_bytes < meta->entry_count * 100;
                 ck_assert_uint_eq(l, level);
                 ck_assert_int_eq(meta->compression, compression);
@@ -102,7 +102,7 @@ static void expect_form(struct fixture *f, size_t level, enum compression compre
                 ck_assert_double_eq_tol(filter_bits(f, meta), bits, 1.9);
                 tables++;
             }
-    view_unref(view);
+    read_state_unref(read_state);
     ck_assert_uint_gt(tables, 0);
 }
 

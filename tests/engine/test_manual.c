@@ -58,8 +58,8 @@ static struct varve_stats stats_of(struct varve_db *db)
 static size_t tables_above(struct varve_db *db, char letter)
 {
     uint64_t sequence = 0;
-    struct view *view = view_slot_acquire(&db->versions.view, &sequence);
-    const struct version *version = view->version;
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    const struct version *version = read_state->version;
     size_t deepest = VARVE_LEVELS_MAX - 1, count = 0;
     char first[2] = {letter, 0}, end[2] = {(char)(letter + 1), 0};
     while (deepest > 0 && version->levels[deepest].run_count == 0)
@@ -73,7 +73,7 @@ static size_t tables_above(struct varve_db *db, char letter)
                 count += varve_slice_compare(largest, varve_slice_str(first)) >= 0 &&
                          varve_slice_compare(smallest, varve_slice_str(end)) < 0;
             }
-    view_unref(view);
+    read_state_unref(read_state);
     return count;
 }
 

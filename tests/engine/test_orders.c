@@ -188,13 +188,13 @@ static void step_release(struct world *world)
 static void step_merge(struct world *world)
 {
     struct varve_db *db = world->db;
-    const struct version *before = db->versions.view.rw.view->version;
+    const struct version *before = db->versions.read_state.rw.read_state->version;
     size_t memtable_bytes = db->core.options.memtable_bytes;
     if (world->style->compaction == VARVE_COMPACTION_LEVELED) {
         db->core.options.memtable_bytes = 1;
         background_schedule_compaction(&db->background);
     }
-    while (db_step(db) && db->versions.view.rw.view->version == before)
+    while (db_step(db) && db->versions.read_state.rw.read_state->version == before)
         ;
     db->core.options.memtable_bytes = memtable_bytes;
 }
@@ -350,7 +350,7 @@ static void shape_entries(const struct world *world, struct entry_iterator *it, 
 static uint64_t world_shape(const struct world *world, struct buf *shape)
 {
     struct varve_db *db = world->db;
-    const struct view *view = db->versions.view.rw.view;
+    const struct read_state *read_state = db->versions.read_state.rw.read_state;
     struct entry_iterator *it = NULL;
 
     buf_clear(shape);
@@ -359,14 +359,15 @@ static uint64_t world_shape(const struct world *world, struct buf *shape)
         shape_number(shape, world->now.time_ms - world->held[i].time_ms);
     bool looks = db->background.mu.compactions[0].state != COMPACTION_SLOT_IDLE;
     shape_number(shape, db->background.mu.flush.queued * 2u + looks);
-    shape_number(shape, view->waiting_count);
-    for (size_t i = 0; i <= view->waiting_count; i++) {
-        must_ok(memtable_iterator_new(i == 0 ? view->active : view->waiting[i - 1], &it));
+    shape_number(shape, read_state->waiting_count);
+    for (size_t i = 0; i <= read_state->waiting_count; i++) {
+        must_ok(
+            memtable_iterator_new(i == 0 ? read_state->active : read_state->waiting[i - 1], &it));
         shape_entries(world, it, shape);
     }
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; r < view->version->levels[l].run_count; r++) {
-            const struct run *run = &view->version->levels[l].runs[r];
+        for (size_t r = 0; r < read_state->version->levels[l].run_count; r++) {
+            const struct run *run = &read_state->version->levels[l].runs[r];
             shape_number(shape, l);
             for (size_t t = 0; t < run->table_count; t++)
                 shape_number(shape, run->tables[t]->meta.entry_count);

@@ -200,7 +200,7 @@ START_TEST(frames_after_the_sealed_end_are_rejected)
     fixture_init(&f);
     uint64_t id = active_segment(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
-    uint64_t sequence = atomic_load(&f.db->versions.view.visible);
+    uint64_t sequence = atomic_load(&f.db->versions.read_state.visible);
     shut(&f);
     id = id + 1; /* the flush of the close has rotated the WAL */
     must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST));

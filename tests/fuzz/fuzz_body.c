@@ -7,9 +7,9 @@
 #include <jansson.h>
 #include <varve/options.h>
 
-#include "answers.h"
 #include "fuzz.h"
 #include "must.h"
+#include "responses.h"
 #include "service/batch_body.h"
 #include "service/json_body.h"
 #include "service/json_reader.h"
@@ -88,7 +88,7 @@ static void try_put(struct varve_slice body)
     enum varve_status status = json_body_parse_put(body, VALUE_BYTES_MAX, &value, &ttl, &problem);
     must(status != VARVE_OK || value.size <= VALUE_BYTES_MAX);
     buf_deinit(&value);
-    answer_check(status, &problem);
+    response_check(status, &problem);
 }
 
 static void try_backup(struct varve_slice body)
@@ -99,7 +99,7 @@ static void try_backup(struct varve_slice body)
     enum varve_status status = json_body_parse_backup(body, name, &salvage, &problem);
     if (status == VARVE_OK)
         must(name[0] != 0 && name[0] != '.' && strchr(name, '/') == NULL);
-    answer_check(status, &problem);
+    response_check(status, &problem);
 }
 
 /* Keys and values must be within the memory of the batch. Copying them lets the sanitizer check
@@ -123,7 +123,7 @@ static void try_batch(struct varve_slice body, enum batch_form form)
     for (size_t i = 0; i < batch.count; i++)
         op_check(&batch.ops[i]);
     batch_ops_deinit(&batch);
-    answer_check(status, &problem);
+    response_check(status, &problem);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

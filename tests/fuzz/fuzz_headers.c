@@ -2,9 +2,9 @@
  * them. */
 #include <string.h>
 
-#include "answers.h"
 #include "fuzz.h"
 #include "must.h"
+#include "responses.h"
 #include "service/access.h"
 #include "service/authority.h"
 #include "service/body_digest.h"
@@ -81,11 +81,11 @@ static void digest_try(const struct fields *fields)
     struct problem problem = {0};
     struct body_digest *digest = NULL;
     enum varve_status status = body_digest_new(fields, &digest, &problem);
-    answer_check(status, &problem);
+    response_check(status, &problem);
     if (digest == NULL)
         return;
     body_digest_add(digest, varve_slice_str("hello"));
-    answer_check(body_digest_check(digest, &problem), &problem);
+    response_check(body_digest_check(digest, &problem), &problem);
     body_digest_free(digest);
 }
 
@@ -103,23 +103,23 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (size_t i = 0; i < count; i++)
         values_try(headers[i].value);
     enum varve_status status = fields_read(headers, count, &fields, &problem);
-    answer_check(status, &problem);
+    response_check(status, &problem);
     if (status != VARVE_OK)
         return 0; /* as the service does */
     for (unsigned use = FIELD_USE_GET; use <= FIELD_USE_POST; use <<= 1)
-        answer_check(fields_check(&fields, (enum field_use)use, "GET", &problem), &problem);
+        response_check(fields_check(&fields, (enum field_use)use, "GET", &problem), &problem);
     status = framing_check(&fields, &framing, &problem);
     must(status != VARVE_OK || !framing.chunked || !framing.has_length);
-    answer_check(status, &problem);
-    answer_check(
+    response_check(status, &problem);
+    response_check(
         accept_choose(&fields, representation_types, REPRESENTATION_COUNT, &choice, &problem),
         &problem);
     must(choice < REPRESENTATION_COUNT);
-    answer_check(content_type_choose(&fields, REPRESENTATION_RAW, &representation, &problem),
-                 &problem);
+    response_check(content_type_choose(&fields, REPRESENTATION_RAW, &representation, &problem),
+                   &problem);
     request_id_choose(&id, &fields, 1, 2);
     must(id.size > 0 && strlen(id.text) == id.size);
-    answer_check(access_identify(tokens(), &fields, &access, &problem), &problem);
+    response_check(access_identify(tokens(), &fields, &access, &problem), &problem);
     digest_try(&fields);
     return 0;
 }

@@ -6,9 +6,9 @@
 
 #include <varve/options.h>
 
-#include "answers.h"
 #include "fuzz.h"
 #include "must.h"
+#include "responses.h"
 #include "service/cursor.h"
 #include "service/range_query.h"
 #include "service/target.h"
@@ -55,7 +55,7 @@ static void try_range(struct target *target, enum range_form form)
         cursor_check(&range);
     }
     range_query_deinit(&range);
-    answer_check(status, &problem);
+    response_check(status, &problem);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -73,9 +73,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         must(target.key.size > 0 && target.key.size <= VARVE_KEY_BYTES_MAX);
     if (status == VARVE_OK && target.kind == TARGET_RANGE)
         try_range(&target, (enum range_form)(data[0] / (METHOD_OTHER + 1) % (RANGE_COUNT + 1)));
-    answer_check(status, &problem);
+    response_check(status, &problem);
     if (status == VARVE_OK)
-        answer_check(target_check_params(&target, known, &problem), &problem);
+        response_check(target_check_params(&target, known, &problem), &problem);
     target_deinit(&target);
     return 0;
 }

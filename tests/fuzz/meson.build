@@ -4,7 +4,7 @@
 fs = import('fs')
 fuzz_inc = include_directories('../unit/format')
 fuzz_deps = [service_dep, format_dep, testlib_dep]
-fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'answers.c', 'fuzz.c',
+fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'responses.c', 'fuzz.c',
   'fix_checksums.c', '../unit/format/small_files.c',
   include_directories: fuzz_inc, dependencies: fuzz_deps)
 foreach name : ['batch', 'block', 'current', 'manifest', 'sstable', 'wal', 'store', 'body',

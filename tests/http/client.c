@@ -20,7 +20,7 @@
 
 #define RECEIVE_BYTES 65536u
 #define HEAD_BYTES_MAX 65536u
-#define ANSWER_TIMEOUT_S 60
+#define RESPONSE_TIMEOUT_S 60
 #define ADDRESS_BYTES_MAX 64u
 
 static void text_reserve(struct text *text, size_t bytes)
@@ -119,7 +119,7 @@ static bool name_is(const char *line, size_t name_bytes, const char *name)
 }
 
 /* Parses a header line. False if it is malformed. */
-static bool parse_header(const char *line, size_t bytes, struct http_answer *answer,
+static bool parse_header(const char *line, size_t bytes, struct http_response *response,
                          uint64_t *length, bool *has_length)
 {
     const char *colon = memchr(line, ':', bytes);
@@ -136,56 +136,56 @@ static bool parse_header(const char *line, size_t bytes, struct http_answer *ans
         return parse_number(value, value_bytes, length);
     }
     if (name_is(line, name_bytes, "X-Varve-Revision"))
-        return parse_number(value, value_bytes, &answer->revision);
+        return parse_number(value, value_bytes, &response->revision);
     if (name_is(line, name_bytes, "Connection"))
-        answer->closes = value_bytes == 5 && strncasecmp(value, "close", 5) == 0;
+        response->closes = value_bytes == 5 && strncasecmp(value, "close", 5) == 0;
     return !name_is(line, name_bytes, "Transfer-Encoding");
 }
 
-enum http_parse http_answer_parse(const char *data, size_t bytes, struct http_answer *ret_answer,
-                                  size_t *ret_bytes)
+enum http_parse http_response_parse(const char *data, size_t bytes,
+                                    struct http_response *ret_response, size_t *ret_bytes)
 {
     const char *end = bytes ? memmem(data, bytes, "\r\n\r\n", 4) : NULL;
     if (!end)
         return bytes > HEAD_BYTES_MAX ? HTTP_MALFORMED : HTTP_MORE;
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     uint64_t status = 0;
     if (end - data < 12 || memcmp(data, "HTTP/1.1 ", 9) != 0 || !parse_number(data + 9, 3, &status))
         return HTTP_MALFORMED;
-    answer.status = (int)status;
+    response.status = (int)status;
     uint64_t length = 0;
     bool has_length = false;
     const char *line = memmem(data, bytes, "\r\n", 2);
     while (line < end) {
         line += 2;
         const char *next = memmem(line, (size_t)(end + 2 - line), "\r\n", 2);
-        if (!parse_header(line, (size_t)(next - line), &answer, &length, &has_length))
+        if (!parse_header(line, (size_t)(next - line), &response, &length, &has_length))
             return HTTP_MALFORMED;
         line = next;
     }
-    bool bodiless = answer.status == 204 || answer.status == 304;
-    if (answer.status < 200 || (!has_length && !bodiless))
+    bool bodiless = response.status == 204 || response.status == 304;
+    if (response.status < 200 || (!has_length && !bodiless))
         return HTTP_MALFORMED;
     size_t head_bytes = (size_t)(end - data) + 4;
-    answer.body = data + head_bytes;
-    answer.body_bytes = bodiless ? 0 : (size_t)length;
-    if (bytes - head_bytes < answer.body_bytes)
+    response.body = data + head_bytes;
+    response.body_bytes = bodiless ? 0 : (size_t)length;
+    if (bytes - head_bytes < response.body_bytes)
         return HTTP_MORE;
-    *ret_answer = answer;
-    *ret_bytes = head_bytes + answer.body_bytes;
+    *ret_response = response;
+    *ret_bytes = head_bytes + response.body_bytes;
     return HTTP_WHOLE;
 }
 
-uint64_t http_answer_revision(const struct http_answer *answer)
+uint64_t http_response_revision(const struct http_response *response)
 {
     static const char member[] = "\"revision\":";
-    if (answer->revision || answer->body_bytes == 0)
-        return answer->revision;
-    const char *at = memmem(answer->body, answer->body_bytes, member, sizeof member - 1);
+    if (response->revision || response->body_bytes == 0)
+        return response->revision;
+    const char *at = memmem(response->body, response->body_bytes, member, sizeof member - 1);
     if (!at)
         return 0;
     at += sizeof member - 1;
-    const char *end = answer->body + answer->body_bytes;
+    const char *end = response->body + response->body_bytes;
     uint64_t number = 0;
     while (at < end && *at == ' ')
         at++;
@@ -225,7 +225,7 @@ int http_connect(const char *address)
 
 int http_client_open(struct http_client *client, const char *address)
 {
-    struct timeval timeout = {.tv_sec = ANSWER_TIMEOUT_S};
+    struct timeval timeout = {.tv_sec = RESPONSE_TIMEOUT_S};
     *client = (struct http_client){.fd = http_connect(address)};
     if (client->fd < 0)
         return -1;
@@ -256,7 +256,7 @@ bool http_client_send(struct http_client *client, const void *data, size_t bytes
     return true;
 }
 
-bool http_client_receive(struct http_client *client, struct http_answer *ret_answer)
+bool http_client_receive(struct http_client *client, struct http_response *ret_response)
 {
     struct text *in = &client->in;
     if (client->in_done) {
@@ -266,7 +266,7 @@ bool http_client_receive(struct http_client *client, struct http_answer *ret_ans
     }
     for (;;) {
         enum http_parse found =
-            http_answer_parse(in->data, in->bytes, ret_answer, &client->in_done);
+            http_response_parse(in->data, in->bytes, ret_response, &client->in_done);
         if (found != HTTP_MORE)
             return found == HTTP_WHOLE;
         text_reserve(in, RECEIVE_BYTES);
@@ -280,12 +280,12 @@ bool http_client_receive(struct http_client *client, struct http_answer *ret_ans
 }
 
 bool http_client_ask(struct http_client *client, const char *method, const char *target,
-                     struct http_answer *ret_answer)
+                     struct http_response *ret_response)
 {
     struct text request = {0};
     text_append_request(&request, method, target, NULL, NULL, 0);
     bool done = http_client_send(client, request.data, request.bytes) &&
-                http_client_receive(client, ret_answer);
+                http_client_receive(client, ret_response);
     text_deinit(&request);
     return done;
 }

@@ -28,7 +28,7 @@ void text_append_base64(struct text *text, const void *data, size_t bytes);
 void text_append_request(struct text *text, const char *method, const char *target,
                          const char *type, const void *body, size_t body_bytes);
 
-struct http_answer {
+struct http_response {
     int status;
     bool closes;       /* the server will close the connection after this response */
     uint64_t revision; /* X-Varve-Revision, or 0 */
@@ -40,11 +40,11 @@ enum http_parse { HTTP_WHOLE, HTTP_MORE, HTTP_MALFORMED };
 
 /* Parses a response at the start of `data`. If it is complete, returns HTTP_WHOLE and sets both
  * out-parameters; `body` is borrowed from `data`. Interim (1xx) responses count as malformed. */
-enum http_parse http_answer_parse(const char *data, size_t bytes, struct http_answer *ret_answer,
-                                  size_t *ret_bytes);
+enum http_parse http_response_parse(const char *data, size_t bytes,
+                                    struct http_response *ret_response, size_t *ret_bytes);
 
 /* The revision in the JSON of a response, or in its header; 0 if there is neither. */
-uint64_t http_answer_revision(const struct http_answer *answer);
+uint64_t http_response_revision(const struct http_response *response);
 
 /* A socket connected to "address:port", with TCP_NODELAY; -1 with errno on failure. */
 int http_connect(const char *address);
@@ -64,11 +64,11 @@ bool http_client_send(struct http_client *client, const void *data, size_t bytes
 
 /* Reads the next response. Its body is borrowed until the next call. False if the connection was
  * closed or the response is not valid HTTP. */
-bool http_client_receive(struct http_client *client, struct http_answer *ret_answer);
+bool http_client_receive(struct http_client *client, struct http_response *ret_response);
 
 /* Sends one request without a body and waits for its response. */
 bool http_client_ask(struct http_client *client, const char *method, const char *target,
-                     struct http_answer *ret_answer);
+                     struct http_response *ret_response);
 
 /* splitmix64: a bijection on 64-bit numbers. With a counter as argument it is a random number
  * generator. */

@@ -53,10 +53,10 @@ static unsigned draw(struct client *client, unsigned below)
     return (unsigned)(client->random % below);
 }
 
-static bool fail(struct client *client, const char *what, const struct http_answer *answer)
+static bool fail(struct client *client, const char *what, const struct http_response *response)
 {
-    fprintf(stderr, "%s: status %d, %.*s\n", what, answer->status, (int)answer->body_bytes,
-            answer->body ? answer->body : "");
+    fprintf(stderr, "%s: status %d, %.*s\n", what, response->status, (int)response->body_bytes,
+            response->body ? response->body : "");
     client->failed = true;
     return false;
 }
@@ -64,19 +64,19 @@ static bool fail(struct client *client, const char *what, const struct http_answ
 static bool read_counter(struct client *client, unsigned counter, struct reading *ret_reading)
 {
     char target[128] = "";
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     snprintf(target, sizeof target, "/kv/%s/%u?raw", client->run->prefix, counter);
-    if (!http_client_ask(&client->http, "GET", target, &answer))
-        return fail(client, "a GET was not answered", &answer);
+    if (!http_client_ask(&client->http, "GET", target, &response))
+        return fail(client, "a GET was not answered", &response);
     *ret_reading = (struct reading){.counter = counter};
-    if (answer.status == 404)
+    if (response.status == 404)
         return true;
     char digits[DIGITS_MAX + 1] = "";
-    if (answer.status != 200 || answer.body_bytes > DIGITS_MAX || answer.revision == 0)
-        return fail(client, "GET", &answer);
-    memcpy(digits, answer.body, answer.body_bytes);
+    if (response.status != 200 || response.body_bytes > DIGITS_MAX || response.revision == 0)
+        return fail(client, "GET", &response);
+    memcpy(digits, response.body, response.body_bytes);
     ret_reading->number = strtoull(digits, NULL, 10);
-    ret_reading->revision = answer.revision;
+    ret_reading->revision = response.revision;
     return true;
 }
 
@@ -115,7 +115,7 @@ static bool increment(struct client *client)
 {
     struct reading old[2] = {0};
     struct text request = {0};
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     unsigned count = draw(client, BATCH_ONE_IN) == 0 && client->run->counters_count > 1 ? 2 : 1;
     unsigned first = draw(client, client->run->counters_count);
     for (unsigned i = 0; i < count; i++)
@@ -126,15 +126,15 @@ static bool increment(struct client *client)
     else
         compose_put(client, old, &request);
     bool answered = http_client_send(&client->http, request.data, request.bytes) &&
-                    http_client_receive(&client->http, &answer);
+                    http_client_receive(&client->http, &response);
     text_deinit(&request);
     if (!answered)
-        return fail(client, "a write was not answered", &answer);
-    if (answer.status == 412)
+        return fail(client, "a write was not answered", &response);
+    if (response.status == 412)
         client->refused++;
-    else if (answer.status != 200)
-        return fail(client, "a write", &answer);
-    for (unsigned i = 0; i < count && answer.status == 200; i++)
+    else if (response.status != 200)
+        return fail(client, "a write", &response);
+    for (unsigned i = 0; i < count && response.status == 200; i++)
         client->added[old[i].counter]++;
     return true;
 }

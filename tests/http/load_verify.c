@@ -59,12 +59,12 @@ static void make_value(const struct load *load, uint64_t number, uint8_t *ret_va
     }
 }
 
-static int complain(const char *what, const char *key, const struct http_answer *answer)
+static int complain(const char *what, const char *key, const struct http_response *response)
 {
     fprintf(stderr, "%s %s", what, key);
-    if (answer)
-        fprintf(stderr, ": %d %.*s", answer->status,
-                (int)(answer->body_bytes < 300 ? answer->body_bytes : 300), answer->body);
+    if (response)
+        fprintf(stderr, ": %d %.*s", response->status,
+                (int)(response->body_bytes < 300 ? response->body_bytes : 300), response->body);
     fprintf(stderr, "\n");
     return -1;
 }
@@ -73,7 +73,7 @@ static int load_batch(struct load *load, uint64_t from, uint64_t to, uint8_t *va
 {
     struct text body = {0};
     struct text request = {0};
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     char key[KEY_BYTES + 1];
     int result = 0;
     text_format(&body, "{\"ops\":[");
@@ -89,10 +89,10 @@ static int load_batch(struct load *load, uint64_t from, uint64_t to, uint8_t *va
     text_append(&body, "]}", 2);
     text_append_request(&request, "POST", "/kv/batch", "application/json", body.data, body.bytes);
     if (!http_client_send(&load->client, request.data, request.bytes) ||
-        !http_client_receive(&load->client, &answer))
+        !http_client_receive(&load->client, &response))
         result = complain("the connection ended in a batch at", key, NULL);
-    else if (answer.status != 200)
-        result = complain("a batch failed at", key, &answer);
+    else if (response.status != 200)
+        result = complain("a batch failed at", key, &response);
     text_deinit(&body);
     text_deinit(&request);
     return result;
@@ -139,18 +139,18 @@ static int check_item(struct load *load, const json_t *item, uint64_t number, ui
 }
 
 /* Checks one page. `ret_cursor` is NULL after the last page. The caller frees it with free. */
-static int check_page(struct load *load, const struct http_answer *answer, const uint64_t *numbers,
-                      uint64_t *index, uint8_t *value, char **ret_cursor)
+static int check_page(struct load *load, const struct http_response *response,
+                      const uint64_t *numbers, uint64_t *index, uint8_t *value, char **ret_cursor)
 {
     struct text scratch = {0};
     int result = 0;
-    json_t *page = json_loadb(answer->body, answer->body_bytes, 0, NULL);
+    json_t *page = json_loadb(response->body, response->body_bytes, 0, NULL);
     const json_t *items = json_object_get(page, "items");
     if (!json_is_array(items))
-        result = complain("no page", "", answer);
+        result = complain("no page", "", response);
     for (size_t i = 0; result == 0 && i < json_array_size(items); i++) {
         if (*index == load->count)
-            result = complain("a key too many is shown on a page", "", answer);
+            result = complain("a key too many is shown on a page", "", response);
         else
             result =
                 check_item(load, json_array_get(items, i), numbers[(*index)++], value, &scratch);
@@ -174,19 +174,19 @@ static int verify_pages(struct load *load, const uint64_t *numbers, uint8_t *val
     struct text target = {0};
     int result = 0;
     do {
-        struct http_answer answer = {0};
+        struct http_response response = {0};
         target.bytes = 0;
         text_format(&target, "/kv/range?limit=%d&%s%s", PAGE_LIMIT,
                     cursor ? "cursor=" : "prefix=" PREFIX, cursor ? cursor : "");
         text_append(&target, "", 1);
         free(cursor);
         cursor = NULL;
-        if (!http_client_ask(&load->client, "GET", target.data, &answer))
+        if (!http_client_ask(&load->client, "GET", target.data, &response))
             result = complain("the connection ended in", target.data, NULL);
-        else if (answer.status != 200)
-            result = complain("a page failed:", target.data, &answer);
+        else if (response.status != 200)
+            result = complain("a page failed:", target.data, &response);
         else
-            result = check_page(load, &answer, numbers, &index, value, &cursor);
+            result = check_page(load, &response, numbers, &index, value, &cursor);
         pages++;
     } while (result == 0 && cursor);
     free(cursor);
@@ -204,20 +204,20 @@ static int verify_pages(struct load *load, const uint64_t *numbers, uint8_t *val
 
 static int verify_one(struct load *load, uint64_t number, bool present, uint8_t *value)
 {
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     char key[KEY_BYTES + 1];
     char target[KEY_BYTES + 16];
     make_key(number, key);
     snprintf(target, sizeof target, "/kv/%s?raw", key);
-    if (!http_client_ask(&load->client, "GET", target, &answer))
+    if (!http_client_ask(&load->client, "GET", target, &response))
         return complain("the connection ended in a GET of", key, NULL);
     if (!present)
-        return answer.status == 404 ? 0 : complain("an absent key is found:", key, &answer);
+        return response.status == 404 ? 0 : complain("an absent key is found:", key, &response);
     make_value(load, number, value);
-    if (answer.status != 200)
-        return complain("a GET failed:", key, &answer);
-    if (answer.body_bytes != load->value_bytes ||
-        memcmp(answer.body, value, load->value_bytes) != 0)
+    if (response.status != 200)
+        return complain("a GET failed:", key, &response);
+    if (response.body_bytes != load->value_bytes ||
+        memcmp(response.body, value, load->value_bytes) != 0)
         return complain("a GET shows another value of", key, NULL);
     return 0;
 }

@@ -25,7 +25,7 @@
 #define ROUND_SECONDS_MAX 10u
 #define CLIENTS_MAX 16384u
 #define EVENTS_MAX 1024
-#define ANSWER_BYTES_MAX 4096u
+#define RESPONSE_BYTES_MAX 4096u
 
 struct client {
     int fd;
@@ -33,7 +33,7 @@ struct client {
     struct text request;
     size_t sent;
     size_t received;
-    char answer[ANSWER_BYTES_MAX];
+    char response[RESPONSE_BYTES_MAX];
 };
 
 struct run {
@@ -113,8 +113,8 @@ static void send_request(struct run *run, struct client *client)
 
 static void receive_response(struct run *run, struct client *client)
 {
-    ssize_t got =
-        recv(client->fd, client->answer + client->received, ANSWER_BYTES_MAX - client->received, 0);
+    ssize_t got = recv(client->fd, client->response + client->received,
+                       RESPONSE_BYTES_MAX - client->received, 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR))
         return;
     if (got <= 0) {
@@ -122,11 +122,11 @@ static void receive_response(struct run *run, struct client *client)
         return;
     }
     client->received += (size_t)got;
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     size_t bytes = 0;
-    switch (http_answer_parse(client->answer, client->received, &answer, &bytes)) {
+    switch (http_response_parse(client->response, client->received, &response, &bytes)) {
     case HTTP_MORE:
-        if (client->received == ANSWER_BYTES_MAX)
+        if (client->received == RESPONSE_BYTES_MAX)
             fail_client(run, client, "an answer that is far too long");
         return;
     case HTTP_MALFORMED:
@@ -135,7 +135,8 @@ static void receive_response(struct run *run, struct client *client)
     case HTTP_WHOLE:
         break;
     }
-    if (answer.status != 200 || answer.closes || bytes != client->received || client->answered) {
+    if (response.status != 200 || response.closes || bytes != client->received ||
+        client->answered) {
         fail_client(run, client, "not one answer 200 that keeps the connection");
         return;
     }

@@ -27,7 +27,7 @@ bool loop_runs;
 atomic_bool disk_is_blocked, disk_was_accessed;
 
 static struct service_config config;
-static struct journal journal;
+static struct logger logger;
 
 static int listen_anywhere(char ret_address[32])
 {
@@ -88,8 +88,8 @@ void service_start(void)
     use_memory_as_disk();
     tmpdir_make(&dir);
     config_init(&config);
-    journal = (struct journal){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
-    service = (struct service){.config = &config, .journal = &journal};
+    logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
+    service = (struct service){.config = &config, .logger = &logger};
     service.loops = &loop;
     service.loop_count = 1;
     mutex_init(&service.mu.lock);
@@ -143,8 +143,8 @@ void service_stop(void)
  * thread, it would wait forever. */
 void ask_for_other(void *context)
 {
-    struct http_answer answer = {0};
-    if (http_client_ask(&other, "GET", "/kv/hot?raw", &answer) && answer.status == 200)
+    struct http_response response = {0};
+    if (http_client_ask(&other, "GET", "/kv/hot?raw", &response) && response.status == 200)
         others_answered++;
 }
 
@@ -177,11 +177,11 @@ void run_job(void)
 /* The body must contain `part`. */
 void expect_response(int status, const char *part)
 {
-    struct http_answer answer = {0};
-    ck_assert(http_client_receive(&asker, &answer));
-    ck_assert_int_eq(answer.status, status);
-    ck_assert_msg(memmem(answer.body, answer.body_bytes, part, strlen(part)) != NULL,
-                  "%s is not in %.*s", part, (int)answer.body_bytes, answer.body);
+    struct http_response response = {0};
+    ck_assert(http_client_receive(&asker, &response));
+    ck_assert_int_eq(response.status, status);
+    ck_assert_msg(memmem(response.body, response.body_bytes, part, strlen(part)) != NULL,
+                  "%s is not in %.*s", part, (int)response.body_bytes, response.body);
 }
 
 bool is_stored(const char *key, const char *value)

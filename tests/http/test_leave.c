@@ -111,7 +111,7 @@ static void expect_no_resources(void)
     ck_assert_uint_eq(atomic_load(&service.scans) + atomic_load(&service.streams), 0);
     ck_assert_uint_eq(atomic_load(&service.connections), 0);
     ck_assert_uint_eq(atomic_load(&service.body_bytes), 0);
-    ck_assert_uint_eq(atomic_load(&service.answer_bytes), 0);
+    ck_assert_uint_eq(atomic_load(&service.response_bytes), 0);
     ck_assert_uint_eq(loop->exchanges, 0);
 }
 

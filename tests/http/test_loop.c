@@ -137,15 +137,15 @@ END_TEST
 
 START_TEST(head_from_disk_does_not_block_the_loop)
 {
-    char answer[2048];
+    char response[2048];
     disk_is_slow();
     send_request("HEAD", "/kv/cold?raw", "", NULL);
     run_job();
-    ssize_t size = recv(asker.fd, answer, sizeof answer - 1, 0);
+    ssize_t size = recv(asker.fd, response, sizeof response - 1, 0);
     ck_assert_int_gt(size, 0);
-    answer[size] = '\0';
-    ck_assert_ptr_nonnull(strstr(answer, " 200 "));
-    ck_assert_ptr_nonnull(strstr(answer, "Content-Length: 3\r\n"));
+    response[size] = '\0';
+    ck_assert_ptr_nonnull(strstr(response, " 200 "));
+    ck_assert_ptr_nonnull(strstr(response, "Content-Length: 3\r\n"));
     ck_assert_uint_eq(others_answered, 1);
     ck_assert_uint_eq(deferred(METER_OP_GET), 1);
 }
@@ -211,15 +211,16 @@ END_TEST
 /* A slow page is charged to the memory budget, and refused if that is used up. */
 START_TEST(slow_page_needs_memory_budget)
 {
-    put_long("d", LIMIT_FREE_ANSWER_BYTES);
+    put_long("d", LIMIT_FREE_RESPONSE_BYTES);
     delete_many();
-    atomic_store(&service.answer_bytes_max, 1);
-    atomic_store(_i == 0 ? &service.answer_bytes : &service.scans, 64); /* used by other requests */
+    atomic_store(&service.response_bytes_max, 1);
+    atomic_store(_i == 0 ? &service.response_bytes : &service.scans,
+                 64); /* used by other requests */
     send_request("GET", "/kv/range?start=d", "", NULL);
     run_job_of(service.scanners);
     ck_assert(!thread_pool_step(service.scanners));
     expect_response(503, "busy");
-    atomic_store(_i == 0 ? &service.answer_bytes : &service.scans, 0);
+    atomic_store(_i == 0 ? &service.response_bytes : &service.scans, 0);
 }
 END_TEST
 
@@ -269,15 +270,15 @@ static int ask_with_failure(unsigned at, const char *key, const char *value, boo
 {
     static const char unsure[] = "outcome_unknown";
     char target[LONG_KEY_BYTES + 16];
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     snprintf(target, sizeof target, "/kv/%s", key);
     http_client_close(&asker);
     client_open(&asker, loop_address);
     atomic_store(&allocations_left, at);
     send_request("PUT", target, RAW_FIELD, value);
-    bool answered = http_client_receive(&asker, &answer);
-    *ret_unsure = !answered || memmem(answer.body, answer.body_bytes, unsure, strlen(unsure));
-    return answered ? answer.status : 0;
+    bool answered = http_client_receive(&asker, &response);
+    *ret_unsure = !answered || memmem(response.body, response.body_bytes, unsure, strlen(unsure));
+    return answered ? response.status : 0;
 }
 
 START_TEST(response_is_correct_without_memory)

@@ -28,8 +28,8 @@ struct directory {
     struct shared *shared;
     struct varve_db *db; /* that of `shared` */
     struct varve_batch *batch;
-    struct varve_value *lent; /* values that the last get or batch returned */
-    size_t lent_count;
+    struct varve_value *pinned; /* values that the last get or batch returned */
+    size_t pinned_count;
     struct buf document;
     struct varve_client_failure failure;
 };
@@ -62,23 +62,23 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
 }
 
 /* Releases the values that were returned before, and allocates memory for `count` new ones. */
-static enum varve_status lend_begin(struct directory *dir, size_t count)
+static enum varve_status pin_begin(struct directory *dir, size_t count)
 {
-    for (size_t i = 0; i < dir->lent_count; i++)
-        varve_value_release(&dir->lent[i]);
-    free(dir->lent);
-    dir->lent_count = 0;
-    dir->lent = count > 0 ? calloc(count, sizeof *dir->lent) : NULL;
-    return count == 0 || dir->lent != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    for (size_t i = 0; i < dir->pinned_count; i++)
+        varve_value_release(&dir->pinned[i]);
+    free(dir->pinned);
+    dir->pinned_count = 0;
+    dir->pinned = count > 0 ? calloc(count, sizeof *dir->pinned) : NULL;
+    return count == 0 || dir->pinned != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
 }
 
-static enum varve_status lend(struct directory *dir, struct varve_slice key,
-                              const struct varve_value **ret_value)
+static enum varve_status pin(struct directory *dir, struct varve_slice key,
+                             const struct varve_value **ret_value)
 {
-    struct varve_value *value = &dir->lent[dir->lent_count];
+    struct varve_value *value = &dir->pinned[dir->pinned_count];
     enum varve_status status = varve_get(dir->db, key, NULL, value);
     if (status == VARVE_OK)
-        dir->lent_count++;
+        dir->pinned_count++;
     *ret_value = value;
     return status;
 }
@@ -88,9 +88,9 @@ static enum varve_status directory_get(struct store *store, struct varve_slice k
 {
     struct directory *dir = of(store);
     const struct varve_value *value = NULL;
-    enum varve_status status = lend_begin(dir, 1);
+    enum varve_status status = pin_begin(dir, 1);
     if (status == VARVE_OK)
-        status = lend(dir, key, &value);
+        status = pin(dir, key, &value);
     if (status != VARVE_OK)
         return fail(dir, status, status == VARVE_NOT_FOUND ? "there is no such key" : NULL);
     *ret_value = value->data;
@@ -131,7 +131,7 @@ static enum varve_status run_get(struct directory *dir, struct varve_client_op *
                 : ops[i].expires_at;
         return VARVE_OK;
     }
-    enum varve_status status = lend(dir, op->key, &value);
+    enum varve_status status = pin(dir, op->key, &value);
     op->value = status == VARVE_OK ? value->data : (struct varve_slice){0};
     op->revision = status == VARVE_OK ? value->revision : 0;
     op->expires_at = status == VARVE_OK ? value->expires_at : 0;
@@ -173,7 +173,7 @@ static enum varve_status directory_batch(struct store *store, struct varve_clien
     struct directory *dir = of(store);
     uint64_t revision = 0;
     varve_batch_clear(dir->batch);
-    enum varve_status status = lend_begin(dir, count);
+    enum varve_status status = pin_begin(dir, count);
     for (size_t i = 0; status == VARVE_OK && i < count; i++)
         status = run_op(dir, ops, i);
     if (status == VARVE_OK)
@@ -377,7 +377,7 @@ static enum varve_status directory_close(struct store *store)
 {
     struct directory *dir = of(store);
     enum varve_status status = VARVE_OK;
-    (void)lend_begin(dir, 0);
+    (void)pin_begin(dir, 0);
     varve_batch_free(dir->batch);
     buf_deinit(&dir->document);
     if (dir->shared != NULL && atomic_fetch_sub(&dir->shared->users, 1) == 1) {

@@ -103,10 +103,11 @@ int process_start(struct process *process)
 static bool is_ready(const char *address)
 {
     struct http_client client = {0};
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     if (http_client_open(&client, address) != 0)
         return false;
-    bool ready = http_client_ask(&client, "GET", "/health/ready", &answer) && answer.status == 200;
+    bool ready =
+        http_client_ask(&client, "GET", "/health/ready", &response) && response.status == 200;
     http_client_close(&client);
     return ready;
 }

@@ -63,9 +63,9 @@ static bool note_item(struct found *found, const json_t *item)
 
 /* Records the items of a page. `ret_cursor` is NULL after the last page. The caller frees it with
  * free. */
-static bool note_page(struct found *found, const struct http_answer *answer, char **ret_cursor)
+static bool note_page(struct found *found, const struct http_response *response, char **ret_cursor)
 {
-    json_t *page = json_loadb(answer->body, answer->body_bytes, 0, NULL);
+    json_t *page = json_loadb(response->body, response->body_bytes, 0, NULL);
     const json_t *items = json_object_get(page, "items");
     bool right = json_is_array(items);
     for (size_t i = 0; right && i < json_array_size(items); i++)
@@ -83,19 +83,19 @@ static bool scan_store(const char *address, struct found *found)
     char *cursor = NULL;
     bool right = http_client_open(&client, address) == 0;
     do {
-        struct http_answer answer = {0};
+        struct http_response response = {0};
         target.bytes = 0;
         text_format(&target, "/kv/range?limit=1000&encoding=utf8%s%s", cursor ? "&cursor=" : "",
                     cursor ? cursor : "");
         free(cursor);
         cursor = NULL;
-        right = right && http_client_ask(&client, "GET", target.data, &answer);
-        if (right && answer.status != 200) {
-            fprintf(stderr, "the request for a page failed: %d %.*s\n", answer.status,
-                    (int)(answer.body_bytes < 300 ? answer.body_bytes : 300), answer.body);
+        right = right && http_client_ask(&client, "GET", target.data, &response);
+        if (right && response.status != 200) {
+            fprintf(stderr, "the request for a page failed: %d %.*s\n", response.status,
+                    (int)(response.body_bytes < 300 ? response.body_bytes : 300), response.body);
             right = false;
         } else if (right) {
-            right = note_page(found, &answer, &cursor);
+            right = note_page(found, &response, &cursor);
         } else {
             fprintf(stderr, "the connection closed during a scan\n");
         }

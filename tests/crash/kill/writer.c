@@ -96,15 +96,15 @@ static void log_sent(const struct writer *writer, const struct op *op)
 
 static bool read_response(struct writer *writer, struct http_client *client)
 {
-    struct http_answer answer = {0};
+    struct http_response response = {0};
     const struct op *op = &writer->model.flight[0];
-    if (!http_client_receive(client, &answer))
+    if (!http_client_receive(client, &response))
         return false;
-    uint64_t revision = http_answer_revision(&answer);
-    if (answer.status != (op->kind == OP_DELETE ? 204 : 200) || revision == 0) {
+    uint64_t revision = http_response_revision(&response);
+    if (response.status != (op->kind == OP_DELETE ? 204 : 200) || revision == 0) {
         fprintf(stderr, "writer %u, operation %" PRIu64 ": response %d %.*s\n",
-                writer->model.writer, op->counter, answer.status,
-                (int)(answer.body_bytes < 300 ? answer.body_bytes : 300), answer.body);
+                writer->model.writer, op->counter, response.status,
+                (int)(response.body_bytes < 300 ? response.body_bytes : 300), response.body);
         writer->failed = true;
         return false;
     }

@@ -3,7 +3,7 @@ service_support = static_library('varve-service-test-support', 'support.c',
 
 foreach name : ['authority', 'base64', 'batch_body', 'browser', 'config', 'config_field',
     'config_name', 'config_value', 'cursor', 'entity_tag', 'event_loop', 'fields', 'file_shares',
-    'memory_shares', 'headers', 'journal', 'json_answer', 'json_body', 'json_reader',
+    'memory_shares', 'headers', 'logger', 'json_response', 'json_body', 'json_reader',
     'json_writer', 'lifecycle', 'log_writer', 'problem', 'query', 'range_query', 'scan',
     'stop_limit', 'target', 'tokens', 'utf8', 'wire']
   test('unit-service-' + name,

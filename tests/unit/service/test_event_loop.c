@@ -19,7 +19,7 @@
 #define REQUESTS 200
 
 static struct service_config config;
-static struct journal journal;
+static struct logger logger;
 static struct service service;
 static struct event_loop *loop;
 static int client;
@@ -129,8 +129,8 @@ static void start(void)
     struct timeval patience = {.tv_sec = TIMEOUT_S};
     struct settings *settings = NULL;
     config_init(&config);
-    journal = (struct journal){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
-    service = (struct service){.config = &config, .journal = &journal};
+    logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
+    service = (struct service){.config = &config, .logger = &logger};
     mutex_init(&service.mu.lock);
     must_ok(settings_load(&config, &settings, NULL));
     service_set_settings(&service, settings);

@@ -189,8 +189,8 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(at);
         size_t key_size = make_key(at, key);
         struct json_stamp stamp = {.revision = at + 1};
-        ck_ok(json_answer_item(&expected, varve_slice_of(key, key_size),
-                               varve_slice_of(value, sizes[at]), encoding, stamp));
+        ck_ok(json_response_item(&expected, varve_slice_of(key, key_size),
+                                 varve_slice_of(value, sizes[at]), encoding, stamp));
         ck_ok(buf_append_byte(&expected, '\n'));
         free(value);
     }

@@ -17,8 +17,8 @@ static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
     pid_t child = fork();
     ck_assert_int_ge(child, 0);
     if (child == 0) {
-        struct journal journal = {fds[1], VARVE_LOG_ERROR, CONFIG_LOG_TEXT};
-        struct stop_limit *limit = stop_limit_begin(&journal, "closed", limit_ms, LATE_CODE);
+        struct logger logger = {fds[1], VARVE_LOG_ERROR, CONFIG_LOG_TEXT};
+        struct stop_limit *limit = stop_limit_begin(&logger, "closed", limit_ms, LATE_CODE);
         while (hangs)
             pause();
         stop_limit_end(limit);

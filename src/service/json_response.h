@@ -1,10 +1,10 @@
 /*
- * service/json_answer.h: the JSON bodies of key-value responses. It knows values and revisions, but
- * neither the store nor the request. All functions append to a buf; after a failure
+ * service/json_response.h: the JSON bodies of key-value responses. It knows values and revisions,
+ * but neither the store nor the request. All functions append to a buf; after a failure
  * (VARVE_NO_MEMORY) it contains incomplete JSON. Not thread safe.
  */
-#ifndef SERVICE_JSON_ANSWER_H
-#define SERVICE_JSON_ANSWER_H
+#ifndef SERVICE_JSON_RESPONSE_H
+#define SERVICE_JSON_RESPONSE_H
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -22,22 +22,22 @@ struct json_stamp {
 };
 
 /* {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}; "key64" if the key is not text. */
-MUST_CHECK enum varve_status json_answer_item(struct buf *out, struct varve_slice key,
-                                              struct varve_slice value,
-                                              enum value_encoding encoding,
-                                              struct json_stamp stamp);
+MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_slice key,
+                                                struct varve_slice value,
+                                                enum value_encoding encoding,
+                                                struct json_stamp stamp);
 
 /* Computes the size of the item if its value has `value_bytes` bytes in base64. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status json_answer_item_bytes(struct varve_slice key, size_t value_bytes,
-                                                    struct json_stamp stamp, size_t *ret_bytes);
+MUST_CHECK enum varve_status json_response_item_bytes(struct varve_slice key, size_t value_bytes,
+                                                      struct json_stamp stamp, size_t *ret_bytes);
 
 /* {"key":…,"revision":…}: the response to a PUT. */
-MUST_CHECK enum varve_status json_answer_written(struct buf *out, struct varve_slice key,
-                                                 uint64_t revision);
+MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve_slice key,
+                                                   uint64_t revision);
 
 /* {"key":…,"size":…,"revision":…,"expires_at":…}: an item of a scan that returns only keys. */
-MUST_CHECK enum varve_status json_answer_key(struct buf *out, struct varve_slice key,
-                                             size_t value_bytes, struct json_stamp stamp);
+MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
+                                               size_t value_bytes, struct json_stamp stamp);
 
 /* A page of a scan: begin, items, end. VARVE_END: the item was left out because the page would
  * exceed LIMIT_RANGE_PAGE_BYTES. The first item is always added. */
@@ -60,8 +60,8 @@ MUST_CHECK enum varve_status json_page_end(struct json_page *page, struct varve_
                                            uint64_t revision);
 
 /* Returns an upper bound of an item's size, including a line feed. */
-size_t json_answer_item_bytes_max(struct varve_slice key, struct varve_slice value,
-                                  enum value_encoding encoding);
+size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
+                                    enum value_encoding encoding);
 
 /* Writes an item in parts, for values that are too large to be encoded at once. */
 struct json_item_parts {
@@ -82,17 +82,18 @@ MUST_CHECK enum varve_status json_item_parts_write(struct json_item_parts *parts
 
 /* The last line of a stream: {"count":…,"revision":…,"truncated":…,"next_cursor":…,"damaged":…}.
  * The cursor is that of json_page_end. `damaged` is omitted if it is 0. */
-MUST_CHECK enum varve_status json_answer_stream_end(struct buf *out, uint64_t count,
-                                                    uint64_t revision,
-                                                    struct varve_slice next_cursor,
-                                                    uint64_t damaged);
+MUST_CHECK enum varve_status json_response_stream_end(struct buf *out, uint64_t count,
+                                                      uint64_t revision,
+                                                      struct varve_slice next_cursor,
+                                                      uint64_t damaged);
 
 /* {"count":…,"revision":…}: the number of keys in a range. */
-MUST_CHECK enum varve_status json_answer_count(struct buf *out, uint64_t count, uint64_t revision);
+MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count,
+                                                 uint64_t revision);
 
 /* The results of a batch, in the order of its operations. They are collected before the commit,
  * when its revision is not known yet. VARVE_TOO_LARGE: the response would exceed
- * LIMIT_BATCH_ANSWER_BYTES. A zeroed struct is empty. */
+ * LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
 struct json_results {
     struct buf text;
     struct buf holes; /* an array of size_t: where the batch's revision belongs in `text` */

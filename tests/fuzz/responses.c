@@ -1,5 +1,5 @@
 /* Checks the error responses of request parsers. */
-#include "answers.h"
+#include "responses.h"
 
 #include <jansson.h>
 #include <stdio.h>
@@ -9,7 +9,7 @@
 /* jansson's integers are signed, but the lengths in responses are unsigned. */
 #define LOAD_FLAGS (JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL)
 
-void answer_check(enum varve_status status, struct problem *problem)
+void response_check(enum varve_status status, struct problem *problem)
 {
     if (status != VARVE_OK) {
         struct buf body = {0};

@@ -3,7 +3,7 @@
  * lines of several threads never mix. Text from outside is escaped with base/escape.h. A failure to
  * write the log is ignored, because requests must not fail for it.
  */
-#include "service/journal.h"
+#include "service/logger.h"
 
 #include <stdarg.h>
 #include <stdio.h>
@@ -22,7 +22,7 @@
 
 struct line {
     size_t size;
-    char text[JOURNAL_LINE_BYTES];
+    char text[LOGGER_LINE_BYTES];
 };
 
 static const char *const level_names[] = {
@@ -57,7 +57,7 @@ static void line_add_escaped(struct line *line, struct varve_slice bytes, enum e
         line->size += escape_write(line->text + line->size, sizeof line->text - taken, bytes, form);
 }
 
-static void line_begin(struct line *line, const struct journal *journal, enum varve_log_level level)
+static void line_begin(struct line *line, const struct logger *logger, enum varve_log_level level)
 {
     struct timespec now = {0};
     struct tm utc = {0};
@@ -68,9 +68,9 @@ static void line_begin(struct line *line, const struct journal *journal, enum va
     snprintf(stamp + size, sizeof stamp - size, ".%06uZ", (unsigned)(now.tv_nsec / 1000));
 
     line->size = 0;
-    if (journal->for_journald)
+    if (logger->for_journald)
         line_add(line, journald_prefix(level));
-    if (journal->format == CONFIG_LOG_JSON) {
+    if (logger->format == CONFIG_LOG_JSON) {
         line_add(line, "{\"time\":\"");
         line_add(line, stamp);
         line_add(line, "\",\"level\":\"");
@@ -83,35 +83,35 @@ static void line_begin(struct line *line, const struct journal *journal, enum va
     }
 }
 
-static void line_end(struct line *line, const struct journal *journal, enum varve_log_level level)
+static void line_end(struct line *line, const struct logger *logger, enum varve_log_level level)
 {
-    if (journal->format == CONFIG_LOG_JSON)
+    if (logger->format == CONFIG_LOG_JSON)
         line_add(line, "}");
     line->text[line->size++] = '\n'; /* line_add always keeps one byte free for it */
-    if (journal->writer != NULL) {
-        log_writer_put(journal->writer, line->text, line->size, level <= VARVE_LOG_WARNING);
+    if (logger->writer != NULL) {
+        log_writer_put(logger->writer, line->text, line->size, level <= VARVE_LOG_WARNING);
         return;
     }
-    ssize_t written = write(journal->fd, line->text, line->size);
+    ssize_t written = write(logger->fd, line->text, line->size);
     (void)written;
 }
 
-void journal_write(const struct journal *journal, enum varve_log_level level, const char *text)
+void logger_write(const struct logger *logger, enum varve_log_level level, const char *text)
 {
     struct line line;
-    bool json = journal->format == CONFIG_LOG_JSON;
-    line_begin(&line, journal, level);
+    bool json = logger->format == CONFIG_LOG_JSON;
+    line_begin(&line, logger, level);
     line_add(&line, json ? ",\"message\":\"" : " ");
     line_add_escaped(&line, varve_slice_str(text), json ? ESCAPE_JSON : ESCAPE_TEXT, 4);
     if (json)
         line_add(&line, "\"");
-    line_end(&line, journal, level);
+    line_end(&line, logger, level);
 }
 
-void journal_log(void *context, enum varve_log_level level, const char *text)
+void logger_log(void *context, enum varve_log_level level, const char *text)
 {
-    if (journal_wants(context, level))
-        journal_write(context, level, text);
+    if (logger_wants(context, level))
+        logger_write(context, level, text);
 }
 
 static void tell_lost(void *context, uint64_t count)
@@ -119,44 +119,43 @@ static void tell_lost(void *context, uint64_t count)
     char text[96];
     snprintf(text, sizeof text, "%llu log lines were dropped while nobody read the log",
              (unsigned long long)count);
-    journal_write(context, VARVE_LOG_WARNING, text);
+    logger_write(context, VARVE_LOG_WARNING, text);
 }
 
-enum varve_status journal_start_writer(struct journal *journal)
+enum varve_status logger_start_writer(struct logger *logger)
 {
-    return log_writer_new(journal->fd, tell_lost, journal, &journal->writer);
+    return log_writer_new(logger->fd, tell_lost, logger, &logger->writer);
 }
 
-void journal_stop_writer(struct journal *journal, uint64_t patience_ms)
+void logger_stop_writer(struct logger *logger, uint64_t patience_ms)
 {
-    log_writer_free(journal->writer, patience_ms);
-    journal->writer = NULL;
+    log_writer_free(logger->writer, patience_ms);
+    logger->writer = NULL;
 }
 
-uint64_t journal_dropped(const struct journal *journal)
+uint64_t logger_dropped(const struct logger *logger)
 {
-    return journal->writer != NULL ? log_writer_dropped(journal->writer) : 0;
+    return logger->writer != NULL ? log_writer_dropped(logger->writer) : 0;
 }
 
-void journal_print(const struct journal *journal, enum varve_log_level level, const char *format,
-                   ...)
+void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
 {
-    if (!journal_wants(journal, level))
+    if (!logger_wants(logger, level))
         return;
-    char text[JOURNAL_LINE_BYTES];
+    char text[LOGGER_LINE_BYTES];
     va_list args;
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    journal_log((void *)(uintptr_t)journal, level, text);
+    logger_log((void *)(uintptr_t)logger, level, text);
 }
 
-void journal_request(const struct journal *journal, const struct journal_request *request)
+void logger_request(const struct logger *logger, const struct logger_request *request)
 {
-    if (!journal_wants(journal, VARVE_LOG_DEBUG))
+    if (!logger_wants(logger, VARVE_LOG_DEBUG))
         return;
     struct line line;
-    bool json = journal->format == CONFIG_LOG_JSON;
+    bool json = logger->format == CONFIG_LOG_JSON;
     struct varve_slice target = request->target;
     if (target.size > TARGET_BYTES_SHOWN)
         target.size = TARGET_BYTES_SHOWN;
@@ -177,11 +176,11 @@ void journal_request(const struct journal *journal, const struct journal_request
     const char *const *names = json ? json_names : text_names;
     enum escape_form form = json ? ESCAPE_JSON : ESCAPE_FIELD;
 
-    line_begin(&line, journal, VARVE_LOG_DEBUG);
+    line_begin(&line, logger, VARVE_LOG_DEBUG);
     line_add(&line, names[0]);
-    line_add_escaped(&line, varve_slice_str(request->method), form, JOURNAL_LINE_BYTES / 2);
+    line_add_escaped(&line, varve_slice_str(request->method), form, LOGGER_LINE_BYTES / 2);
     line_add(&line, names[1]);
-    line_add_escaped(&line, target, form, JOURNAL_LINE_BYTES / 4);
+    line_add_escaped(&line, target, form, LOGGER_LINE_BYTES / 4);
     line_add(&line, names[2]);
     line_add_uint(&line, request->status);
     line_add(&line, names[3]);
@@ -193,12 +192,12 @@ void journal_request(const struct journal *journal, const struct journal_request
     line_add(&line, names[6]);
     line_add_escaped(&line, request->id, form, 4);
     line_add(&line, names[7]);
-    line_end(&line, journal, VARVE_LOG_DEBUG);
+    line_end(&line, logger, VARVE_LOG_DEBUG);
 }
 
-void journal_audit(const struct journal *journal, const struct journal_audit *audit)
+void logger_audit(const struct logger *logger, const struct logger_audit *audit)
 {
-    bool json = journal->format == CONFIG_LOG_JSON;
+    bool json = logger->format == CONFIG_LOG_JSON;
     enum escape_form form = json ? ESCAPE_JSON : ESCAPE_FIELD;
     struct varve_slice target = audit->target;
     if (target.size > TARGET_BYTES_SHOWN)
@@ -214,10 +213,10 @@ void journal_audit(const struct journal *journal, const struct journal_audit *au
         {"\",\"outcome\":\"", " outcome=", varve_slice_str(audit->outcome)},
     };
     struct line line;
-    line_begin(&line, journal, audit->is_refusal ? VARVE_LOG_WARNING : VARVE_LOG_INFO);
+    line_begin(&line, logger, audit->is_refusal ? VARVE_LOG_WARNING : VARVE_LOG_INFO);
     for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
         line_add(&line, json ? fields[i].json_name : fields[i].text_name);
-        line_add_escaped(&line, fields[i].value, form, JOURNAL_LINE_BYTES / 2);
+        line_add_escaped(&line, fields[i].value, form, LOGGER_LINE_BYTES / 2);
     }
     line_add(&line, json ? "\",\"status\":" : " status=");
     line_add_uint(&line, audit->status);
@@ -225,5 +224,5 @@ void journal_audit(const struct journal *journal, const struct journal_audit *au
     line_add_escaped(&line, audit->id, form, 4);
     if (json)
         line_add(&line, "\"");
-    line_end(&line, journal, VARVE_LOG_WARNING);
+    line_end(&line, logger, VARVE_LOG_WARNING);
 }

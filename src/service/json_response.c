@@ -4,7 +4,7 @@
  * revision, which is not known yet. These positions are recorded as holes, and filled when the
  * response is assembled.
  */
-#include "service/json_answer.h"
+#include "service/json_response.h"
 
 #include <string.h>
 
@@ -104,9 +104,9 @@ static void write_key_item(struct json_writer *w, struct varve_slice key, size_t
     json_write_object_end(w);
 }
 
-enum varve_status json_answer_item(struct buf *out, struct varve_slice key,
-                                   struct varve_slice value, enum value_encoding encoding,
-                                   struct json_stamp stamp)
+enum varve_status json_response_item(struct buf *out, struct varve_slice key,
+                                     struct varve_slice value, enum value_encoding encoding,
+                                     struct json_stamp stamp)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -114,19 +114,19 @@ enum varve_status json_answer_item(struct buf *out, struct varve_slice key,
     return json_writer_status(&w);
 }
 
-enum varve_status json_answer_item_bytes(struct varve_slice key, size_t value_bytes,
-                                         struct json_stamp stamp, size_t *ret_bytes)
+enum varve_status json_response_item_bytes(struct varve_slice key, size_t value_bytes,
+                                           struct json_stamp stamp, size_t *ret_bytes)
 {
     struct buf empty = {0};
     enum varve_status status =
-        json_answer_item(&empty, key, varve_slice_of(NULL, 0), VALUE_BASE64, stamp);
+        json_response_item(&empty, key, varve_slice_of(NULL, 0), VALUE_BASE64, stamp);
     if (status == VARVE_OK)
         *ret_bytes = empty.size + (value_bytes + 2) / 3 * 4;
     buf_deinit(&empty);
     return status;
 }
 
-enum varve_status json_answer_written(struct buf *out, struct varve_slice key, uint64_t revision)
+enum varve_status json_response_written(struct buf *out, struct varve_slice key, uint64_t revision)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -137,8 +137,8 @@ enum varve_status json_answer_written(struct buf *out, struct varve_slice key, u
     return json_writer_status(&w);
 }
 
-enum varve_status json_answer_key(struct buf *out, struct varve_slice key, size_t value_bytes,
-                                  struct json_stamp stamp)
+enum varve_status json_response_key(struct buf *out, struct varve_slice key, size_t value_bytes,
+                                    struct json_stamp stamp)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -236,8 +236,8 @@ static size_t text_bytes_max(size_t size)
     return size * TEXT_BYTES_PER_BYTE_MAX;
 }
 
-size_t json_answer_item_bytes_max(struct varve_slice key, struct varve_slice value,
-                                  enum value_encoding encoding)
+size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
+                                    enum value_encoding encoding)
 {
     size_t value_bytes = value.size / 3 * 4 + 4;
     if (encoding != VALUE_BASE64)
@@ -303,8 +303,8 @@ enum varve_status json_item_parts_write(struct json_item_parts *parts, struct bu
     return json_writer_status(&w);
 }
 
-enum varve_status json_answer_stream_end(struct buf *out, uint64_t count, uint64_t revision,
-                                         struct varve_slice next_cursor, uint64_t damaged)
+enum varve_status json_response_stream_end(struct buf *out, uint64_t count, uint64_t revision,
+                                           struct varve_slice next_cursor, uint64_t damaged)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -321,7 +321,7 @@ enum varve_status json_answer_stream_end(struct buf *out, uint64_t count, uint64
     return json_writer_status(&w);
 }
 
-enum varve_status json_answer_count(struct buf *out, uint64_t count, uint64_t revision)
+enum varve_status json_response_count(struct buf *out, uint64_t count, uint64_t revision)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -357,7 +357,7 @@ static enum varve_status end_result(struct json_results *results, struct json_wr
 {
     json_write_object_end(w);
     enum varve_status status = json_writer_status(w);
-    if (status == VARVE_OK && json_results_bytes_max(results) > LIMIT_BATCH_ANSWER_BYTES)
+    if (status == VARVE_OK && json_results_bytes_max(results) > LIMIT_BATCH_RESPONSE_BYTES)
         return status_raise(VARVE_TOO_LARGE);
     return status;
 }
@@ -386,7 +386,7 @@ enum varve_status json_results_add_check(struct json_results *results)
 enum varve_status json_results_add_get(struct json_results *results, struct varve_slice value,
                                        enum value_encoding encoding, struct json_stamp stamp)
 {
-    if (value.size > LIMIT_BATCH_ANSWER_BYTES)
+    if (value.size > LIMIT_BATCH_RESPONSE_BYTES)
         return status_raise(VARVE_TOO_LARGE); /* too large, so encoding can be skipped */
     struct json_writer w;
     begin_result(results, &w, "get");

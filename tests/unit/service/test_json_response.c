@@ -1,5 +1,5 @@
 /* JSON responses, compared byte for byte. */
-#include "service/json_answer.h"
+#include "service/json_response.h"
 
 #include <jansson.h>
 
@@ -42,7 +42,7 @@ START_TEST(items)
     };
     for (size_t i = 0; i < COUNT(cases); i++) {
         struct buf out = {0};
-        ck_ok(json_answer_item(&out, cases[i].key, cases[i].value, cases[i].encoding, AT(42)));
+        ck_ok(json_response_item(&out, cases[i].key, cases[i].value, cases[i].encoding, AT(42)));
         ck_text(buf_slice(&out), cases[i].json);
         buf_deinit(&out);
     }
@@ -55,7 +55,7 @@ START_TEST(every_byte_as_key)
     for (int c = 0; c < 256; c++) {
         uint8_t key[1] = {(uint8_t)c};
         struct buf out = {0};
-        ck_ok(json_answer_written(&out, varve_slice_of(key, 1), 7));
+        ck_ok(json_response_written(&out, varve_slice_of(key, 1), 7));
         json_t *root = json_loadb((const char *)out.data, out.size, JSON_REJECT_DUPLICATES, NULL);
         ck_assert_ptr_nonnull(root);
         ck_assert_uint_eq(json_object_size(root), 2);
@@ -157,7 +157,7 @@ START_TEST(expiring_values)
     struct json_results results = {0};
     struct json_page page;
     struct buf out = {0};
-    ck_ok(json_answer_item(&out, L("a"), L(""), VALUE_UTF8, stamp));
+    ck_ok(json_response_item(&out, L("a"), L(""), VALUE_UTF8, stamp));
     ck_text(buf_slice(&out), "{\"key\":\"a\",\"value\":\"\",\"encoding\":\"utf8\",\"revision\":3,"
                              "\"expires_at\":1900000000}");
     buf_clear(&out);
@@ -186,7 +186,7 @@ START_TEST(expiring_values)
 }
 END_TEST
 
-START_TEST(batch_answer_has_a_limit)
+START_TEST(batch_response_has_a_limit)
 {
     struct json_results results = {0};
     struct buf value = {0}, out = {0};
@@ -196,13 +196,13 @@ START_TEST(batch_answer_has_a_limit)
     for (; status == VARVE_OK; count++) {
         buf_clear(&out);
         ck_ok(json_results_finish(&results, UINT64_MAX, &out));
-        ck_assert_uint_le(out.size, LIMIT_BATCH_ANSWER_BYTES);
+        ck_assert_uint_le(out.size, LIMIT_BATCH_RESPONSE_BYTES);
         status = json_results_add_get(&results, buf_slice(&value), VALUE_BASE64,
                                       AT(JSON_REVISION_OF_BATCH));
     }
     ck_status(status, VARVE_TOO_LARGE);
     ck_assert_uint_eq(count, 24); /* 23 x 1.4 MB fit into 32 MiB */
-    ck_ok(buf_append_zeros(&value, LIMIT_BATCH_ANSWER_BYTES));
+    ck_ok(buf_append_zeros(&value, LIMIT_BATCH_RESPONSE_BYTES));
     ck_status(json_results_add_get(&results, buf_slice(&value), VALUE_BASE64, AT(1)),
               VARVE_TOO_LARGE);
     json_results_deinit(&results);
@@ -220,7 +220,7 @@ int main(void)
         {"page_ends_at_its_bytes", page_ends_at_its_bytes},
         {"batch_results", batch_results},
         {"expiring_values", expiring_values},
-        {"batch_answer_has_a_limit", batch_answer_has_a_limit},
+        {"batch_answer_has_a_limit", batch_response_has_a_limit},
     };
-    return SUPPORT_RUN("json_answer", tests);
+    return SUPPORT_RUN("json_response", tests);
 }

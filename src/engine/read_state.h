@@ -1,0 +1,62 @@
+/*
+ * engine/read_state.h: the read state: a reference to all that a read needs, the active memtable,
+ * the waiting memtables and the version. Immutable except for its reference count; each change
+ * publishes a new one.
+ */
+#ifndef ENGINE_READ_STATE_H
+#define ENGINE_READ_STATE_H
+
+#include <stdatomic.h>
+
+#include "engine/memtable.h"
+#include "engine/version.h"
+#include "os/sync.h"
+
+/* Far more than the option memtables_max allows, because a memtable ends early when a frame cannot
+ * be written completely on a full disk. */
+#define READ_STATE_WAITING_MAX 128
+
+struct read_state {
+    _Atomic uint32_t references;
+    struct memtable *active;
+    struct version *version;
+    size_t waiting_count;
+    struct memtable *waiting[READ_STATE_WAITING_MAX]; /* newest first */
+};
+
+/* Returns an empty read state, to be filled by read_state_follow. The caller owns its one
+ * reference. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status read_state_new(struct read_state **ret_read_state);
+
+/* Fills `read_state` as the successor of `before` (NULL: it is the first), with its own references.
+ * With `active`, that is the new active memtable and the previous one becomes a waiting one, for
+ * which there must be room. With `flushed`, that waiting memtable is left out. Cannot fail. */
+void read_state_follow(struct read_state *read_state, const struct read_state *before,
+                       struct version *version, struct memtable *active,
+                       const struct memtable *flushed);
+void read_state_ref(struct read_state *read_state);
+void read_state_unref(
+    struct read_state *read_state); /* NULL is allowed; may remove files: hold no lock */
+
+/* Contains the current read state, and how much of it is visible. Readers lock it shared. */
+struct read_state_slot {
+    struct mutex change; /* held while the next read state is made and published */
+    struct {
+        struct rwlock lock;
+        struct read_state *read_state;
+    } rw;
+    _Atomic uint64_t visible; /* the newest published sequence */
+};
+void read_state_slot_init(struct read_state_slot *slot);
+void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read state */
+
+/* Returns the current read state, referenced, and the newest sequence visible in it. Both are read
+ * under one lock, so they are consistent. */
+struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
+
+/* Publishes `read_state` and takes over its reference. `change` must be held. Returns the previous
+ * read state (NULL at first), which must be dropped without a lock. */
+struct read_state *read_state_slot_replace(struct read_state_slot *slot,
+                                           struct read_state *read_state);
+
+#endif

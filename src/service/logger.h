@@ -1,0 +1,70 @@
+/*
+ * service/logger.h: the log of varved, one line per event, as text or as JSON objects. Control
+ * characters are escaped, so that nothing in a request can forge a line. It knows the format of
+ * lines, not how they are written. Thread safe after setup.
+ */
+#ifndef SERVICE_LOGGER_H
+#define SERVICE_LOGGER_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/options.h>
+#include <varve/slice.h>
+
+#include "base/status.h"
+#include "service/config.h"
+
+#define LOGGER_LINE_BYTES 2048u /* longer lines are truncated */
+
+struct log_writer;
+
+struct logger {
+    int fd;            /* borrowed: each line is one write, unless there is a writer */
+    _Atomic int level; /* enum varve_log_level; may change at any time */
+    enum config_log_format format;
+    bool for_journald;         /* lines begin with their level for journald (service/journald.h) */
+    struct log_writer *writer; /* borrowed; NULL: the calling thread writes each line */
+};
+
+static inline bool logger_wants(const struct logger *logger, enum varve_log_level level)
+{
+    return (int)level <= atomic_load_explicit(&logger->level, memory_order_relaxed);
+}
+
+/* Starts a thread that writes the lines, so that no other thread waits for a slow reader of the
+ * log. VARVE_IO, VARVE_NO_MEMORY. logger_stop_writer ends it, after waiting up to `patience_ms`
+ * for queued lines. */
+MUST_CHECK enum varve_status logger_start_writer(struct logger *logger);
+void logger_stop_writer(struct logger *logger, uint64_t patience_ms);
+uint64_t logger_dropped(const struct logger *logger); /* lines dropped so far */
+
+/* A varve_log_fn; `context` is the logger. */
+void logger_log(void *context, enum varve_log_level level, const char *text);
+
+/* Like logger_log, but ignores the logger's level. */
+void logger_write(const struct logger *logger, enum varve_log_level level, const char *text);
+
+void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
+    PRINTF_LIKE(3, 4);
+
+/* Writes one line about a finished request, at debug level. */
+struct logger_request {
+    struct varve_slice id, target; /* a long target is truncated */
+    const char *method;
+    unsigned status;
+    uint64_t bytes_in, bytes_out, duration_us;
+};
+void logger_request(const struct logger *logger, const struct logger_request *request);
+
+/* Writes one line about a client's access, at every level. */
+struct logger_audit {
+    struct varve_slice id, target; /* a long target is truncated */
+    const char *method, *token, *peer, *outcome;
+    unsigned status;
+    bool is_refusal; /* level: true: warning, false: info */
+};
+void logger_audit(const struct logger *logger, const struct logger_audit *audit);
+
+#endif
