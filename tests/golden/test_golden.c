@@ -1,0 +1,160 @@
+/*
+ * Stores and backups that earlier versions wrote must open without a step by hand. The environment
+ * variable VARVE_GOLDEN names the folder that has them, in one directory for each format.
+ *
+ * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
+ * write an existing one again, and never change what `round_write` writes.
+ */
+#include <check.h>
+#include <stdio.h>
+
+#include "../engine/store_rig.h"
+#include "base/buf.h"
+#include "must.h"
+#include "run_suite.h"
+#include "tmpdir.h"
+
+static const char *const formats[] = {"format-1"};
+#define FORMAT_COUNT ((int)(sizeof formats / sizeof formats[0]))
+
+#define KEYS 240u
+#define ROUNDS 5u
+#define EXPIRY_S UINT64_C(7258118400) /* in the year 2200 */
+#define PATH_BYTES 1024
+
+static char *join(char path[PATH_BYTES], const char *dir, const char *name)
+{
+    must(dir != NULL && snprintf(path, PATH_BYTES, "%s/%s", dir, name) < PATH_BYTES);
+    return path;
+}
+
+/* Writes one batch of puts, puts with expiry and deletes to the model, and to `db` unless it is
+ * NULL. */
+static void round_write(struct varve_db *db, struct model *model, unsigned round)
+{
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    for (unsigned i = 0; i < KEYS; i += round) {
+        const uint8_t name[] = {'k', 0, (uint8_t)i, 0xff};
+        char text[80] = "";
+        snprintf(text, sizeof text, "value of key %u in round %u", i, round);
+        struct varve_slice key = varve_slice_of(name, sizeof name);
+        struct varve_slice value = varve_slice_of(text, i % sizeof text);
+        if ((i + round) % 7 == 0) {
+            must_ok(varve_batch_delete(batch, key));
+            model_delete(model, key);
+            continue;
+        }
+        must_ok(i % 11 == 0 ? varve_batch_put_expiring(batch, key, value, EXPIRY_S)
+                            : varve_batch_put(batch, key, value));
+        model_put(model, key, value, round);
+    }
+    if (db != NULL)
+        must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
+    varve_batch_free(batch);
+}
+
+/* The store has a table in the last level, two in level 0, and two frames in the log. */
+static struct varve_db *store_write(const char *path, enum varve_compression bottom)
+{
+    struct varve_options options;
+    struct varve_db *db = NULL;
+    struct model model = {0};
+    rig_options(&options);
+    options.compression_bottom = bottom;
+    must_ok(db_open(path, &options, env_posix(), true, &db, NULL));
+    for (unsigned round = 1; round <= ROUNDS; round++) {
+        round_write(db, &model, round);
+        if (round <= 3)
+            must_ok(round == 1 ? varve_compact(db, true) : varve_flush(db, true));
+    }
+    model_deinit(&model);
+    return db;
+}
+
+static void format_write(const char *dir)
+{
+    char path[PATH_BYTES];
+    must_ok(env_make_dir(env_posix(), dir));
+    db_abandon(store_write(join(path, dir, "killed"), VARVE_COMPRESSION_LZ4));
+    struct varve_db *db = store_write(join(path, dir, "closed"), VARVE_COMPRESSION_ZSTD);
+    must_ok(varve_backup_create(db, join(path, dir, "backup"), NULL, NULL));
+    must_ok(varve_close(db));
+}
+
+struct copy {
+    char from[PATH_BYTES];
+    struct tmpdir to;
+};
+
+static void copy_init(struct copy *copy, const char *format, const char *name)
+{
+    char dir[PATH_BYTES];
+    join(copy->from, join(dir, getenv("VARVE_GOLDEN"), format), name);
+    tmpdir_make(&copy->to);
+}
+
+static enum varve_status copy_file(void *context, const char *name)
+{
+    struct copy *copy = context;
+    char path[PATH_BYTES];
+    struct buf content = {0};
+    must_ok(env_read_file(env_posix(), join(path, copy->from, name), 4 << 20, &content));
+    must_ok(env_replace_file(env_posix(), copy->to.path, tmpdir_path(&copy->to, name),
+                             buf_slice(&content)));
+    buf_deinit(&content);
+    return VARVE_OK;
+}
+
+/* The store has the right values and revisions, and its tables can be merged with new ones. */
+static void store_expect(const char *path)
+{
+    struct varve_verify_report report = {0};
+    struct varve_error error = {0};
+    struct varve_db *db = NULL;
+    struct model model = {0};
+    for (unsigned round = 1; round <= ROUNDS; round++)
+        round_write(NULL, &model, round);
+    ck_assert_int_eq(varve_verify(path, NULL, NULL, &report, NULL), VARVE_OK);
+    ck_assert_msg(varve_open(path, NULL, &db, &error) == VARVE_OK, "%s", error.text);
+    rig_expect_model(db, NULL, &model, true);
+    round_write(db, &model, ROUNDS + 1);
+    must_ok(varve_compact(db, true));
+    rig_expect_model(db, NULL, &model, false);
+    must_ok(varve_close(db));
+    model_deinit(&model);
+}
+
+START_TEST(stores_open)
+{
+    struct copy copy;
+    copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
+    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
+    store_expect(copy.to.path);
+    tmpdir_remove(&copy.to);
+}
+END_TEST
+
+START_TEST(backups_can_be_restored)
+{
+    struct copy copy;
+    copy_init(&copy, formats[_i], "backup");
+    ck_assert_int_eq(varve_backup_restore(copy.from, copy.to.path, NULL, NULL), VARVE_OK);
+    store_expect(copy.to.path);
+    tmpdir_remove(&copy.to);
+}
+END_TEST
+
+int main(int count, char **arguments)
+{
+    if (count == 2) {
+        format_write(arguments[1]);
+        return EXIT_SUCCESS;
+    }
+    Suite *suite = suite_create("golden");
+    TCase *cases = tcase_create("golden");
+    tcase_add_loop_test(cases, stores_open, 0, 2 * FORMAT_COUNT);
+    tcase_add_loop_test(cases, backups_can_be_restored, 0, FORMAT_COUNT);
+    suite_add_tcase(suite, cases);
+    return run_suite(suite);
+}
