@@ -32,12 +32,18 @@ struct thread_job {
  * after some seconds without any. If the system has no more threads, that one runs all jobs.
  *
  * Without any workers the pool is stepped by hand. Otherwise jobs may only be submitted for
- * priorities that have workers. `name` (up to 15 bytes) names the threads. */
+ * priorities that have workers. `name` (up to 15 bytes) names the threads.
+ *
+ * With a `host`, which must outlive it, the pool is a guest without threads. It uses up to the
+ * given numbers of the host's workers at a time, but at most half of them. Guests take turns, job
+ * by job.
+ */
 struct thread_pool_options {
     const char *name;
     size_t high_priority_workers, low_priority_workers;
     int low_priority_nice; /* nice value added for low-priority workers, 0 to 19 */
     bool on_demand;
+    struct thread_pool *host;
 };
 
 /* VARVE_NO_MEMORY, VARVE_IO (cannot create a thread). The caller frees the pool with
@@ -55,7 +61,7 @@ void thread_pool_submit(struct thread_pool *pool, struct thread_job *job);
 uint64_t thread_pool_busy_ms(struct thread_pool *pool);
 
 /* Runs one queued job on this thread, high priority first. False if there is none. Only for pools
- * without workers. */
+ * without workers, and for guests. */
 bool thread_pool_step(struct thread_pool *pool);
 
 #endif
