@@ -383,7 +383,7 @@ static enum varve_status cache_fetch(struct block_fetcher *fetcher, struct sstab
 {
     const struct cache_fetcher *own = (struct cache_fetcher *)fetcher;
     struct block_cache *cache = own->cache;
-    uint64_t file_id = sstable_reader_file_id(reader);
+    uint64_t file_id = sstable_reader_cache_id(reader);
     uint64_t hash = block_hash(file_id, handle.offset);
     struct cached_block *block = look_up(cache, hash, file_id, handle.offset, fill);
     if (block == NULL) {

@@ -11,6 +11,8 @@
  * If the process runs out of file descriptors, each of its stores closes a table.
  *
  * Tables are opened without a lock. If two threads open the same one, the second drops its handle.
+ *
+ * A guest has no shards and no limits. It keeps its handles in those of its host.
  */
 #include "engine/table_cache.h"
 
@@ -27,6 +29,7 @@
 #define SHARD_COUNT 16u
 #define BUCKET_COUNT 256u /* per shard; 4,000 open tables fill about one each */
 
+#define CLOSE_POLL_US 100u
 #define CLOSED_MOST 64u /* by one call that opens or releases a table */
 
 /* These stay open regardless of their memory. With fewer, each read would have to open the table
@@ -38,6 +41,7 @@ struct table_handle {
     struct table_handle *newer, *older; /* in the shard's list */
     struct sstable_reader *reader;
     uint64_t file_id;
+    struct table_cache *owner;
     size_t charged_bytes;
     _Atomic uint32_t references;
     bool used; /* since the hand last passed; under the shard's lock */
@@ -52,20 +56,23 @@ struct table_shard {
 
 struct table_cache {
     struct process_fd_cache fd_cache;
+    struct table_cache *host; /* itself, unless it is a guest */
+    uint64_t guest_id;        /* from 1 */
+    _Atomic uint64_t last_id; /* that a host has assigned */
     struct env *env;
     char *dir;
     size_t open_max;
     struct block_cache *blocks;
     struct table_watcher *watcher; /* NULL: none */
     _Atomic size_t open_count;
-    _Atomic size_t hand;      /* the shard in which a table is closed next */
-    _Atomic uint64_t suspect; /* file id of a table that may be damaged, or 0 */
-    struct table_shard shards[SHARD_COUNT];
+    _Atomic size_t hand;         /* the shard in which a table is closed next */
+    _Atomic uint64_t suspect;    /* file id of a table that may be damaged, or 0 */
+    struct table_shard shards[]; /* SHARD_COUNT; none in a guest */
 };
 
 static struct table_shard *shard_of(struct table_cache *cache, uint64_t hash)
 {
-    return &cache->shards[hash / BUCKET_COUNT % SHARD_COUNT];
+    return &cache->host->shards[hash / BUCKET_COUNT % SHARD_COUNT];
 }
 
 static bool close_one(struct table_cache *cache);
@@ -77,18 +84,40 @@ static bool close_idle(struct process_fd_cache *fd_cache)
         (struct table_cache *)(void *)((char *)fd_cache - offsetof(struct table_cache, fd_cache)));
 }
 
-enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_max,
-                                  struct block_cache *blocks, struct table_cache **ret_cache)
+static struct table_cache *cache_alloc(struct env *env, const char *dir, size_t shards)
 {
-    struct table_cache *cache = calloc(1, sizeof *cache);
+    struct table_cache *cache = calloc(1, sizeof *cache + shards * sizeof cache->shards[0]);
     char *dir_copy = strdup(dir);
     if (cache == NULL || dir_copy == NULL) {
         free(cache);
         free(dir_copy);
-        return status_raise(VARVE_NO_MEMORY);
+        return NULL;
     }
     cache->env = env;
     cache->dir = dir_copy;
+    return cache;
+}
+
+enum varve_status table_cache_new_guest(struct table_cache *host, struct env *env, const char *dir,
+                                        struct table_cache **ret_cache)
+{
+    struct table_cache *cache = cache_alloc(env, dir, 0);
+    if (cache == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    cache->host = host;
+    cache->guest_id = atomic_fetch_add(&host->last_id, 1) + 1;
+    cache->blocks = host->blocks;
+    *ret_cache = cache;
+    return VARVE_OK;
+}
+
+enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_max,
+                                  struct block_cache *blocks, struct table_cache **ret_cache)
+{
+    struct table_cache *cache = cache_alloc(env, dir, SHARD_COUNT);
+    if (cache == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    cache->host = cache;
     cache->open_max = open_max;
     cache->blocks = blocks;
     for (size_t i = 0; i < SHARD_COUNT; i++)
@@ -104,35 +133,18 @@ static void handle_unref(struct table_cache *cache, struct table_handle *handle)
     if (atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel) != 1)
         return;
     block_cache_charge(cache->blocks, -(int64_t)handle->charged_bytes);
-    atomic_fetch_sub_explicit(&cache->open_count, 1, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&cache->host->open_count, 1, memory_order_relaxed);
     sstable_reader_free(handle->reader);
+    if (handle->owner != cache->host) /* last, because the guest may be freed at once */
+        atomic_fetch_sub(&handle->owner->open_count, 1);
     free(handle);
 }
 
-void table_cache_free(struct table_cache *cache)
-{
-    if (cache == NULL)
-        return;
-    process_fd_cache_remove(&cache->fd_cache);
-    for (size_t i = 0; i < SHARD_COUNT; i++) {
-        struct table_handle *handle = cache->shards[i].newest;
-        while (handle != NULL) {
-            struct table_handle *older = handle->older;
-            assert(atomic_load(&handle->references) == 1);
-            handle_unref(cache, handle);
-            handle = older;
-        }
-        mutex_deinit(&cache->shards[i].lock);
-    }
-    assert(atomic_load(&cache->open_count) == 0);
-    free(cache->dir);
-    free(cache);
-}
-
-static struct table_handle **find_locked(struct table_shard *shard, uint64_t hash, uint64_t file_id)
+static struct table_handle **find_locked(struct table_shard *shard, uint64_t hash,
+                                         const struct table_cache *owner, uint64_t file_id)
 {
     struct table_handle **link = &shard->buckets[hash % BUCKET_COUNT];
-    while (*link != NULL && (*link)->file_id != file_id)
+    while (*link != NULL && ((*link)->file_id != file_id || (*link)->owner != owner))
         link = &(*link)->hash_next;
     return link;
 }
@@ -164,11 +176,50 @@ static void pin_locked(struct table_handle *handle)
 static void remove_locked(struct table_shard *shard, struct table_handle *handle)
 {
     assert(mutex_is_held(&shard->lock));
-    struct table_handle **link = find_locked(shard, hash_mix(handle->file_id), handle->file_id);
+    struct table_handle **link =
+        find_locked(shard, hash_mix(handle->file_id), handle->owner, handle->file_id);
     assert(*link == handle);
     *link = handle->hash_next;
     list_unlink_locked(shard, handle);
     shard->count--;
+}
+
+static void own_tables_close(struct table_cache *cache, struct table_shard *shard)
+{
+    struct table_handle *removed = NULL, *next = NULL;
+    mutex_lock(&shard->lock);
+    for (struct table_handle *handle = shard->newest; handle != NULL; handle = next) {
+        next = handle->older;
+        if (handle->owner != cache)
+            continue;
+        assert(atomic_load(&handle->references) == 1);
+        remove_locked(shard, handle);
+        handle->older = removed;
+        removed = handle;
+    }
+    mutex_unlock(&shard->lock);
+    for (; removed != NULL; removed = next) {
+        next = removed->older;
+        handle_unref(cache, removed);
+    }
+}
+
+void table_cache_free(struct table_cache *cache)
+{
+    if (cache == NULL)
+        return;
+    process_fd_cache_remove(&cache->fd_cache);
+    for (size_t i = 0; i < SHARD_COUNT; i++) {
+        own_tables_close(cache, &cache->host->shards[i]);
+        if (cache->host == cache)
+            mutex_deinit(&cache->shards[i].lock);
+    }
+    /* Another guest may have evicted a table of this one, and still be closing its file. */
+    while (cache->host != cache && atomic_load(&cache->open_count) > 0)
+        sleep_us(CLOSE_POLL_US);
+    assert(atomic_load(&cache->open_count) == 0);
+    free(cache->dir);
+    free(cache);
 }
 
 /* Removes the first unpinned handle that was not used since the hand last passed; NULL if there is
@@ -233,8 +284,17 @@ static void close_some(struct table_cache *cache, bool for_memory)
 /* Closes as many as necessary, because the alternative, flushing a memtable, is more expensive. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes)
 {
-    while (are_too_large(cache, more_bytes) && close_one(cache)) {
+    while (are_too_large(cache->host, more_bytes) && close_one(cache->host)) {
     }
+}
+
+/* Stores have the same file ids, so the block cache needs the guest's id too. If the two do not fit
+ * into one number, the table gets a new one each time it is opened, and loses its cached blocks. */
+static uint64_t guest_cache_id(const struct table_cache *cache, uint64_t file_id)
+{
+    if (cache->guest_id <= INT32_MAX && file_id <= UINT32_MAX)
+        return cache->guest_id << 32 | file_id;
+    return UINT64_C(1) << 63 | atomic_fetch_add(&cache->host->last_id, 1);
 }
 
 static enum varve_status open_handle(struct table_cache *cache, const struct table *table,
@@ -251,6 +311,11 @@ static enum varve_status open_handle(struct table_cache *cache, const struct tab
         return status;
     }
     handle->file_id = table->meta.file_id;
+    handle->owner = cache;
+    if (cache->host != cache) {
+        sstable_reader_set_cache_id(handle->reader, guest_cache_id(cache, handle->file_id));
+        atomic_fetch_add_explicit(&cache->host->open_count, 1, memory_order_relaxed);
+    }
     handle->charged_bytes = sstable_reader_memory_bytes(handle->reader);
     atomic_init(&handle->references, 1);
     atomic_fetch_add_explicit(&cache->open_count, 1, memory_order_relaxed);
@@ -265,7 +330,7 @@ bool table_cache_acquire_open(struct table_cache *cache, const struct table *tab
     uint64_t file_id = table->meta.file_id, hash = hash_mix(file_id);
     struct table_shard *shard = shard_of(cache, hash);
     mutex_lock(&shard->lock);
-    struct table_handle *handle = *find_locked(shard, hash, file_id);
+    struct table_handle *handle = *find_locked(shard, hash, cache, file_id);
     if (handle != NULL)
         pin_locked(handle);
     mutex_unlock(&shard->lock);
@@ -289,7 +354,7 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
     if (status != VARVE_OK)
         return status;
     mutex_lock(&shard->lock);
-    struct table_handle **link = find_locked(shard, hash, file_id);
+    struct table_handle **link = find_locked(shard, hash, cache, file_id);
     struct table_handle *handle = *link;
     if (handle == NULL) {
         handle = opened;
@@ -303,7 +368,7 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
     mutex_unlock(&shard->lock);
     if (handle != opened)
         handle_unref(cache, opened);
-    close_some(cache, true);
+    close_some(cache->host, true);
     *ret_handle = handle;
     return VARVE_OK;
 }
@@ -311,7 +376,8 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
 void table_cache_release(struct table_cache *cache, struct table_handle *handle)
 {
     handle_unref(cache, handle);
-    close_some(cache, false); /* the limit may be exceeded because of this pin */
+    if (are_too_many(cache->host)) /* because of this pin */
+        close_some(cache->host, false);
 }
 
 struct sstable_reader *table_handle_reader(struct table_handle *handle)
@@ -323,7 +389,8 @@ static void blocks_drop(struct table_cache *cache, const struct table_handle *ha
 {
     const struct sstable_index *index = sstable_reader_index(handle->reader);
     for (size_t at = 0; at < index->count; at++)
-        block_cache_drop(cache->blocks, handle->file_id, sstable_index_offset(index, at));
+        block_cache_drop(cache->blocks, sstable_reader_cache_id(handle->reader),
+                         sstable_index_offset(index, at));
 }
 
 void table_cache_drop(struct table_cache *cache, uint64_t file_id)
@@ -331,7 +398,7 @@ void table_cache_drop(struct table_cache *cache, uint64_t file_id)
     uint64_t hash = hash_mix(file_id);
     struct table_shard *shard = shard_of(cache, hash);
     mutex_lock(&shard->lock);
-    struct table_handle *handle = *find_locked(shard, hash, file_id);
+    struct table_handle *handle = *find_locked(shard, hash, cache, file_id);
     if (handle != NULL)
         remove_locked(shard, handle);
     mutex_unlock(&shard->lock);

@@ -18,6 +18,10 @@ struct table_handle; /* a pinned open table */
 MUST_CHECK enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_max,
                                              struct block_cache *blocks,
                                              struct table_cache **ret_cache);
+/* A cache whose tables count against the limits of `host`, together with those of its other guests,
+ * and may be closed for them. The host opens no tables itself, and outlives its guests. */
+MUST_CHECK enum varve_status table_cache_new_guest(struct table_cache *host, struct env *env,
+                                                   const char *dir, struct table_cache **ret_cache);
 void table_cache_free(struct table_cache *cache); /* no table may be pinned; NULL is allowed */
 
 /* Returns the table's reader. If necessary it is opened, without a lock that a hit needs. The

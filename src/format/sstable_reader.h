@@ -52,6 +52,9 @@ MUST_CHECK enum varve_status sstable_footer_read(struct env_file *file, const ch
 
 const struct sstable_properties *sstable_reader_properties(const struct sstable_reader *reader);
 uint64_t sstable_reader_file_id(const struct sstable_reader *reader);
+/* Names the table in a block cache: its file id, unless another is set before the first fetch. */
+uint64_t sstable_reader_cache_id(const struct sstable_reader *reader);
+void sstable_reader_set_cache_id(struct sstable_reader *reader, uint64_t cache_id);
 const char *sstable_reader_path(const struct sstable_reader *reader);
 struct env_file *sstable_reader_file(const struct sstable_reader *reader);
 /* Memory of the index, the filter (loaded or not) and the reader itself. */
