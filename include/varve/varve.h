@@ -6,6 +6,7 @@
 #include <varve/db.h>
 #include <varve/iterator.h>
 #include <varve/options.h>
+#include <varve/shared.h>
 #include <varve/slice.h>
 #include <varve/status.h>
 

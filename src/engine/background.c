@@ -19,6 +19,21 @@
 /* After damage, which usually stays. */
 #define DAMAGE_RETRY_US ((uint64_t)5000000)
 
+/* Leaves compactions a quarter of a processor that callers also want; see "Priority" in DESIGN.md.
+ */
+#define COMPACTION_NICE 5
+
+struct thread_pool_options background_workers(size_t flushes, size_t compactions)
+{
+    return (struct thread_pool_options){
+        .name = "varve-work",
+        .high_priority_workers = flushes,
+        .low_priority_workers = compactions,
+        .low_priority_nice = COMPACTION_NICE,
+        .on_demand = true,
+    };
+}
+
 void background_deinit(struct background *background)
 {
     cond_deinit(&background->mu.progress);

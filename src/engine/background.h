@@ -79,6 +79,9 @@ struct background {
 };
 void background_deinit(struct background *background);
 
+/* The options of a pool with so many workers for flushes and short jobs, and for compactions. */
+struct thread_pool_options background_workers(size_t flushes, size_t compactions);
+
 /* For any thread; wal.lock may be held. */
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */

@@ -51,6 +51,7 @@ static void flush_job_run(struct thread_job *job)
 {
     struct background *background = background_of_flush(job);
     bool flushed = false;
+    write_room_rotate_for_others(background->room);
     enum varve_status status = flush_oldest(background->room, background->sweep, &flushed);
     bool again = status == VARVE_OK && flushed;
 
@@ -286,6 +287,9 @@ void background_stop(struct background *background)
     atomic_store_explicit(&background->core->closing, true, memory_order_relaxed);
     mutex_unlock(&background->mu.lock);
     for (;;) {
+        /* Queued jobs would have to wait for the compactions of other stores. */
+        if (background->core->options.shared != NULL && thread_pool_step(background->core->pool))
+            continue;
         mutex_lock(&background->mu.lock);
         bool busy = background->mu.flush.queued || background->mu.log.queued ||
                     background_is_compacting_locked(background);

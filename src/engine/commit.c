@@ -93,6 +93,14 @@ static void group_take(struct commit *commit, struct commit_group *group)
     mutex_unlock(&commit->queue.lock);
 }
 
+/* Wakes the commit thread, or its task, and commit_stop. */
+static void thread_wake_locked(struct commit *commit)
+{
+    cond_broadcast(&commit->queue.wake);
+    if (commit->queue.has_task)
+        scheduler_wake(commit->scheduler, &commit->task, commit->queue.thread_turn ? 0 : IDLE_MS);
+}
+
 /* Ends a turn as leader. `rereads` requests will be queued again. True if the caller remains the
  * leader, because it is the commit thread or the store is stepped. */
 static bool lead_pass(struct commit *commit, bool is_thread, bool idle_due, size_t rereads)
@@ -112,14 +120,14 @@ static bool lead_pass(struct commit *commit, bool is_thread, bool idle_due, size
         bool wake = (idle_due && commit->queue.thread_sleeps) || commit->queue.closed;
         commit->queue.thread_sleeps = commit->queue.thread_sleeps && !idle_due;
         if (wake)
-            cond_broadcast(&commit->queue.wake);
+            thread_wake_locked(commit);
     } else if (is_thread || commit->env->core->stepped) {
         keep = true;
     } else if (pending_of(head)->waiter != NULL) {
         next = pending_of(head)->waiter;
     } else {
         commit->queue.thread_turn = true;
-        cond_broadcast(&commit->queue.wake);
+        thread_wake_locked(commit);
     }
     mutex_unlock(&commit->queue.lock);
     /* Only the next leader takes the head from the queue, so the waiter still exists. */
@@ -157,7 +165,7 @@ static bool queue_lead_locked(struct commit *commit, bool blocking)
     bool lead = !commit->queue.led && (blocking || commit->env->core->stepped);
     if (!commit->queue.led && !lead) {
         commit->queue.thread_turn = true;
-        cond_broadcast(&commit->queue.wake);
+        thread_wake_locked(commit);
     }
     commit->queue.led = true;
     return lead;
@@ -419,9 +427,10 @@ void commit_idle(struct commit *commit)
     mutex_lock(commit->env->lock);
     commit->env->do_idle_work(commit->env);
     mutex_unlock(commit->env->lock);
-    bool keep = lead_pass(commit, !commit->env->core->stepped, false, 0);
+    const bool is_thread = !commit->env->core->stepped && commit->scheduler == NULL;
+    bool keep = lead_pass(commit, is_thread, false, 0);
     while (keep)
-        keep = lead_once(commit, !commit->env->core->stepped);
+        keep = lead_once(commit, is_thread);
 }
 
 void commit_nudge(struct commit *commit)
@@ -429,16 +438,22 @@ void commit_nudge(struct commit *commit)
     mutex_lock(&commit->queue.lock);
     commit->queue.nudged = true;
     commit->queue.thread_sleeps = false;
-    cond_broadcast(&commit->queue.wake);
+    thread_wake_locked(commit);
     mutex_unlock(&commit->queue.lock);
+}
+
+/* The interval of housekeeping while nothing is to be done. */
+static unsigned sleep_ms(const struct commit *commit)
+{
+    bool expires =
+        atomic_load_explicit(&commit->env->core->figures.garbage_due_s, memory_order_relaxed) != 0;
+    return expires ? EXPIRY_HOUSEKEEPING_MS : commit->sleep_ms_max;
 }
 
 /* Sleeps until there is something to do, or until the next housekeeping. */
 static void thread_sleep_locked(struct commit *commit)
 {
-    bool expires =
-        atomic_load_explicit(&commit->env->core->figures.garbage_due_s, memory_order_relaxed) != 0;
-    const unsigned most_ms = expires ? EXPIRY_HOUSEKEEPING_MS : commit->sleep_ms_max;
+    const unsigned most_ms = sleep_ms(commit);
     bool woken = true;
     while (woken && commit->queue.thread_sleeps && !commit->queue.thread_turn &&
            !commit->queue.stop)
@@ -451,19 +466,30 @@ static bool housekeep(struct commit *commit)
 }
 
 /* Housekeeping goes on even if writes never pause. */
-static void busy_housekeep(struct commit *commit, uint64_t *last_us)
+static void busy_housekeep(struct commit *commit)
 {
     uint64_t now_us = env_mono_us(commit->env->core->env);
-    if (now_us - *last_us < BUSY_HOUSEKEEPING_US)
+    if (now_us - commit->housekeeping_us < BUSY_HOUSEKEEPING_US)
         return;
-    *last_us = now_us;
+    commit->housekeeping_us = now_us;
     (void)housekeep(commit);
+}
+
+/* Releases the lock meanwhile. Decides whether the thread may sleep afterwards. */
+static void idle_work_locked(struct commit *commit)
+{
+    commit->queue.nudged = false;
+    mutex_unlock(&commit->queue.lock);
+    commit_idle(commit);
+    bool waits = housekeep(commit);
+    mutex_lock(&commit->queue.lock);
+    /* Idle work may have come up meanwhile. */
+    commit->queue.thread_sleeps = !waits && !commit->queue.nudged;
 }
 
 static void *commit_thread_main(void *context)
 {
     struct commit *commit = context;
-    uint64_t last_us = 0;
 
     mutex_lock(&commit->queue.lock);
     while (!commit->queue.stop) {
@@ -471,20 +497,14 @@ static void *commit_thread_main(void *context)
             commit->queue.thread_turn = false;
             mutex_unlock(&commit->queue.lock);
             do
-                busy_housekeep(commit, &last_us);
+                busy_housekeep(commit);
             while (lead_once(commit, true));
             mutex_lock(&commit->queue.lock);
             continue;
         }
         if (cond_wait_for(&commit->queue.wake, &commit->queue.lock, IDLE_MS))
             continue;
-        commit->queue.nudged = false;
-        mutex_unlock(&commit->queue.lock);
-        commit_idle(commit);
-        bool waits = housekeep(commit);
-        mutex_lock(&commit->queue.lock);
-        /* Idle work may have come up meanwhile. */
-        commit->queue.thread_sleeps = !waits && !commit->queue.nudged;
+        idle_work_locked(commit);
         thread_sleep_locked(commit);
         commit->queue.thread_sleeps = false;
     }
@@ -492,8 +512,39 @@ static void *commit_thread_main(void *context)
     return NULL;
 }
 
+/* One round of the commit thread. It commits a single group and passes leadership on like a caller,
+ * possibly to itself, so that stores take turns. */
+static unsigned task_run(struct scheduler_task *task)
+{
+    struct commit *commit = (struct commit *)(void *)((char *)task - offsetof(struct commit, task));
+    mutex_lock(&commit->queue.lock);
+    const bool leads = commit->queue.thread_turn;
+    commit->queue.thread_turn = commit->queue.thread_sleeps = false;
+    if (!leads)
+        idle_work_locked(commit);
+    const unsigned delay_ms = commit->queue.thread_sleeps ? sleep_ms(commit) : IDLE_MS;
+    mutex_unlock(&commit->queue.lock);
+    if (leads) {
+        busy_housekeep(commit);
+        lead_as_caller(commit);
+    }
+    return delay_ms;
+}
+
+static enum varve_status task_start(struct commit *commit)
+{
+    commit->task.run = task_run;
+    mutex_lock(&commit->queue.lock);
+    enum varve_status status = scheduler_add(commit->scheduler, &commit->task, IDLE_MS);
+    commit->queue.has_task = status == VARVE_OK;
+    mutex_unlock(&commit->queue.lock);
+    return status;
+}
+
 enum varve_status commit_start(struct commit *commit)
 {
+    if (commit->scheduler != NULL)
+        return task_start(commit);
     if (pthread_create(&commit->thread, NULL, commit_thread_main, commit) != 0)
         return status_raise(VARVE_IO);
     commit->thread_started = true;
@@ -507,8 +558,12 @@ void commit_stop(struct commit *commit)
     while (commit->queue.led || commit->queue.rereads > 0)
         cond_wait(&commit->queue.wake, &commit->queue.lock);
     commit->queue.stop = true;
+    const bool had_task = commit->queue.has_task;
+    commit->queue.has_task = false;
     cond_broadcast(&commit->queue.wake);
     mutex_unlock(&commit->queue.lock);
+    if (had_task)
+        scheduler_remove(commit->scheduler, &commit->task);
     if (commit->thread_started)
         pthread_join(commit->thread, NULL);
     commit->thread_started = false;

@@ -13,6 +13,7 @@
 
 #include "base/status.h"
 #include "engine/request.h"
+#include "os/scheduler.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 
@@ -42,15 +43,20 @@ struct commit {
         bool nudged;                 /* idle work may have come up since the thread last checked */
         bool closed;                 /* new requests are refused */
         bool stop;                   /* the thread ends */
+        bool has_task;               /* `task` is added to the scheduler */
     } queue;
     struct thread_job reread_job;
     pthread_t thread;
     bool thread_started;
+    /* If set before commit_start, `task` does the work of the commit thread. */
+    struct scheduler *scheduler;
+    struct scheduler_task task;
+    uint64_t housekeeping_us; /* monotonic: when the thread or task last did it between groups */
 };
 void commit_init(struct commit *commit, struct commit_env *env, size_t queue_bytes_max);
 void commit_deinit(struct commit *commit);
 
-/* Starts the commit thread. VARVE_IO if that fails. */
+/* Starts the commit thread. VARVE_IO or VARVE_NO_MEMORY if that fails. */
 MUST_CHECK enum varve_status commit_start(struct commit *commit);
 
 /* Refuses new requests, waits until all accepted ones are done, and ends the thread. */

@@ -14,14 +14,12 @@
 #include "engine/limits.h"
 #include "engine/manual.h"
 #include "engine/recovery.h"
+#include "engine/shared.h"
 #include "engine/version_set.h"
 
 /* For a flush, for work on the log, and for short jobs: removing tables, preallocating memory,
  * reading the keys of conditions again. */
 #define HIGH_PRIORITY_WORKERS 3u
-/* Leaves compactions a quarter of a processor that callers also want; see "Priority" in DESIGN.md.
- */
-#define COMPACTION_NICE 5
 #define MEMTABLE_FILTER_FRACTION 64u /* two bytes per entry of 128 bytes */
 
 static void versions_published(struct version_set *versions, struct compaction_debt debt)
@@ -71,19 +69,14 @@ static void parts_connect(struct varve_db *db)
     commit_write_init(&db->commit_write, &db->lookups, &db->room);
 }
 
-static enum varve_status parts_new(struct varve_db *db)
+/* Workers, memory for memtables, and caches. */
+static enum varve_status resources_new(struct varve_db *db)
 {
     const struct varve_options *options = &db->core.options;
-    const struct thread_pool_options workers = {
-        .name = "varve-work",
-        .high_priority_workers = db->core.stepped ? 0 : HIGH_PRIORITY_WORKERS,
-        .low_priority_workers = db->core.stepped ? 0 : options->compaction_workers,
-        .low_priority_nice = COMPACTION_NICE,
-        .on_demand = true,
-    };
-    enum varve_status status = manifest_state_init(&db->versions.manifest.mu.state);
-    if (status == VARVE_OK)
-        status = thread_pool_new(&workers, &db->core.pool);
+    const struct thread_pool_options workers =
+        db->core.stepped ? background_workers(0, 0)
+                         : background_workers(HIGH_PRIORITY_WORKERS, options->compaction_workers);
+    enum varve_status status = thread_pool_new(&workers, &db->core.pool);
     if (status == VARVE_OK)
         status = memtable_pool_new(
             limits_chunk_bytes(options), limits_resting_bytes(options, &db->core.memory),
@@ -95,8 +88,38 @@ static enum varve_status parts_new(struct varve_db *db)
                                  limits_cache_bytes(options, &db->core.memory), &db->core.memory,
                                  &db->blocks);
     if (status == VARVE_OK)
-        status = table_cache_new(db->core.env, db->core.dir, limits_open_tables(options),
-                                 db->blocks, &db->tables);
+        status =
+            table_cache_new(db->core.env, db->core.dir,
+                            limits_open_tables(options->open_tables_max), db->blocks, &db->tables);
+    return status;
+}
+
+/* The same from an environment. Free chunks are not kept, since other stores need the memory. */
+static enum varve_status resources_share(struct varve_db *db, struct varve_shared *shared)
+{
+    const struct varve_options *options = &db->core.options;
+    struct thread_pool_options workers =
+        background_workers(HIGH_PRIORITY_WORKERS, options->compaction_workers);
+    workers.host = shared->workers;
+    db->commit.scheduler = shared->committers;
+    db->blocks = shared->blocks;
+    enum varve_status status = thread_pool_new(&workers, &db->core.pool);
+    if (status == VARVE_OK)
+        status = memtable_pool_new(SHARED_CHUNK_BYTES, 0,
+                                   options->memtable_bytes / MEMTABLE_FILTER_FRACTION,
+                                   &db->core.memory, &db->memtables);
+    if (status != VARVE_OK)
+        return status;
+    memtable_share_init(&db->room.share, &shared->memtables, db->memtables, &db->background);
+    return table_cache_new_guest(shared->tables, db->core.env, db->core.dir, &db->tables);
+}
+
+static enum varve_status parts_new(struct varve_db *db)
+{
+    struct varve_shared *shared = db->core.options.shared;
+    enum varve_status status = manifest_state_init(&db->versions.manifest.mu.state);
+    if (status == VARVE_OK)
+        status = shared != NULL ? resources_share(db, shared) : resources_new(db);
     db->wal.pool = db->room.memtables = db->memtables;
     db->removal.tables = db->compactions.tables = db->tables;
     db->room.tables = db->lookups.tables = db->housekeeping.home_watch.tables = db->tables;
@@ -118,6 +141,10 @@ static enum varve_status db_new(const char *path, const struct varve_options *op
         free(db);
         return status;
     }
+    if (options->shared != NULL) {
+        shared_ref(options->shared);
+        limits_fit_memtables(&db->core.options, options->shared->memtables.limit_bytes);
+    }
     db->core.nudge = commit_thread_nudge;
     removal_init(&db->removal, &db->core);
     version_set_init(&db->versions, &db->core, &db->removal.owner, versions_published);
@@ -138,13 +165,16 @@ static enum varve_status db_new(const char *path, const struct varve_options *op
 /* Frees all parts that exist. */
 static void db_free(struct varve_db *db)
 {
+    struct varve_shared *shared = db->core.options.shared;
+    memtable_share_leave(&db->room.share);
     removal_close(&db->removal);
     thread_pool_free(db->core.pool);
     iterators_deinit(&db->iterators);
     version_set_deinit(&db->versions);
     compactions_deinit(&db->compactions);
     table_cache_free(db->tables);
-    block_cache_free(db->blocks);
+    if (shared == NULL)
+        block_cache_free(db->blocks);
     memtable_pool_free(db->memtables);
     background_deinit(&db->background);
     removal_deinit(&db->removal);
@@ -155,6 +185,7 @@ static void db_free(struct varve_db *db)
     wal_set_deinit(&db->wal);
     core_deinit(&db->core);
     free(db);
+    varve_shared_release(shared);
 }
 
 enum varve_status db_open(const char *path, const struct varve_options *options, struct env *env,
@@ -168,6 +199,9 @@ enum varve_status db_open(const char *path, const struct varve_options *options,
     enum varve_status status = varve_options_check(options, ret_error);
     if (status != VARVE_OK)
         return status;
+    if (options->shared != NULL && shared_is_forked(options->shared))
+        return error_set(ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
+                         "option shared belongs to the process that forked this one");
     struct varve_db *db = NULL;
     status = db_new(path, options, env, stepped, &db, ret_error);
     if (status != VARVE_OK)
@@ -190,9 +224,12 @@ enum varve_status db_open(const char *path, const struct varve_options *options,
     if (!stepped)
         status = commit_start(&db->commit);
     if (status != VARVE_OK) {
+        status = error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
         background_stop(&db->background);
         goto out;
     }
+    if (options->shared != NULL)
+        memtable_share_join(&db->room.share);
     *ret_db = db;
     return VARVE_OK;
 out:

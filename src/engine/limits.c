@@ -5,6 +5,7 @@
 #include "os/env.h"
 
 #define MEMTABLE_CHUNKS_LEAST 8u
+#define MEMTABLE_BYTES_LEAST ((size_t)64 << 10)
 
 /* The fraction of the memory budget that batches in the queue may use. */
 #define QUEUE_FRACTION 4u
@@ -13,10 +14,19 @@
 #define TABLES_BEYOND_BYTES ((size_t)64 << 20)
 
 /* A quarter of the process's descriptors is left for other purposes. */
-size_t limits_open_tables(const struct varve_options *options)
+size_t limits_open_tables(size_t wanted)
 {
     const size_t most = env_files_max() / 4 * 3;
-    return options->open_tables_max < most ? options->open_tables_max : most;
+    return wanted < most ? wanted : most;
+}
+
+void limits_fit_memtables(struct varve_options *options, size_t shared_bytes)
+{
+    const size_t half = shared_bytes / 2;
+    if (options->memtables_max > half / MEMTABLE_BYTES_LEAST)
+        options->memtables_max = half / MEMTABLE_BYTES_LEAST;
+    if (options->memtable_bytes > half / options->memtables_max)
+        options->memtable_bytes = half / options->memtables_max;
 }
 
 size_t limits_memory_bytes(const struct varve_options *options)

@@ -10,7 +10,11 @@
 #include "engine/memory_budget.h"
 
 /* Open tables: as many as the process's limit on file descriptors allows. */
-size_t limits_open_tables(const struct varve_options *options);
+size_t limits_open_tables(size_t wanted);
+
+/* Reduces the size of a store's memtables, and then their number, until they fit into half of the
+ * `shared_bytes` of all stores. */
+void limits_fit_memtables(struct varve_options *options, size_t shared_bytes);
 
 /* The memory budget. If none is configured: the sum of the limits of memtables, block cache, open
  * tables and write queue. */

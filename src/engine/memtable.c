@@ -29,12 +29,15 @@
 #define FILTER_WORD_BITS_LOG2 6u
 /* A smaller memtable is searched quickly without its filter, whose pages it then does not touch. */
 #define FILTER_ENTRIES_MIN 1000u
+/* With shared memory, the entries also have to take this multiple of the filter's size. */
+#define FILTER_SHARED_MULTIPLE 4u
 
 struct memtable_pool {
     size_t chunk_bytes;
     size_t keep_max;
     size_t filter_words; /* in each memtable */
     struct memory_budget *memory;
+    struct memory_meter *shared; /* NULL: the memory is not shared */
     struct thread_pool *workers; /* NULL: no preallocation */
     struct thread_job ahead;
     _Atomic size_t pinned_bytes;
@@ -55,6 +58,7 @@ struct memtable {
     _Atomic uint64_t sequence_first, sequence_last;
     /* only for the writer */
     struct arena arena;
+    size_t filter_bytes;    /* 0 until it is allocated */
     struct entry_tree tree; /* also read by others, like the filter */
     _Atomic uint64_t *filter;
     atomic_bool has_filter;  /* it contains all keys */
@@ -94,8 +98,16 @@ void memtable_pool_free(struct memtable_pool *pool)
 
 static void pool_charge(struct memtable_pool *pool, size_t bytes_before, size_t bytes_now)
 {
-    memory_budget_charge(pool->memory, MEMORY_MEMTABLES,
-                         (int64_t)bytes_now - (int64_t)bytes_before);
+    const int64_t bytes = (int64_t)bytes_now - (int64_t)bytes_before;
+    if (bytes == 0)
+        return;
+    memory_budget_charge(pool->memory, MEMORY_MEMTABLES, bytes);
+    memory_meter_charge(pool->shared, bytes);
+}
+
+void memtable_pool_share(struct memtable_pool *pool, struct memory_meter *meter)
+{
+    pool->shared = meter;
 }
 
 static void pool_free_beyond(struct memtable_pool *pool, size_t keep)
@@ -202,7 +214,7 @@ static void pool_give(struct memtable_pool *pool, struct arena *arena)
 
 static size_t entries_bytes(const struct memtable *memtable)
 {
-    return memtable->arena.used_bytes - memtable->pool->filter_words * sizeof *memtable->filter;
+    return memtable->arena.used_bytes - memtable->filter_bytes;
 }
 
 static enum varve_status filter_init(struct memtable *memtable, size_t words)
@@ -213,7 +225,21 @@ static enum varve_status filter_init(struct memtable *memtable, size_t words)
         return status;
     memtable->filter = arena_alloc(&memtable->arena, bytes);
     assert(memtable->filter != NULL); /* reserved */
+    memtable->filter_bytes = bytes;
     return VARVE_OK;
+}
+
+/* False if it is too early, or if there is no memory: the memtable works without a filter. */
+static bool filter_init_late(struct memtable *memtable)
+{
+    const size_t bytes = memtable->pool->filter_words * sizeof *memtable->filter;
+    const size_t held = memtable->arena.reserved_bytes;
+    if (entries_bytes(memtable) < FILTER_SHARED_MULTIPLE * bytes)
+        return false;
+    memtable->filter = arena_alloc_beside(&memtable->arena, bytes);
+    pool_charge(memtable->pool, held, memtable->arena.reserved_bytes);
+    memtable->filter_bytes = memtable->filter != NULL ? bytes : 0;
+    return memtable->filter != NULL;
 }
 
 static _Atomic uint64_t *filter_word(const struct memtable *memtable, uint64_t hash)
@@ -238,7 +264,9 @@ static void filter_add(struct memtable *memtable, uint64_t hash)
 
 static void filter_begin(struct memtable *memtable)
 {
-    memset((void *)memtable->filter, 0, memtable->pool->filter_words * sizeof *memtable->filter);
+    if (memtable->filter == NULL && !filter_init_late(memtable))
+        return;
+    memset((void *)memtable->filter, 0, memtable->filter_bytes);
     const struct tree_entry *entry = entry_tree_first(&memtable->tree);
     for (; entry != NULL; entry = tree_entry_next(entry))
         filter_add(memtable, hash_slice(entry_user_key(tree_entry_key(entry))));
@@ -264,7 +292,7 @@ enum varve_status memtable_new(struct memtable_pool *pool, uint64_t segment_id,
     pool_take(pool, &memtable->arena);
     size_t taken = memtable->arena.reserved_bytes;
     enum varve_status status = entry_tree_init(&memtable->tree, &memtable->arena, expected);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && pool->shared == NULL)
         status = filter_init(memtable, pool->filter_words);
     pool_charge(pool, taken, memtable->arena.reserved_bytes);
     if (status != VARVE_OK) {

@@ -27,6 +27,10 @@ void memtable_pool_free(struct memtable_pool *pool);
  * the current one. Call it before the first memtable is created. `workers` is borrowed and must end
  * before the pool is freed. */
 void memtable_pool_preallocate(struct memtable_pool *pool, struct thread_pool *workers);
+/* For a store among many: chunks are also charged to `meter`, which is borrowed, and a memtable
+ * gets its filter only once that is small beside its entries. Call it before the first one is
+ * created. */
+void memtable_pool_share(struct memtable_pool *pool, struct memory_meter *meter);
 /* Chunks of flushed memtables, which readers keep in memory. */
 size_t memtable_pool_pinned_bytes(const struct memtable_pool *pool);
 /* Frees all free chunks. */

@@ -18,6 +18,8 @@ engine_sources = files(
   'core.c', 'merge.c', 'removal.c', 'version_set.c', 'compactions.c',
   # When background jobs run; what stalls writes.
   'background.c', 'home_watch.c', 'stall.c',
+  # What many stores use together.
+  'shared_memtables.c', 'shared.c',
   # Reads.
   'lookup.c', 'conditions.c', 'iterate.c', 'read.c',
   # The log.

@@ -31,6 +31,15 @@
     X(level_multiplier, 10, 2, 100)                                                                \
     X(compaction_workers, 1, 1, VARVE_COMPACTION_WORKERS_MAX)
 
+#define SHARED_OPTION_SIZES(X)                                                                     \
+    X(workers, 4, 2, 256)                                                                          \
+    X(compaction_workers, 2, 2, 256)                                                               \
+    X(memtable_bytes, MIB(256), MIB(1), GIB(1024))                                                 \
+    X(block_cache_bytes, MIB(256), MIB(1), GIB(1024))                                              \
+    X(open_tables_max, 4000, 16, 100000)
+
+#define OPTION_DEFAULT(name, standard, least, most) .name = (standard),
+
 void varve_options_init(struct varve_options *options)
 {
     *options = (struct varve_options){.create_if_missing = true,
@@ -38,10 +47,12 @@ void varve_options_init(struct varve_options *options)
                                       .recovery_mode = VARVE_RECOVERY_TAIL,
                                       .compression = VARVE_COMPRESSION_NONE,
                                       .compression_bottom = VARVE_COMPRESSION_LZ4,
-#define OPTION_DEFAULT(name, standard, least, most) .name = (standard),
-                                      OPTION_SIZES(OPTION_DEFAULT)
-#undef OPTION_DEFAULT
-    };
+                                      OPTION_SIZES(OPTION_DEFAULT)};
+}
+
+void varve_shared_options_init(struct varve_shared_options *options)
+{
+    *options = (struct varve_shared_options){SHARED_OPTION_SIZES(OPTION_DEFAULT)};
 }
 
 static enum varve_status size_check(const char *name, size_t value, size_t least, size_t most,
@@ -62,14 +73,14 @@ static enum varve_status memory_check(const struct varve_options *options,
         return VARVE_OK;
     enum varve_status status = size_check("memory_budget_bytes", options->memory_budget_bytes,
                                           MIB(4), GIB(1024), ret_error);
-    size_t least = options->block_cache_bytes + 2 * options->memtable_bytes;
+    size_t cache_bytes = options->shared == NULL ? options->block_cache_bytes : 0;
+    size_t least = cache_bytes + 2 * options->memtable_bytes;
     if (status != VARVE_OK || options->memory_budget_bytes >= least)
         return status;
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                      "option memory_budget_bytes is %zu; block_cache_bytes (%zu) and two memtables "
                      "(memtable_bytes, %zu) take %zu",
-                     options->memory_budget_bytes, options->block_cache_bytes,
-                     options->memtable_bytes, least);
+                     options->memory_budget_bytes, cache_bytes, options->memtable_bytes, least);
 }
 
 static enum varve_status compression_check(const char *name, enum varve_compression value,
@@ -94,7 +105,6 @@ enum varve_status varve_options_check(const struct varve_options *options,
     if (status != VARVE_OK)                                                                        \
         return status;
     OPTION_SIZES(OPTION_CHECK)
-#undef OPTION_CHECK
     if (options->level0_stop <= options->level0_trigger)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                          "option level0_stop is %zu; it takes more than level0_trigger (%zu)",
@@ -119,6 +129,14 @@ enum varve_status varve_options_check(const struct varve_options *options,
     }
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                      "option recovery_mode has the unknown value %d", (int)options->recovery_mode);
+}
+
+enum varve_status options_check_shared(const struct varve_shared_options *options,
+                                       struct varve_error *ret_error)
+{
+    enum varve_status status = VARVE_OK;
+    SHARED_OPTION_SIZES(OPTION_CHECK)
+    return status;
 }
 
 enum compression options_compression(enum varve_compression option)

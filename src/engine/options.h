@@ -5,10 +5,15 @@
 #define ENGINE_OPTIONS_H
 
 #include <varve/options.h>
+#include <varve/shared.h>
 
 #include "format/compress.h"
 
 /* Converts an option to the type of the file format. */
 enum compression options_compression(enum varve_compression option);
+
+/* As varve_options_check. */
+MUST_CHECK enum varve_status options_check_shared(const struct varve_shared_options *options,
+                                                  struct varve_error *ret_error);
 
 #endif

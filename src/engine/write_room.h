@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 #include "base/status.h"
+#include "engine/shared_memtables.h"
 
 struct background;
 struct block_cache;
@@ -35,7 +36,9 @@ struct write_room {
     struct memtable_pool *memtables;
     struct table_cache *tables;
     struct block_cache *blocks;
+    struct memtable_share share;
     /* Guarded by wal.lock. */
+    bool had_turn;          /* the group has waited for the flushes that other stores had queued */
     uint64_t progress_seen; /* see background_wait */
     uint64_t grow_at_us;    /* monotonic: the next attempt of write_room_log_grows */
 };
@@ -65,5 +68,8 @@ void write_room_rotate_deletes_locked(struct write_room *room);
 /* Tests whether the log can grow, because free space does not show every limit or quota. After a
  * failure it tries again only after a while. Do not hold wal.lock. */
 bool write_room_log_grows(struct write_room *room);
+
+/* Rotates the memtable if other stores need its memory. Do not hold wal.lock. */
+void write_room_rotate_for_others(struct write_room *room);
 
 #endif
