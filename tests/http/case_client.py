@@ -365,6 +365,7 @@ class Outcomes(harness.Case):
         """Runs a command on a terminal. Returns its output and the exit code."""
         child, terminal = pty.fork()
         if child == 0:
+            signal.alarm(TIMEOUT_S)
             os.execve(varve_path(), ["varve", "--url", self.url(), *args],
                       harness.clean_env({"TERM": "dumb", "HOME": "/nonexistent"}))
         shown = b""
@@ -377,6 +378,11 @@ class Outcomes(harness.Case):
             pass
         os.close(terminal)
         return shown, os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+    def test_shell_keeps_typed_letters_beyond_ascii(self):
+        key = self.key("caf\u00e9")
+        self.on_terminal("shell", typed=b"put %s \xc3\xa9\nQUIT\n" % key)
+        self.assertEqual(self.get(key), b"\xc3\xa9")
 
     def test_terminal(self):
         key = self.key("\x1b[31m").decode()

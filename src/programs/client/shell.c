@@ -5,12 +5,14 @@
  */
 #include <errno.h>
 #include <histedit.h>
+#include <locale.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/buf.h"
+#include "base/escape.h"
 #include "programs/client/command.h"
 #include "programs/client/output.h"
 #include "programs/print_line.h"
@@ -145,6 +147,17 @@ static void match_commands(struct matches *matches, struct varve_slice word)
         }
 }
 
+/* Returns how many bytes at the front of `text` are visible characters that need no quotes. */
+static size_t plain_word_size(struct varve_slice text)
+{
+    size_t size = 0, step = 1;
+    while (step > 0 && size < text.size && strchr(" \"'\\", text.data[size]) == NULL) {
+        step = escape_plain_size(varve_slice_of(text.data + size, text.size - size));
+        size += step;
+    }
+    return size;
+}
+
 /* Completes the first word as a command and all others as keys. */
 static unsigned char complete(EditLine *editor, int key)
 {
@@ -163,9 +176,7 @@ static unsigned char complete(EditLine *editor, int key)
         match_commands(&matches, begun);
     else
         (void)shell->cli->store->ops->range(shell->cli->store, &range, add_match, &matches, NULL);
-    for (size_t i = 0; i < matches.common.size; i++)
-        if (matches.common.data[i] <= ' ' || strchr("\"'\\\x7f", matches.common.data[i]) != NULL)
-            matches.common.size = i; /* the rest needs quotes, or would be other words */
+    matches.common.size = plain_word_size(buf_slice(&matches.common));
     unsigned char result = CC_ERROR;
     if (matches.common.size > begun.size && buf_append_byte(&matches.common, '\0') == VARVE_OK) {
         el_insertstr(editor, (const char *)matches.common.data + begun.size);
@@ -187,6 +198,9 @@ static void read_terminal(struct shell *shell)
     const char *home = getenv("HOME"), *line = NULL;
     int size = 0;
     HistEvent event;
+    /* libedit drops what is no character of the locale. Like the output, the input is UTF-8. */
+    if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
+        setlocale(LC_CTYPE, "");
     History *history_lines = history_init();
     EditLine *editor = el_init("varve", stdin, stdout, stderr);
     if (history_lines == NULL || editor == NULL) {
