@@ -30,6 +30,10 @@ itself, by POST /admin/backup.
 *--keys* _N_, *--threads* _N_
 	How many keys it writes (20,000), and from how many threads (4).
 
+*--rate* _N_
+	Run about _N_ operations per second, in one burst, to leave the machine to other work. The limit
+	is lifted just before each kill.
+
 *--kill-every* _SECONDS_
 	Kill the process that has the store, and check what the next one finds.
 

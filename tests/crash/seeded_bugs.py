@@ -226,9 +226,9 @@ def compile_entry(build, source):
 
 
 def link_command(build, program):
-    text = run(["ninja", "-t", "commands", f"tests/{program}"], build).stdout.strip().splitlines()
+    text = run(["ninja", "-t", "commands", program], build).stdout.strip().splitlines()
     if not text:
-        raise SystemExit(f"tests/{program}: the build does not know it")
+        raise SystemExit(f"{program}: the build does not know it")
     return shlex.split(text[-1])
 
 
@@ -262,21 +262,26 @@ def check_up_to_date(source_root):
             raise SystemExit(f"{name}: {file} has the line {count} times; bring the bug up to date")
 
 
+def mutant_program(build, source_root, bug, program, folder):
+    """Links a program of the build with the bug, and returns its path in `folder`."""
+    object_file = mutant_object(build, source_root, bug, folder)
+    command = link_command(build, program)
+    executable = folder / "test"
+    at = command.index("-o")
+    command[at + 1] = str(executable)
+    # The linker uses the first definition of a symbol, so the object file precedes the
+    # libraries.
+    command.insert(at + 2, str(object_file))
+    linked = run(command, build)
+    if linked.returncode != 0:
+        raise SystemExit(f"{bug[0]}: does not link\n{linked.stdout}")
+    return executable
+
+
 def is_caught(build, source_root, bug):
-    name, program = bug[0], bug[4]
     with tempfile.TemporaryDirectory(prefix="varve-bug-") as temporary:
         folder = pathlib.Path(temporary)
-        object_file = mutant_object(build, source_root, bug, folder)
-        command = link_command(build, program)
-        executable = folder / "test"
-        at = command.index("-o")
-        command[at + 1] = str(executable)
-        # The linker uses the first definition of a symbol, so the object file precedes the
-        # libraries.
-        command.insert(at + 2, str(object_file))
-        linked = run(command, build)
-        if linked.returncode != 0:
-            raise SystemExit(f"{name}: does not link\n{linked.stdout}")
+        executable = mutant_program(build, source_root, bug, "tests/" + bug[4], folder)
         environment = dict(os.environ, CK_FORK="no", TMPDIR=temporary)
         # The tests must catch the bugs without these variables.
         for name_to_drop in ("VARVE_BUDGET", "VARVE_SEED"):

@@ -248,6 +248,14 @@ class Stress(harness.unittest.TestCase):
         self.assertEqual(process.returncode, 0, said)
         self.assertRegex(said, r"\Aright: \d{3,} operations, \d{3,} values checked, [12] kills")
 
+    def test_rate(self):
+        """The 101st operation has to wait for the next second."""
+        with tempfile.TemporaryDirectory(prefix="varve-stress-") as folder:
+            process = self.run_stress(folder + "/data", "--operations", "101", "--rate", "100",
+                                      "--threads", "1")
+            said = process.communicate(timeout=60)[0]
+        self.assertRegex(said, r"\Aright: 101 operations, .* in [1-9]\d*\.\d s")
+
     def test_foreign_changes_are_detected(self):
         daemon = harness.Daemon()
         self.addCleanup(daemon.remove)

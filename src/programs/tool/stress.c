@@ -14,6 +14,7 @@
 
 #include <varve/options.h>
 
+#include "base/coding.h"
 #include "base/hash.h"
 #include "os/env.h"
 #include "os/sync.h"
@@ -29,10 +30,14 @@
 #define SCAN_SLOTS 200u
 #define MEMTABLE_BYTES ((size_t)256 << 10) /* small, so that all levels are used soon */
 #define TICK_US 100000u
+#define KILL_SPREAD_US 50000u
+#define SCAN_WRITES 8u /* before and during an interrupted scan */
 
 struct stress {
     const char *target;
     uint64_t seed, seconds, operations, kill_every_s, keys, workers;
+    uint64_t rate;     /* operations per second; 0: no limit */
+    uint64_t begun_ms; /* monotonic */
     struct varve_options engine;
     struct stress_model *model;
 };
@@ -41,10 +46,23 @@ struct worker {
     struct thread_job job;
     const struct stress *stress;
     struct store *store;
+    struct store *scanner; /* the same store, so that the worker can write during a scan */
     uint32_t index;
+    uint32_t from, to; /* the slots that the current operation draws from */
     uint64_t random;
     struct buf values[STRESS_BATCH_MAX];
 };
+
+static uint64_t now_ms(void)
+{
+    return env_mono_us(env_posix()) / 1000;
+}
+
+/* All threads and processes wake at the same moments. */
+static void sleep_until_tick(void)
+{
+    sleep_us(TICK_US - env_mono_us(env_posix()) % TICK_US);
+}
 
 static uint64_t draw(struct worker *worker, uint64_t below)
 {
@@ -56,8 +74,9 @@ static uint64_t draw(struct worker *worker, uint64_t below)
 static uint32_t draw_slot(struct worker *worker)
 {
     const struct stress_model *model = worker->stress->model;
-    uint32_t own = (model->keys - worker->index + model->workers - 1) / model->workers;
-    return (uint32_t)draw(worker, own) * model->workers + worker->index;
+    uint32_t slot = worker->from + (uint32_t)draw(worker, worker->to - worker->from);
+    slot = slot - slot % model->workers + worker->index;
+    return slot < model->keys ? slot : slot - model->workers;
 }
 
 static void fail_store(struct worker *worker, const char *what)
@@ -134,12 +153,58 @@ static void run_get(struct worker *worker)
     atomic_fetch_add(&model->checks, 1);
 }
 
-static void run_scan(struct worker *worker)
+/* Of the workers that have read the same revision, only one may succeed. */
+static void run_increment(struct worker *worker)
 {
     struct stress_model *model = worker->stress->model;
-    uint32_t from = (uint32_t)draw(worker, model->keys);
-    uint32_t to = model->keys - from > SCAN_SLOTS ? from + SCAN_SLOTS : model->keys;
-    stress_check_range(model, worker->store, from, to, worker->index, draw(worker, 3) == 0);
+    struct varve_client_write how = {.sync = VARVE_CLIENT_SYNC_OFF};
+    char key[STRESS_KEY_BYTES];
+    uint8_t value[sizeof(uint64_t)];
+    fixed64_encode(value, stress_check_counter(model, worker->store, &how.if_revision) + 1);
+    how.if_absent = how.if_revision == 0;
+    enum varve_status status =
+        worker->store->ops->put(worker->store, stress_key(model, model->keys, key),
+                                varve_slice_of(value, sizeof value), &how, NULL);
+    if (status == VARVE_OK)
+        atomic_fetch_add(&model->increments, 1);
+    else if (status != VARVE_CONFLICT)
+        fail_store(worker, "a conditional write failed");
+}
+
+/* Overwrites keys that an open scan has yet to return. The flush must keep their old versions. */
+static void overwrite_and_flush(void *context)
+{
+    struct worker *worker = context;
+    for (unsigned i = 0; i < SCAN_WRITES; i++)
+        run_write(worker);
+    if (worker->store->ops->flush(worker->store) != VARVE_OK)
+        fail_store(worker, "a flush failed");
+}
+
+static void run_scan(struct worker *worker, bool is_interrupted)
+{
+    struct stress_model *model = worker->stress->model;
+    worker->from = (uint32_t)draw(worker, model->keys);
+    worker->to = model->keys - worker->from > SCAN_SLOTS ? worker->from + SCAN_SLOTS : model->keys;
+    const struct stress_scan scan = {
+        .from = worker->from,
+        .to = worker->to,
+        .worker = worker->index,
+        .reverse = draw(worker, 3) == 0,
+        .interrupt = is_interrupted ? overwrite_and_flush : NULL,
+        .context = worker,
+    };
+    for (unsigned i = 0; is_interrupted && i < SCAN_WRITES; i++)
+        run_write(worker);
+    stress_check_range(model, worker->scanner, &scan);
+}
+
+/* The operations of a second run at its beginning, at full speed, so that the workers overlap. */
+static bool is_ahead_of_rate(const struct stress *stress)
+{
+    return stress->rate != 0 && !atomic_load(&stress->model->kill_is_near) &&
+           atomic_load(&stress->model->operations) / stress->rate >
+               (now_ms() - stress->begun_ms) / 1000;
 }
 
 static void run_worker(struct thread_job *job)
@@ -147,15 +212,21 @@ static void run_worker(struct thread_job *job)
     struct worker *worker = (struct worker *)(void *)job;
     struct stress_model *model = worker->stress->model;
     while (!atomic_load(&model->stops)) {
+        if (is_ahead_of_rate(worker->stress)) {
+            sleep_until_tick();
+            continue;
+        }
+        worker->from = 0;
+        worker->to = model->keys;
         uint64_t kind = draw(worker, 1000);
         if (kind < 500)
             run_write(worker);
-        else if (kind < 980)
+        else if (kind < 930)
             run_get(worker);
-        else if (kind < 999 || worker->index != 0)
-            run_scan(worker);
-        else if (worker->store->ops->flush(worker->store) != VARVE_OK)
-            fail_store(worker, "a flush failed");
+        else if (kind < 980)
+            run_increment(worker);
+        else
+            run_scan(worker, kind == 999);
         uint64_t done = atomic_fetch_add(&model->operations, 1) + 1;
         if (worker->stress->operations != 0 && done >= worker->stress->operations)
             atomic_store(&model->stops, true);
@@ -171,7 +242,7 @@ static enum varve_status open_store(const struct stress *stress, struct store **
     struct varve_client_options options;
     varve_client_options_init(&options);
     options.url = stress->target;
-    options.token_file = getenv("VARVE_TOKEN_FILE");
+    options.token_file = getenv("VARVE_CLIENT_TOKEN_FILE");
     options.ca_file = getenv("VARVE_CACERT");
     return store_open_server(&options, ret_store, ret_error);
 #else
@@ -201,7 +272,8 @@ static void run_workers(const struct stress *stress, struct store *store)
             .index = i,
             .random = hash_mix(stress->seed + hash_mix(begun + i)),
         };
-        if (store->ops->share(store, &workers[i].store) == VARVE_OK)
+        if (store->ops->share(store, &workers[i].store) == VARVE_OK &&
+            store->ops->share(store, &workers[i].scanner) == VARVE_OK)
             thread_pool_submit(pool, &workers[i].job);
         else
             stress_fail(stress->model, "out of memory");
@@ -210,6 +282,8 @@ static void run_workers(const struct stress *stress, struct store *store)
     for (uint32_t i = 0; i < stress->workers; i++) {
         if (workers[i].store != NULL)
             (void)workers[i].store->ops->close(workers[i].store); /* `store` stays open */
+        if (workers[i].scanner != NULL)
+            (void)workers[i].scanner->ops->close(workers[i].scanner);
         for (size_t v = 0; v < STRESS_BATCH_MAX; v++)
             buf_deinit(&workers[i].values[v]);
     }
@@ -228,19 +302,16 @@ static void run_process(const struct stress *stress)
         return;
     }
     stress_settle(model, store);
-    stress_check_range(model, store, 0, model->keys, STRESS_ALL, false);
+    struct stress_scan all = {.to = model->keys, .worker = STRESS_ALL};
+    stress_check_range(model, store, &all);
     if (!atomic_load(&model->has_failed))
         run_workers(stress, store);
+    all.reverse = true;
     if (!atomic_load(&model->has_failed))
-        stress_check_range(model, store, 0, model->keys, STRESS_ALL, true);
+        stress_check_range(model, store, &all);
     enum varve_status status = store->ops->close(store);
     if (status != VARVE_OK)
         stress_fail(model, "closing the store failed: %s", varve_status_text(status));
-}
-
-static uint64_t now_ms(void)
-{
-    return env_mono_us(env_posix()) / 1000;
 }
 
 static pid_t start_process(const struct stress *stress)
@@ -251,6 +322,14 @@ static pid_t start_process(const struct stress *stress)
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) == 0 && getppid() == parent)
         run_process(stress);
     _exit(0);
+}
+
+static void check_exit(struct stress_model *model, int status)
+{
+    if (!WIFEXITED(status))
+        stress_fail(model, "the process with the store was ended by signal %d", WTERMSIG(status));
+    else if (WEXITSTATUS(status) != 0)
+        stress_fail(model, "the process with the store exited with %d", WEXITSTATUS(status));
 }
 
 /* Waits until the process ends or `until_ms` is reached. Returns whether it has ended. */
@@ -267,9 +346,24 @@ static bool wait_process(const struct stress *stress, pid_t child, uint64_t unti
                     (unsigned long long)atomic_load(&model->operations),
                     (unsigned long long)atomic_load(&model->checks));
     }
-    if (!WIFEXITED(status))
-        stress_fail(model, "the process with the store was ended by signal %d", WTERMSIG(status));
+    check_exit(model, status);
     return true;
+}
+
+/* Kills the process while its workers run at full speed. */
+static void kill_process(const struct stress *stress, pid_t child)
+{
+    int status = 0;
+    atomic_store(&stress->model->kill_is_near, true);
+    if (stress->rate != 0) {
+        sleep_until_tick();
+        sleep_us(hash_mix(now_ms()) % KILL_SPREAD_US);
+    }
+    kill(child, SIGKILL);
+    waitpid(child, &status, 0);
+    atomic_store(&stress->model->kill_is_near, false);
+    if (!WIFSIGNALED(status) || WTERMSIG(status) != SIGKILL)
+        check_exit(stress->model, status);
 }
 
 /* Returns the number of kills. */
@@ -290,8 +384,7 @@ static uint64_t run_all_processes(const struct stress *stress)
             atomic_store(&stress->model->stops, true);
             has_ended = wait_process(stress, child, UINT64_MAX);
         } else if (!has_ended) {
-            kill(child, SIGKILL);
-            waitpid(child, NULL, 0);
+            kill_process(stress, child);
             kills++;
         }
     }
@@ -305,7 +398,8 @@ static int run_stress(struct stress *stress)
         return tool_fail("cannot start", VARVE_NO_MEMORY,
                          &(struct varve_error){.offset = STATUS_NO_OFFSET});
     struct stress_model *model = stress->model;
-    uint64_t begun_ms = now_ms(), kills = run_all_processes(stress);
+    stress->begun_ms = now_ms();
+    uint64_t kills = run_all_processes(stress);
     bool has_failed = atomic_load(&model->has_failed);
     if (isatty(STDERR_FILENO) == 1)
         fputc('\n', stderr);
@@ -314,7 +408,7 @@ static int run_stress(struct stress *stress)
     printf("%s: %llu operations, %llu values checked, %llu kills in %.1f s, seed %llu\n",
            has_failed ? "wrong" : "right", (unsigned long long)model->operations,
            (unsigned long long)model->checks, (unsigned long long)kills,
-           (double)(now_ms() - begun_ms) / 1000, (unsigned long long)stress->seed);
+           (double)(now_ms() - stress->begun_ms) / 1000, (unsigned long long)stress->seed);
     stress_model_free(model);
     return has_failed ? TOOL_DAMAGED : TOOL_OK;
 }
@@ -333,7 +427,7 @@ static int refuse(const char *what)
     fprintf(stderr,
             "varve-tool: stress: %s\n"
             "usage: varve-tool stress [--seconds N] [--operations N] [--keys N] [--threads N]\n"
-            "           [--seed N] [--kill-every SECONDS] [--leveled] %s\n",
+            "           [--rate N] [--seed N] [--kill-every SECONDS] [--leveled] %s\n",
             what, tool_stress.arguments);
     return TOOL_USAGE;
 }
@@ -341,10 +435,15 @@ static int refuse(const char *what)
 static int run(int count, char **arguments)
 {
     static const struct option names[] = {
-        {"seconds", required_argument, NULL, 's'}, {"operations", required_argument, NULL, 'o'},
-        {"keys", required_argument, NULL, 'k'},    {"threads", required_argument, NULL, 't'},
-        {"seed", required_argument, NULL, 'r'},    {"kill-every", required_argument, NULL, 'e'},
-        {"leveled", no_argument, NULL, 'l'},       {0},
+        {"seconds", required_argument, NULL, 's'},
+        {"operations", required_argument, NULL, 'o'},
+        {"keys", required_argument, NULL, 'k'},
+        {"threads", required_argument, NULL, 't'},
+        {"seed", required_argument, NULL, 'r'},
+        {"kill-every", required_argument, NULL, 'e'},
+        {"leveled", no_argument, NULL, 'l'},
+        {"rate", required_argument, NULL, 'a'},
+        {0},
     };
     struct stress stress = {.keys = KEYS_DEFAULT, .workers = WORKERS_DEFAULT};
     bool is_right = env_random(env_posix(), &stress.seed, sizeof stress.seed) == VARVE_OK;
@@ -365,6 +464,8 @@ static int run(int count, char **arguments)
             is_right = read_number(optarg, 0, UINT64_MAX, &stress.seed);
         else if (found == 'e')
             is_right = read_number(optarg, 1, UINT32_MAX, &stress.kill_every_s);
+        else if (found == 'a')
+            is_right = read_number(optarg, 1, UINT32_MAX, &stress.rate);
         else if (found == 'l')
             stress.engine.compaction = VARVE_COMPACTION_LEVELED;
         else

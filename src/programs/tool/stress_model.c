@@ -3,9 +3,11 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 
+#include "base/coding.h"
 #include "base/hash.h"
 
 #define SMALL_BYTES 200u
@@ -80,21 +82,31 @@ static bool has_version(struct stress_model *model, uint32_t slot, uint32_t vers
 
 struct range_check {
     struct stress_model *model;
-    uint32_t worker;
-    bool reverse;
-    uint32_t at, end; /* slots that are still to be checked, from `at` to `end` */
+    struct stress_scan scan;
+    uint32_t *versions; /* expected, from scan.from on; 0 for the slots of other workers */
+    uint32_t at, end;   /* slots that are still to be checked, from `at` to `end` */
     struct buf scratch;
 };
+
+static bool is_checked(const struct range_check *check, uint32_t slot)
+{
+    return check->scan.worker == STRESS_ALL || slot % check->model->workers == check->scan.worker;
+}
+
+static void advance(struct range_check *check)
+{
+    check->at += check->scan.reverse ? -1u : 1u;
+}
 
 /* Checks that all slots before `slot` are absent. */
 static void check_gap(struct range_check *check, uint32_t slot)
 {
     struct stress_model *model = check->model;
-    for (; check->at != slot && check->at != check->end; check->at += check->reverse ? -1u : 1u) {
-        bool is_own = check->worker == STRESS_ALL || check->at % model->workers == check->worker;
-        if (is_own && model->slots[check->at].current != 0)
+    for (; check->at != slot && check->at != check->end; advance(check)) {
+        uint32_t version = check->versions[check->at - check->scan.from];
+        if (version != 0)
             stress_fail(model, "key %u is missing from a range; it has version %u", check->at,
-                        model->slots[check->at].current);
+                        version);
     }
 }
 
@@ -111,41 +123,74 @@ static enum varve_status check_item(void *context, const struct varve_client_ite
         return VARVE_END;
     }
     check_gap(check, slot);
-    if (check->at != slot) {
-        stress_fail(model, "a range has key %u twice or out of order", slot);
+    if (check->at != slot || slot == check->end) {
+        stress_fail(model, "a range has key %u twice, out of order or out of bounds", slot);
         return VARVE_END;
     }
-    check->at += check->reverse ? -1u : 1u;
-    if (check->worker != STRESS_ALL && slot % model->workers != check->worker)
+    advance(check);
+    if (check->scan.interrupt != NULL)
+        check->scan.interrupt(check->scan.context);
+    check->scan.interrupt = NULL;
+    if (!is_checked(check, slot))
         return VARVE_OK;
     atomic_fetch_add(&model->checks, 1);
-    uint32_t version = model->slots[slot].current;
+    uint32_t version = check->versions[slot - check->scan.from];
     if (version == 0 || !has_version(model, slot, version, item->value, &check->scratch))
         stress_fail(model, "a range has a wrong value of key %u: %zu bytes, not version %u", slot,
                     item->value.size, version);
     return atomic_load(&model->has_failed) ? VARVE_END : VARVE_OK;
 }
 
-void stress_check_range(struct stress_model *model, struct store *store, uint32_t from, uint32_t to,
-                        uint32_t worker, bool reverse)
+void stress_check_range(struct stress_model *model, struct store *store,
+                        const struct stress_scan *scan)
 {
+    const uint32_t from = scan->from, to = scan->to;
     char start[STRESS_KEY_BYTES], end[STRESS_KEY_BYTES];
     const struct varve_client_range range = {.start = stress_key(model, from, start),
                                              .end = stress_key(model, to, end),
-                                             .reverse = reverse};
+                                             .reverse = scan->reverse};
     struct range_check check = {
         .model = model,
-        .worker = worker,
-        .reverse = reverse,
-        .at = reverse ? to - 1 : from,
-        .end = reverse ? from - 1 : to,
+        .scan = *scan,
+        .versions = calloc(to - from, sizeof(uint32_t)),
+        .at = scan->reverse ? to - 1 : from,
+        .end = scan->reverse ? from - 1 : to,
     };
+    if (check.versions == NULL) {
+        stress_fail(model, "out of memory");
+        return;
+    }
+    for (uint32_t slot = from; slot < to; slot++)
+        if (is_checked(&check, slot))
+            check.versions[slot - from] = model->slots[slot].current;
     enum varve_status status = store->ops->range(store, &range, check_item, &check, NULL);
     if (status == VARVE_OK)
         check_gap(&check, check.end);
     else
         stress_fail(model, "a range failed: %s", store->ops->failure(store)->text);
     buf_deinit(&check.scratch);
+    free(check.versions);
+}
+
+uint64_t stress_check_counter(struct stress_model *model, struct store *store,
+                              uint64_t *ret_revision)
+{
+    char key[STRESS_KEY_BYTES];
+    struct varve_slice value = {0};
+    uint64_t least = atomic_load(&model->increments);
+    *ret_revision = 0;
+    enum varve_status status =
+        store->ops->get(store, stress_key(model, model->keys, key), &value, ret_revision);
+    /* Each worker may have one increment that is visible but not acknowledged yet. */
+    uint64_t most = atomic_load(&model->increments) + model->workers;
+    uint64_t count = value.size == sizeof count ? fixed64_decode(value.data) : 0;
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        stress_fail(model, "a get failed: %s", store->ops->failure(store)->text);
+    else if (count < least || count > most)
+        stress_fail(model, "the counter is %llu after %llu increments", (unsigned long long)count,
+                    (unsigned long long)least);
+    atomic_fetch_add(&model->checks, 1);
+    return count;
 }
 
 /* Returns whether the pending write of this slot has happened: 1: yes, 0: no, -1: the store has
@@ -169,6 +214,8 @@ static int find_outcome(struct stress_model *model, struct store *store, uint32_
 void stress_settle(struct stress_model *model, struct store *store)
 {
     struct buf scratch = {0};
+    uint64_t revision = 0;
+    atomic_store(&model->increments, stress_check_counter(model, store, &revision));
     for (uint32_t w = 0; w < model->workers; w++) {
         uint32_t count = model->pending[w].count;
         int outcome = -2; /* of the whole batch; -2: unknown */

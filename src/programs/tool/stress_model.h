@@ -2,7 +2,8 @@
  * programs/tool/stress_model.h: the expected content of a store. The model is in shared memory that
  * survives the process under test, and every write is recorded there first. So after a kill it is
  * known what the store may contain. Each worker writes its own keys, and only it accesses their
- * slots.
+ * slots. The key after the last slot is a counter, which all workers increment by conditional
+ * writes.
  */
 #ifndef PROGRAMS_TOOL_STRESS_MODEL_H
 #define PROGRAMS_TOOL_STRESS_MODEL_H
@@ -29,8 +30,10 @@ struct stress_slot {
 struct stress_model {
     uint64_t seed;
     uint32_t keys, workers;
-    atomic_bool stops; /* asks the workers to end */
+    atomic_bool stops;        /* asks the workers to end */
+    atomic_bool kill_is_near; /* lifts the rate limit, so that the kill hits a busy process */
     _Atomic uint64_t operations, checks;
+    _Atomic uint64_t increments; /* of the counter, acknowledged */
     atomic_bool has_failed;
     char failure[512]; /* set by the thread that set has_failed first */
     struct {
@@ -56,11 +59,23 @@ MUST_CHECK enum varve_status stress_value(const struct stress_model *model, uint
 /* Records a failure, unless there was one before. */
 void stress_fail(struct stress_model *model, const char *format, ...) PRINTF_LIKE(2, 3);
 
-/* Compares the store with the slots from `from` to `to`. `worker`: checks only the slots of this
- * worker, or all of them with STRESS_ALL, if no worker is writing. */
 #define STRESS_ALL UINT32_MAX
-void stress_check_range(struct stress_model *model, struct store *store, uint32_t from, uint32_t to,
-                        uint32_t worker, bool reverse);
+struct stress_scan {
+    uint32_t from, to; /* slots; `to` is exclusive */
+    uint32_t worker;   /* whose slots are checked; STRESS_ALL only if no worker is writing */
+    bool reverse;
+    void (*interrupt)(void *context); /* called at the first item, and may write; may be NULL */
+    void *context;
+};
+
+/* Compares a range of the store with the slots as they are when the scan begins. */
+void stress_check_range(struct stress_model *model, struct store *store,
+                        const struct stress_scan *scan);
+
+/* Returns the counter, which must contain every acknowledged increment. An absent one is 0 and has
+ * revision 0. */
+uint64_t stress_check_counter(struct stress_model *model, struct store *store,
+                              uint64_t *ret_revision);
 
 /* After a kill: finds out which pending writes have happened. Each batch must have happened
  * completely or not at all. */
