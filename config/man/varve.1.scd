@@ -111,8 +111,9 @@ behind *--*.
 
 # ENVIRONMENT
 
-*VARVE_URL*, *VARVE_TOKEN_FILE*, *VARVE_CACERT*
-	Stand for *--url*, *--token-file* and *--cacert*.
+*VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
+	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own
+	*VARVE_TOKEN_FILE* names the list of digests, which is of no use to a client.
 
 # FILES
 

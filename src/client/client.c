@@ -36,9 +36,13 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     size_t size = 0;
     while (size < text.size && text.data[size] > ' ' && text.data[size] < 0x7f)
         size++;
-    if (status == VARVE_OK && (size == 0 || (size < text.size && !isspace(text.data[size]))))
-        status = error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                           "its first line must be the token");
+    size_t end = size;
+    while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
+        end++;
+    if (status == VARVE_OK && (size == 0 || (end < text.size && text.data[end] != '\n')))
+        status =
+            error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                      "its first line must be the token alone, not a server's list of digests");
     if (status == VARVE_OK)
         status = buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
                                    (const char *)text.data);

@@ -179,7 +179,8 @@ static enum varve_status load_variable(struct loader *loader, const char *variab
     char name[NAME_BYTES], reason[CONFIG_REASON_BYTES];
     size_t size = strcspn(variable, "="), prefix = strlen(ENVIRONMENT_PREFIX);
     variable_setting_name(variable + prefix, size - prefix, name);
-    if (strcmp(name, "config") == 0 || strcmp(name, "url") == 0 || strcmp(name, "cacert") == 0)
+    if (strcmp(name, "config") == 0 || strcmp(name, "url") == 0 || strcmp(name, "cacert") == 0 ||
+        strcmp(name, "client_token_file") == 0)
         return VARVE_OK; /* handled before, or for the client `varve` */
     const struct config_field *field = config_field_find(name);
     const char *value = variable[size] == '=' ? variable + size + 1 : "";

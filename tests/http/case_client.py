@@ -425,5 +425,11 @@ class Access(TlsCase):
             done = run_varve("https://127.0.0.1:%d" % self.daemon.port, *args)
             self.assertEqual(done.returncode, code, (args, done.stderr))
             self.assertNotIn(TOKENS["both"][1].encode(), done.stderr)
+        url = "https://127.0.0.1:%d" % self.daemon.port
+        both = {"VARVE_TOKEN_FILE": self.path("tokens"),
+                "VARVE_CLIENT_TOKEN_FILE": self.path("token")}
+        self.assertEqual(run_varve(url, *trust, "get", "k", env=both).stdout, b"v")
+        done = run_varve(url, *trust, "--token-file", self.path("tokens"), "get", "k")
+        self.assertIn(b"list of digests", done.stderr)
         done = run_varve("http://127.0.0.1:%d" % self.daemon.port, "get", "k")
         self.assertEqual((done.returncode, b"https://" in done.stderr), (3, True), done.stderr)

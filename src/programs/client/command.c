@@ -110,7 +110,7 @@ enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     varve_client_options_init(&options);
     varve_options_init(&engine);
     options.url = setting(&cli->options[OPTION_url], "VARVE_URL", options.url);
-    options.token_file = setting(&cli->options[OPTION_token_file], "VARVE_TOKEN_FILE", NULL);
+    options.token_file = setting(&cli->options[OPTION_token_file], "VARVE_CLIENT_TOKEN_FILE", NULL);
     options.ca_file = setting(&cli->options[OPTION_cacert], "VARVE_CACERT", NULL);
     if (GIVEN(cli, timeout))
         options.timeout_ms =

@@ -296,7 +296,8 @@ START_TEST(variables)
                "VARVE_DATA_DIR: variables cannot have comments");
 
     /* Variables of the client are ignored. */
-    ck_load(&config, NO_ARGS, ENV("VARVE_URL=http://db:7070", "VARVE_CACERT=ca.pem"));
+    ck_load(&config, NO_ARGS,
+            ENV("VARVE_URL=http://db:7070", "VARVE_CACERT=ca.pem", "VARVE_CLIENT_TOKEN_FILE=t"));
 
     /* Kubernetes sets variables for a Service called varve, which must be ignored. Real mistakes
      * are still reported. */
