@@ -9,7 +9,7 @@ service_sources = files(
   'tokens.c', 'access.c', 'browser.c', 'settings.c',
   # The log, and statistics of the process.
   'journald.c', 'log_writer.c', 'logger.c', 'log_limit.c', 'crash.c', 'stop_limit.c',
-  'process_info.c',
+  'process_info.c', 'disk_space.c',
   # State that the event loops share; scans; the event loop.
   'file_shares.c', 'memory_shares.c',
   'service.c', 'range_query.c', 'scan.c', 'meter.c', 'lifecycle.c', 'connection.c',

@@ -254,12 +254,11 @@ static void write_reading(struct json_writer *w, const struct varve_stats *stats
 static void write_disk(struct json_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    struct disk_info info = {0};
-    disk_info_read(metrics->settings->config.data_dir, &info);
+    struct disk_space *space = &metrics->service->disk_space;
     begin_figures(w, "disk", stats);
     write_uint(w, "wal_bytes", stats->wal_live_bytes);
-    write_uint(w, "size_bytes", info.size_bytes);
-    write_uint(w, "free_bytes", info.free_bytes);
+    write_uint(w, "size_bytes", atomic_load(&space->size_bytes));
+    write_uint(w, "free_bytes", atomic_load(&space->free_bytes));
     json_write_object_end(w);
 }
 

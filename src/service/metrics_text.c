@@ -478,12 +478,11 @@ static void add_history(struct text *text, uint64_t history)
 
 static void add_disk(struct text *text, const struct metrics *metrics)
 {
-    struct disk_info info = {0};
-    disk_info_read(metrics->settings->config.data_dir, &info);
+    struct disk_space *space = &metrics->service->disk_space;
     add_metric(text, "varve_disk_size_bytes", GAUGE, "Size of the store's file system.",
-               info.size_bytes);
+               atomic_load(&space->size_bytes));
     add_metric(text, "varve_disk_free_bytes", GAUGE, "Free space that the store may use.",
-               info.free_bytes);
+               atomic_load(&space->free_bytes));
 }
 
 enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *out)

@@ -1,6 +1,5 @@
 /*
- * service/process_info.h: the kernel's figures about this process and its disk. It only reads.
- * Thread safe.
+ * service/process_info.h: the kernel's figures about this process. It only reads. Thread safe.
  */
 #ifndef SERVICE_PROCESS_INFO_H
 #define SERVICE_PROCESS_INFO_H
@@ -15,12 +14,5 @@ struct process_info {
 
 /* Figures that are not available are 0. */
 void process_info_read(struct process_info *ret_info);
-
-struct disk_info {
-    uint64_t size_bytes, free_bytes; /* free: available to this user */
-};
-
-/* Reads the figures of the file system of `path`. Those that are not available are 0. */
-void disk_info_read(const char *path, struct disk_info *ret_info);
 
 #endif

@@ -218,8 +218,10 @@ static void *open_store(void *context)
 {
     struct server *server = context;
     struct varve_db *db = NULL;
+    disk_space_sample(&server->service.disk_space);
     server->open_status =
         varve_open(server->service.config->data_dir, &server->options, &db, &server->open_error);
+    disk_space_sample(&server->service.disk_space); /* the directory may be new */
     if (server->open_status == VARVE_OK)
         atomic_store_explicit(&server->service.db, db, memory_order_release);
     uint64_t one = 1;
@@ -402,8 +404,10 @@ static enum varve_status wait_for_end(struct server *server)
             {.fd = server->signal_fd, .events = POLLIN},
             {.fd = server->opened_fd, .events = POLLIN},
         };
-        if (service_state(&server->service) == SERVICE_READY)
+        if (service_state(&server->service) == SERVICE_READY) {
             backup_folder_tick(&server->service);
+            disk_space_refresh(&server->service.disk_space, server->service.workers);
+        }
         poll(polled, 2, wait_ms(server));
         if (polled[0].revents != 0 && handle_signal(server)) {
             stops = true;
@@ -515,6 +519,7 @@ enum server_exit server_run(const struct service_config *config,
     server->opened_fd = -1;
     mutex_init(&server->service.mu.lock);
     server->service.config = config;
+    server->service.disk_space.path = config->data_dir;
     server->service.logger = logger;
     server->logger = logger;
     server->sources = sources;

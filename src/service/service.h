@@ -15,6 +15,7 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config.h"
+#include "service/disk_space.h"
 #include "service/logger.h"
 
 struct command_loop;
@@ -54,6 +55,7 @@ struct service {
     _Atomic int state;             /* enum service_state */
 
     _Atomic uint64_t reloads, reloads_failed;
+    struct disk_space disk_space; /* the main thread refreshes it every few seconds */
 
     struct {
         struct thread_job job;

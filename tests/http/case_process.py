@@ -262,6 +262,28 @@ class HangingDisk(unittest.TestCase):
         daemon.stop()
         self.assertIn("the store has not opened", daemon.log())
 
+    def test_metrics_do_not_wait_for_the_disk(self):
+        if not os.environ.get("FAULTS"):
+            self.skipTest("the environment variable FAULTS names no fault library")
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        switches = Switches(daemon.dir)
+        daemon.env = switches.env()
+        daemon.start()
+
+        def free_bytes():
+            return daemon.request("GET", "/stats").json()["disk"]["free_bytes"]
+        switches.set("space_hangs", ALWAYS)
+        daemon.signal(signal.SIGHUP)  # wakes the main thread, so the next sample begins now
+        self.assertRegex(daemon.request("GET", "/metrics").body, rb"\nvarve_disk_free_bytes [1-9]")
+        self.assertGreater(free_bytes(), 0)
+        switches.set("disk_full", ALWAYS)
+        switches.set("space_hangs", 0)
+        deadline = time.monotonic() + 60
+        while free_bytes() != 0:
+            self.assertLess(time.monotonic(), deadline, "the free space is never sampled again")
+            time.sleep(0.01)
+
     def test_health_reports_a_hanging_read(self):
         if not os.environ.get("FAULTS"):
             self.skipTest("the environment variable FAULTS names no fault library")

@@ -34,6 +34,7 @@ enum kind {
     SYNC_SLOW,    /* takes 100 ms longer */
     SYNC_HANGS,   /* blocks until the switch is cleared */
     DISK_FULL,    /* ENOSPC for every pwrite, and no free blocks */
+    SPACE_HANGS,  /* statvfs blocks until the switch is cleared */
     KINDS,
 };
 
@@ -183,6 +184,8 @@ static int without_blocks(int result, struct statvfs64 *fs)
 int statvfs64(const char *path, struct statvfs64 *fs)
 {
     NEXT(statvfs64);
+    while (strikes(SPACE_HANGS, -1))
+        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
     return without_blocks(next(path, fs), fs);
 }
 
