@@ -1,4 +1,5 @@
-"""Concurrent histories with kills are linearizable. VARVE_BUDGET sets their number."""
+"""Concurrent histories of HTTP and RESP with kills are linearizable. VARVE_BUDGET sets their
+number."""
 
 import dataclasses
 import os
@@ -32,7 +33,7 @@ class Histories(unittest.TestCase):
     def test_histories_with_kills_are_linearizable(self):
         histories, requests, kills = BUDGETS[os.environ.get("VARVE_BUDGET", "")]
         source, order = random.Random(self.seed), Order()
-        judged = unanswered = planted = 0
+        judged = unanswered = planted = commands = 0
         for number in range(histories):
             seed = source.getrandbits(32)
             keys, history = record(self.daemon, "h%d" % number, requests, seed, ["kill"] * kills)
@@ -41,11 +42,13 @@ class Histories(unittest.TestCase):
                 order.check(history)
                 planted += self.plant(keys, history, random.Random(seed))
             judged += len(history)
+            commands += sum(op.is_command for op in history)
             unanswered += sum(op.outcome is None for op in history)
-        print("%d histories, %d kills, %d requests, %d of them unanswered: linearizable; "
+        print("%d histories, %d kills, %d requests, %d by RESP, %d unanswered: linearizable; "
               "%d violations injected, all detected (seed %d)"
-              % (histories, histories * kills, judged, unanswered, planted, self.seed))
+              % (histories, histories * kills, judged, commands, unanswered, planted, self.seed))
         self.assertGreater(planted, 0)
+        self.assertGreater(commands, 0)
         self.daemon.stop()
 
     def plant(self, keys, history, source):
@@ -75,6 +78,7 @@ def stale_result(history, op):
     key = op.parts[0][1]
     before = sorted((other.outcome[1], other.parts[0]) for other in history
                     if len(other.parts) == 1 and other.parts[0][1] == key and other.writes()
-                    and other.end < op.begin and other.outcome and other.outcome[0] == "done")
+                    and other.end < op.begin and other.outcome and other.outcome[0] == "done"
+                    and not other.is_command)
     stale = [("value", part[2], revision) for revision, part in before[:-1] if part[0] == "put"]
     return stale[-1] if stale else None

@@ -7,8 +7,7 @@ A request without a response may have taken effect until its process ended, but 
 with the error `outcome_unknown` may take effect until the next process is ready. Requests that were
 refused without effect are not in the history, so a read of such a value is a violation.
 
-If the daemon has a `resp_port`, some reads are commands there. Their replies name no revisions, so
-those are taken from what HTTP has told of the same values.
+If the daemon has a `resp_port`, some reads, writes and transactions are commands there.
 """
 
 import base64
@@ -31,7 +30,7 @@ FILL_KEYS, FILL_BATCH, FILL_BYTES = 2000, 16, 4000
 RECENT = 6  # number of revisions of a key that a client remembers, most of them outdated
 RAW = ("Content-Type", "application/octet-stream")
 RETRY_S = 0.01
-RESP_REFUSALS = ("LOADING", "BUSY", "OOM", "ERR max number of clients")
+RESP_REFUSALS = ("LOADING", "BUSY", "OOM", "EXECABORT", "ERR max number of clients")
 HANG_S = 50      # shorter than the timeout of the clients
 HISTORY_S = 600  # a limit in case all requests are refused
 # Error codes after which the request had no effect. The second set only occurs with injected
@@ -163,8 +162,8 @@ class Client:
             self._disconnect()
 
     def _one(self):
-        if self.run.resp_port and self.random.random() < 0.2:
-            self._read_by_resp()
+        if self.run.resp_port and self.random.random() < 0.3:
+            self._one_command()
             return
         parts, condition, request, read = self._draw()
         if not self.connection:
@@ -202,16 +201,19 @@ class Client:
         self._learn(op)
         self._keep(op)
 
-    def _read_by_resp(self):
-        keys = self.random.choice(([self._key()], self.run.keys))
-        calls = self.random.choice(([("mget", *keys)],
-                                    [("multi",), *[("get", key) for key in keys], ("exec",)]))
-        op = Op([("get", key) for key in keys], time.monotonic_ns(), 0, None, None, self.number)
+    def _one_command(self):
+        parts, calls = self._draw_command()
+        op = Op(parts, time.monotonic_ns(), INFINITE, client=self.number, is_command=True)
+        generation = None
         try:
             # A connection of its own: the other one may belong to another process.
             with Resp(self.run.resp_port) as conn:
+                generation = self.run.generation
                 reply = conn.pipeline(calls)[-1]
         except (OSError, ProtocolError):
+            if generation is not None:
+                with self.run.lock:
+                    self.run.unanswered.append((op, generation))
             return
         op.end = time.monotonic_ns()
         if isinstance(reply, ReplyError):
@@ -220,8 +222,8 @@ class Client:
             self.run.give_back()
             time.sleep(RETRY_S)
             return
-        op.outcome = ("done", 0, [ABSENT if value is None else ("value", unpad(value), None)
-                                  for value in reply])
+        replies = reply if isinstance(reply, list) else [reply] * len(parts)
+        op.outcome = ("done", 0, [read_reply(*pair) for pair in zip(parts, replies, strict=True)])
         self._keep(op)
 
     def _connect(self):
@@ -269,6 +271,24 @@ class Client:
             kinds |= {"get": 13, "put": 8, "put_if": 35, "check": 20}
         kind = self.random.choices(list(kinds), list(kinds.values()))[0]
         return getattr(self, "_draw_" + kind)()
+
+    def _draw_command(self):
+        """Returns (parts, commands). The reply to the last command has the results."""
+        kind = self.random.choice(("mget", "getset", "single", "multi"))
+        if kind == "mget":
+            return [("get", key) for key in self.run.keys], [("mget", *self.run.keys)]
+        if kind == "getset":
+            key, value = self._key(), self._value()
+            return [("get", key), ("put", key, value)], [("getset", key, pad(value))]
+        parts = [self._part() for _ in range(1 if kind == "single" else self.random.randint(2, 4))]
+        names = {"get": "get", "put": "set", "delete": "del"}
+        calls = [(names[name], key, *map(pad, value)) for name, key, *value in parts]
+        return parts, calls if kind == "single" else [("multi",), *calls, ("exec",)]
+
+    def _part(self):
+        key = self._key()
+        return self.random.choice((("put", key, self._value()), ("get", key),
+                                   ("put", key, self._value()), ("delete", key)))
 
     def _key(self):
         return self.random.choice(self.run.keys)
@@ -347,10 +367,7 @@ class Client:
     def _draw_batch(self, checks=0):
         parts = [("check", key, self._known(key))
                  for key in self.random.sample(self.run.keys, checks)]
-        for _ in range(self.random.randint(1, 4)):
-            key = self._key()
-            parts.append(self.random.choice((("put", key, self._value()), ("get", key),
-                                             ("put", key, self._value()), ("delete", key))))
+        parts += [self._part() for _ in range(self.random.randint(1, 4))]
         self.random.shuffle(parts)
         ops = []
         for part in parts:
@@ -392,6 +409,14 @@ def unpad(data):
 def expect(answer, *statuses):
     if answer.status not in statuses:
         raise AssertionError("expected %r: %r" % (statuses, answer))
+
+
+def read_reply(part, reply):
+    if isinstance(reply, ReplyError):
+        raise reply
+    if part[0] != "get":
+        return None
+    return ABSENT if reply is None else ("value", unpad(reply), None)
 
 
 def read_raw(answer):
@@ -507,24 +532,4 @@ def settle(run):
             if op.begin <= op.end and op.writes():
                 history.append(op)
     history.sort(key=lambda op: op.begin)
-    return add_revisions(history)
-
-
-def add_revisions(history):
-    """Adds the revisions that replies to commands lack. Omits reads whose revision is unknown."""
-    known = {}
-    for op in history:
-        if op.outcome and op.outcome[0] == "done":
-            known |= {part[2]: op.outcome[1] for part in op.parts if part[0] == "put"}
-            known |= {result[1]: result[2] for result in op.outcome[2]
-                      if result and result[0] == "value" and result[2]}
-    completed = []
-    for op in history:
-        if op.outcome and op.outcome[0] == "done":
-            results = [("value", result[1], known.get(result[1]))
-                       if result and result[0] == "value" else result for result in op.outcome[2]]
-            op.outcome = (*op.outcome[:2], results)
-            if any(result and result[0] == "value" and not result[2] for result in results):
-                continue
-        completed.append(op)
-    return completed
+    return history

@@ -53,6 +53,9 @@ class Op:
     - ("done", revision, results): one result per part. For a get it is ABSENT, UNCHANGED or
       ("value", value, revision), for others None. The revision is 0 if the response has none.
     - ("failed", {index of a part: its current revision}).
+
+    `is_command` marks a request to resp_listen. Its reply names no revisions (None for a value),
+    and it may share its commit, and so its revision, with other commands.
     """
 
     parts: list
@@ -62,6 +65,7 @@ class Op:
     condition: tuple = None
     client: int = 0
     number: int = 0
+    is_command: bool = False
 
     def writes(self):
         return [part for part in self.parts if part[0] in ("put", "delete")]
@@ -92,11 +96,13 @@ class Revisions:
                 self._learn(op)
         for op in history:
             self._spread(op)
-        self.known = {*self.taken, *self.of.values()}
+        # The revisions whose values are all known.
+        self.known = {*self.taken, *(revision for value, revision in self.of.items()
+                                     if not self.writer[value].is_command)}
 
     def _learn(self, op):
         _, revision, results = op.outcome
-        if op.writes():
+        if op.writes() and not op.is_command:
             if revision <= 0 or self.taken.setdefault(revision, op) is not op:
                 raise Violation("two commits of revision %d: %s; %s"
                                 % (revision, op, self.taken.get(revision)))
@@ -118,7 +124,7 @@ class Revisions:
     def _bind(self, value, revision, op):
         if value not in self.writer:
             raise Violation("%r was never written: %s" % (value, op))
-        if self.of.setdefault(value, revision) != revision:
+        if revision is not None and self.of.setdefault(value, revision) != revision:
             raise Violation("%r has revision %d and another: %s" % (value, self.of[value], op))
 
     def current(self, value):
@@ -127,7 +133,7 @@ class Revisions:
 
     def of_op(self, op):
         """The revision of a write, or None if no response revealed it."""
-        if op.outcome:
+        if op.outcome and not op.is_command:
             return op.outcome[1] if op.outcome[0] == "done" and op.writes() else None
         return next((self.of[part[2]] for part in op.parts
                      if part[0] == "put" and part[2] in self.of), None)
@@ -248,7 +254,7 @@ class Checker:
                     return None
         told = own if op.writes() else op.outcome[1] if op.outcome else 0
         if told:
-            if told < highest or (op.writes() and told == highest):
+            if told < highest or (op.writes() and told == highest and not op.is_command):
                 return None
             highest = told
         return tuple(values), highest
@@ -319,10 +325,11 @@ class Checker:
 
     def _take_reads(self, configuration, running):
         """Running operations whose response matches the state and that do not change it can take
-        effect here."""
+        effect here. A command that deletes an absent key may also take effect later."""
         state, done = configuration
         taken = {number for number, op in running.items()
-                 if number not in done and op.outcome and self.apply(state, op) == state}
+                 if number not in done and op.outcome and self.apply(state, op) == state
+                 and not (op.is_command and op.writes())}
         return state, done | taken
 
     def _lowest_open(self, running, done):

@@ -69,7 +69,8 @@ class Order:
         for key, value in last.items():
             if op.outcome and op.outcome[0] == "failed":
                 continue
-            if revision:
+            # Commands share commits, in which the order of a put and a delete is unknown.
+            if revision and not (op.is_command and value is None):
                 self.keys[key].commits.append((revision, value, op))
             else:
                 self.keys[key].unknown.append(op)
@@ -91,7 +92,7 @@ class Order:
     def _told(self, op):
         if op.outcome[0] == "failed":
             return max((number or 0 for number in op.outcome[1].values()), default=0)
-        return max([op.outcome[1], *(result[2] for result in op.outcome[2]
+        return max([op.outcome[1], *(result[2] or 0 for result in op.outcome[2]
                                      if result and result[0] == "value")])
 
     def _check_answer(self, op):
@@ -123,7 +124,8 @@ class Order:
         if result == ABSENT:
             right = expected[1] is None or self._is_hidden(op, key, expected[0], revision)
         else:
-            right = result[2] == expected[0] if revision else result[2] >= expected[0]
+            found = self.revisions.current(result[1])
+            right = found is None or (found == expected[0] if revision else found >= expected[0])
             if self.revisions.writer[result[1]].begin > op.end:
                 raise Violation("read before it was written: %s" % op)
         if not right:
