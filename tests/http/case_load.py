@@ -5,6 +5,7 @@ import subprocess
 import unittest
 
 import hostile
+from case_commands import CommandCase
 from case_process import ProcessCase
 from harness import budget_choose
 
@@ -54,3 +55,15 @@ class Hostile(ProcessCase):
               % (len(took), hostile.percentile(took, 0.99), attack.results,
                  before.memory >> 10, after.memory >> 10))
         self.daemon.stop()
+
+
+class HostileCommands(CommandCase):
+    def test_resources_are_released(self):
+        lockstep = [program("LOCKSTEP"), "--clients", "8", "--round-seconds", "120"]
+        port, pid = self.daemon.port, self.daemon.process.pid
+        hostile.raise_limit()
+        hostile.prepare(port)
+        errors, attack, _ = hostile.attack_once(port, pid, 3, 100, lockstep,
+                                                hostile.settled(port, pid), self.resp_port)
+        self.assertEqual(errors, [])
+        self.assertGreater(len(attack.results["healthy"]), 0)

@@ -1,11 +1,12 @@
 """Hostile traffic against the real daemon, together with a normal client.
 
 hostile.py --address A:P --pid N --lockstep PROGRAM [--seconds S] [--senders N] [--clients N]
-           [--p99-ms-max MS] [--growth-mib-max M]
+           [--p99-ms-max MS] [--growth-mib-max M] [--resp-port P]
 
 For S seconds these run at once: clients that send one header byte per second, clients that send no
 body, clients that do not read, floods of connections, request smuggling, far too large headers and
-bodies, and synchronised clients (lockstep.c). All traffic stays on this machine.
+bodies, and synchronised clients (lockstep.c). With --resp-port, such clients use the two protocols
+of that port instead, except for the synchronised ones. All traffic stays on this machine.
 
 A first round fills the daemon's caches. After each round the number of descriptors must be the same
 as before. After the second round the memory may have grown by --growth-mib-max at most. The normal
@@ -26,6 +27,7 @@ import time
 import traceback
 
 from harness import ClosedError, Connection, ProtocolError, chunked, make_request
+from resp import Resp, pack
 
 RAW = [("Content-Type", "application/octet-stream")]
 WARM_UP_S = 30  # long enough to fill the memtables, and the buffers of each connection
@@ -35,6 +37,8 @@ BIG_BYTES = 4 << 20
 HEALTHY_PAUSE_S = 0.02
 SLICES = 20  # slow clients send at this many different times of a second
 
+LARGE_GETS = [make_request("GET", target)
+              for target in ("/kv/big?raw", "/kv/big", "/kv/range?prefix=big")]
 HIDDEN = b"PUT /kv/hidden HTTP/1.1\r\nHost: localhost\r\n" \
          b"Content-Type: application/octet-stream\r\n" \
          b"Content-Length: 1\r\n\r\nx"
@@ -130,12 +134,11 @@ def slow_bodies(attack, count):
     return attack.hold(count, open_one, lambda peer: trickle(peer, b"x"))
 
 
-def slow_readers(attack, count):
+def slow_readers(attack, count, requests=LARGE_GETS):
     def open_one():
         peer = attack.connect(receive_bytes=4096)
         if peer:
-            target = attack.random.choice(("/kv/big?raw", "/kv/big", "/kv/range?prefix=big"))
-            trickle(peer, make_request("GET", target))
+            trickle(peer, attack.random.choice(requests))
         return peer
 
     def touch(peer):
@@ -148,7 +151,7 @@ def slow_readers(attack, count):
     return attack.hold(count, open_one, touch)
 
 
-def flood(attack, count):
+def flood(attack, count, whole=make_request("GET", "/health"), half=b"PUT /kv/a HTTP/1.1\r\nHos"):
     """Opens connections and closes them: normally, by a reset, with half a request, or without a
     request."""
     opened, held = 0, []
@@ -159,9 +162,9 @@ def flood(attack, count):
             held.append(peer)
             how = attack.random.random()
             if how < 0.3:
-                trickle(peer, make_request("GET", "/health"))
+                trickle(peer, whole)
             elif how < 0.5:
-                trickle(peer, b"PUT /kv/a HTTP/1.1\r\nHos")
+                trickle(peer, half)
         if len(held) > count or not peer:
             for old in held:
                 if attack.random.random() < 0.5:
@@ -240,6 +243,75 @@ def healthy(attack, _):
     return sorted(took)
 
 
+# The same kinds of clients on resp_listen.
+
+def slow_commands(attack, count):
+    def open_one():
+        peer = attack.connect()
+        if peer:
+            trickle(peer, attack.random.choice((
+                b"GET ", b"PING ", b"PUT slow 100000\n", pack("multi") + b"*1\r\n$999\r\n",
+                b"*3\r\n$3\r\nSET\r\n$4\r\nslow\r\n$16000000\r\n")))
+        return peer
+    return attack.hold(count, open_one, lambda peer: trickle(peer, b"x"))
+
+
+def slow_reply_readers(attack, count):
+    return slow_readers(attack, count, (b"GET big\n" * 9, pack("mget", "big", "big1", "big2")))
+
+
+def command_flood(attack, count):
+    """Clients disconnect during commits, scans and transactions."""
+    whole = pack("incr", "flood") + pack("scan", 0, "match", "flood*") + pack("watch", "flood")
+    return flood(attack, count, whole + pack("multi"), b"PUT hidden 2\nx")
+
+
+def giant_commands(attack, _):
+    """Sends far too large commands. The commands that are hidden in them must never run."""
+    sent, hidden, line = 0, pack("set", "hidden", "x"), b"PUT hidden 1\nx"
+    while attack.goes_on():
+        data = attack.random.choice((
+            b"*2\r\n$3\r\nGET\r\n$%d\r\n" % (1 << 40) + hidden * 9999, b"*99999999\r\n" + hidden,
+            b"PING " + b"x" * 200000 + b"\r\n" + hidden, b"PUT a %d\n" % (1 << 40) + line * 99999,
+            b"GET " + b"k" * 200000 + line, pack("multi") + hidden * 10001 + pack("exec")))
+        try:
+            with Connection(attack.port) as conn:
+                conn.send(data)
+                conn.end_sending()
+                if not re.search(rb"(?m)^(-|ERROR )", conn.read_to_end()):
+                    raise AssertionError("taken: %r" % data[:200])
+        except OSError:
+            pass  # refused while the command was sent
+        sent += 1
+        time.sleep(0.05)
+    return sent
+
+
+def healthy_commands(attack, _):
+    took = []
+    with Resp(attack.port) as conn:
+        while attack.goes_on():
+            value, begin = b"%d" % len(took), time.monotonic()
+            replies = conn.pipeline([("set", "healthy", value), ("get", "healthy")])
+            took.append((time.monotonic() - begin) * 1000)
+            if replies != ["OK", value]:
+                raise AssertionError("the healthy client got %r" % replies)
+            time.sleep(HEALTHY_PAUSE_S)
+    return sorted(took)
+
+
+def http_clients(senders):
+    return {"healthy": (healthy, 0), "slow_senders": (slow_senders, senders),
+            "slow_bodies": (slow_bodies, BODIES), "slow_readers": (slow_readers, READERS),
+            "flood": (flood, FLOOD_AT_ONCE), "smugglers": (smugglers, 0), "giants": (giants, 0)}
+
+
+def command_clients(senders):
+    return {"healthy": (healthy_commands, 0), "slow_senders": (slow_commands, senders),
+            "slow_readers": (slow_reply_readers, READERS), "flood": (command_flood, FLOOD_AT_ONCE),
+            "giants": (giant_commands, 0)}
+
+
 def in_process(work, attack, count, pipe):
     try:
         pipe.send(("ok", work(attack, count)))
@@ -250,19 +322,17 @@ def in_process(work, attack, count, pipe):
 class Round:
     """Runs all attackers at once. `results` then has what each of them returned."""
 
-    def __init__(self, port, seconds, senders, seed):
+    def __init__(self, port, seconds, clients, seed):
         self.results = {}
         self.errors = []
         self.running = []
-        for number, (work, count) in enumerate((
-                (healthy, 0), (slow_senders, senders), (slow_bodies, BODIES),
-                (slow_readers, READERS), (flood, FLOOD_AT_ONCE), (smugglers, 0), (giants, 0))):
+        for number, (name, (work, count)) in enumerate(clients.items()):
             ours, theirs = multiprocessing.Pipe()
             attack = Attack(port, seconds, seed + number)
             process = multiprocessing.Process(target=in_process, args=(work, attack, count, theirs))
             process.start()
             theirs.close()
-            self.running.append((work.__name__, process, ours))
+            self.running.append((name, process, ours))
 
     def finish(self):
         for name, process, pipe in self.running:
@@ -315,13 +385,14 @@ def settled(port, pid, before=None):
             time.sleep(0.1)
 
 
-def attack_once(port, pid, seconds, senders, lockstep, before):
+def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
     """Returns (errors, the round, the resources after it)."""
     seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
     marching = subprocess.Popen([*lockstep, "--address", "127.0.0.1:%d" % port,
                                  "--seconds", str(int(seconds))], stdout=subprocess.PIPE,
                                 stderr=subprocess.STDOUT, text=True)
-    attack = Round(port, seconds, senders, seed)
+    clients = command_clients(senders) if resp_port else http_clients(senders)
+    attack = Round(resp_port or port, seconds, clients, seed)
     attack.finish()
     output = marching.communicate()[0].strip()
     attack.results["lockstep"] = output
@@ -361,6 +432,7 @@ def main():
     parser.add_argument("--clients", type=int, default=1024)
     parser.add_argument("--p99-ms-max", type=float)
     parser.add_argument("--growth-mib-max", type=float, default=16)
+    parser.add_argument("--resp-port", type=int)
     arguments = parser.parse_args()
     port = int(arguments.address.rpartition(":")[2])
     lockstep = [arguments.lockstep, "--clients", str(arguments.clients)]
@@ -368,9 +440,9 @@ def main():
     prepare(port)
     before = settled(port, arguments.pid)
     errors, _, base = attack_once(port, arguments.pid, WARM_UP_S, arguments.senders, lockstep,
-                                  before)
+                                  before, arguments.resp_port)
     more, attack, after = attack_once(port, arguments.pid, arguments.seconds, arguments.senders,
-                                      lockstep, before)
+                                      lockstep, before, arguments.resp_port)
     errors += more
     growth = (after.memory - base.memory) / (1 << 20)
     if growth > arguments.growth_mib_max:

@@ -12,7 +12,8 @@ title="fuzzing"
 
 seconds=${1:-600}
 [ $# -eq 0 ] || shift
-[ $# -gt 0 ] || set -- batch block body current headers manifest settings sstable store target wal
+[ $# -gt 0 ] ||
+    set -- batch block body commands current headers manifest settings sstable store target wal
 kept=$root/tests/fuzz/corpus
 kept_bytes=300 # maximum size of an input in tests/fuzz/corpus
 
