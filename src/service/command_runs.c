@@ -130,7 +130,7 @@ void command_runs_commit(struct command_runs *runs)
         return;
     enum varve_status status = VARVE_OK;
     if (transaction_write_count(&runs->transaction) == 0) {
-        finish(runs, status);
+        finish(runs, transaction_validate(&runs->transaction));
         return;
     }
     if (runs->batch == NULL)

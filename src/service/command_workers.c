@@ -32,6 +32,8 @@ static bool commit_on_worker(struct session *session, struct transaction *transa
         if (status == VARVE_OK)
             status = varve_write(transaction->db, batch, VARVE_SYNC_DEFAULT, NULL);
         varve_batch_free(batch);
+    } else {
+        status = transaction_validate(transaction);
     }
     if (status == VARVE_OK)
         session_finish_run(session);

@@ -325,14 +325,8 @@ static enum varve_status check_watched(struct call *call)
     enum varve_status status = VARVE_OK;
     for (size_t i = queue->watched.size / sizeof *watch; status == VARVE_OK && i > 0;
          i--, watch++) {
-        struct varve_value value = {0};
-        status = transaction_read(call->transaction,
-                                  varve_slice_of(queue->watched_keys.data + watch->at, watch->size),
-                                  &value);
-        uint64_t revision = value.revision;
-        varve_value_release(&value);
-        if (status == VARVE_OK || status == VARVE_NOT_FOUND)
-            status = revision == watch->revision ? VARVE_OK : VARVE_CONFLICT;
+        struct varve_slice key = varve_slice_of(queue->watched_keys.data + watch->at, watch->size);
+        status = transaction_expect(call->transaction, key, watch->revision);
     }
     return status;
 }

@@ -166,6 +166,17 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     return VARVE_NO_MEMORY;
 }
 
+enum varve_status transaction_expect(struct transaction *transaction, struct varve_slice key,
+                                     uint64_t revision)
+{
+    struct varve_value value = {0};
+    enum varve_status status = transaction_read(transaction, key, &value);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        status = value.revision == revision ? VARVE_OK : VARVE_CONFLICT;
+    varve_value_release(&value);
+    return status;
+}
+
 static enum varve_status add_write(struct transaction *transaction,
                                    const struct transaction_write *write)
 {
@@ -206,6 +217,22 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
                transaction->index.size * sizeof *transaction->index.entries);
         transaction->index.count = 0;
     }
+}
+
+enum varve_status transaction_validate(const struct transaction *transaction)
+{
+    const struct transaction_condition *conditions = (const void *)transaction->conditions.data;
+    size_t count = transaction->conditions.size / sizeof *conditions;
+    if (count < 2)
+        return VARVE_OK;
+    struct transaction reader = {.db = transaction->db, .may_block = transaction->may_block};
+    enum varve_status status = varve_snapshot_acquire(reader.db, &reader.snapshot);
+    if (status != VARVE_OK)
+        return status;
+    for (size_t i = 0; status == VARVE_OK && i < count; i++)
+        status = transaction_expect(&reader, conditions[i].key, conditions[i].revision);
+    varve_snapshot_release(reader.db, reader.snapshot);
+    return status == VARVE_WOULD_BLOCK ? VARVE_CONFLICT : status;
 }
 
 enum varve_status transaction_fill(const struct transaction *transaction, struct varve_batch *batch)

@@ -55,6 +55,10 @@ MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
 
+/* Reads a key like transaction_read. VARVE_CONFLICT: it does not have `revision` (0: absent). */
+MUST_CHECK enum varve_status transaction_expect(struct transaction *transaction,
+                                                struct varve_slice key, uint64_t revision);
+
 /* These functions borrow key and value until the transaction is cleared. `expires_at`: 0 for never.
  * VARVE_TOO_LARGE, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
@@ -77,6 +81,10 @@ struct transaction_mark {
 };
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
+
+/* For a transaction without writes, instead of a commit: checks that all its reads saw one state of
+ * the store. VARVE_CONFLICT: it must be executed again. Otherwise fails like varve_get. */
+MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
 
 /* Adds the conditions and writes to an empty batch. Fails like varve_batch_put. */
 MUST_CHECK enum varve_status transaction_fill(const struct transaction *transaction,

@@ -219,6 +219,25 @@ class Commands(CommandCase):
             run.result()
         self.assertEqual(self.resp().call("get", "counter"), b"1220")
 
+    def test_reads_are_atomic_after_a_command_that_writes_nothing(self):
+        def write():
+            with Connection(self.daemon.port) as http:
+                for number in range(300):
+                    op = {"op": "put", "value": ""} if number % 2 else {"op": "delete"}
+                    ops = [op | {"key": key} for key in ("left", "right")]
+                    http.request("POST", "/kv/batch?sync=false", {"ops": ops})
+
+        conn = self.resp()
+        sent = pack("del", "none") + pack("exists", "left", *["-"] * 2000, "right")
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(write)
+            while not writer.done():
+                conn.send(sent)
+                conn.reply(raises=False)  # BUSY after too many conflicts
+                self.assertIn(conn.reply(), (0, 2))
+        writer.result()
+        self.assertEqual(conn.call("exists", "left", "right"), 2)
+
     def test_commands_that_read_from_disk(self):
         conn, value = self.resp(), b"v" * LARGE
         conn.call("mset", "disk1", value, "disk2", value)
