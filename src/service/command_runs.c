@@ -10,7 +10,6 @@
 #include "service/commands.h"
 #include "service/limits.h"
 
-#define BATCH_BYTES (1u << 20) /* size from which on further writes wait for the next batch */
 /* After so many consecutive conflicts each client gets its own transaction. */
 #define CONFLICTS_MAX 3u
 
@@ -32,7 +31,7 @@ void command_runs_deinit(struct command_runs *runs)
 struct transaction *command_runs_open(struct command_runs *runs)
 {
     struct transaction *transaction = &runs->transaction;
-    if (runs->is_committing || transaction->bytes > BATCH_BYTES ||
+    if (runs->is_committing || transaction_is_full(transaction) ||
         transaction_write_count(transaction) > LIMIT_BATCH_OPS ||
         (runs->alone > 0 && runs->members.first != NULL))
         return NULL;
@@ -57,7 +56,7 @@ static void clear(struct command_runs *runs)
     transaction_clear(&runs->transaction);
     runs->is_committing = false;
     runs->member_count = 0;
-    if (runs->batch != NULL && varve_batch_bytes(runs->batch) > BATCH_BYTES) {
+    if (runs->batch != NULL && varve_batch_bytes(runs->batch) > TRANSACTION_BYTES) {
         varve_batch_free(runs->batch);
         runs->batch = NULL;
     } else if (runs->batch != NULL) {

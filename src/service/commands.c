@@ -347,7 +347,7 @@ static enum varve_status run_queued(struct call *call, const struct command *com
     size_t before = out->size;
     struct transaction_mark mark = transaction_mark(call->transaction);
     enum varve_status status = command->run(call);
-    if (status == VARVE_OK || status == VARVE_WOULD_BLOCK)
+    if (status != VARVE_TOO_LARGE)
         return status;
     out->size = before;
     transaction_go_back(call->transaction, mark);
@@ -452,7 +452,7 @@ static enum commands_outcome run_call(struct call *call, const struct command *c
             session_queue_clear(session);
         return COMMANDS_SERVED;
     }
-    if (is_writer && call->transaction == NULL)
+    if (is_writer && (call->transaction == NULL || transaction_is_full(call->transaction)))
         return COMMANDS_WAIT;
     struct transaction reader = {.db = call->db, .may_block = place != COMMANDS_ON_LOOP};
     if (!is_writer && !session->is_joined)

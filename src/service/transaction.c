@@ -10,6 +10,8 @@
 #include "base/hash.h"
 
 #define WRITES_WITHOUT_INDEX 8u
+/* Short commands such as APPEND copy whole values, so the size of the input is no limit. */
+#define COPIED_BYTES_MAX (32u << 20) /* in addition to one value */
 
 struct transaction_condition {
     struct varve_slice key;
@@ -18,6 +20,7 @@ struct transaction_condition {
 
 struct transaction_copy {
     struct transaction_copy *next;
+    size_t size; /* including this header */
     uint8_t data[];
 };
 
@@ -26,10 +29,11 @@ static struct transaction_write *writes_of(const struct transaction *transaction
     return (struct transaction_write *)(void *)transaction->writes.data;
 }
 
-static void free_copies(struct transaction *transaction)
+static void free_copies(struct transaction *transaction, size_t kept_bytes)
 {
-    while (transaction->copies != NULL) {
+    while (transaction->copied_bytes > kept_bytes) {
         struct transaction_copy *next = transaction->copies->next;
+        transaction->copied_bytes -= transaction->copies->size;
         free(transaction->copies);
         transaction->copies = next;
     }
@@ -38,12 +42,11 @@ static void free_copies(struct transaction *transaction)
 void transaction_clear(struct transaction *transaction)
 {
     transaction_go_back(transaction, (struct transaction_mark){0});
-    free_copies(transaction);
 }
 
 void transaction_deinit(struct transaction *transaction)
 {
-    free_copies(transaction);
+    free_copies(transaction, 0);
     buf_deinit(&transaction->writes);
     buf_deinit(&transaction->conditions);
     free(transaction->index.entries);
@@ -52,9 +55,13 @@ void transaction_deinit(struct transaction *transaction)
 
 uint8_t *transaction_allocate(struct transaction *transaction, size_t size)
 {
+    if (transaction->copied_bytes + size > transaction->value_bytes_max + COPIED_BYTES_MAX)
+        return NULL;
     struct transaction_copy *copy = malloc(sizeof *copy + size);
     if (copy == NULL)
         return NULL;
+    copy->size = sizeof *copy + size;
+    transaction->copied_bytes += copy->size;
     copy->next = transaction->copies;
     transaction->copies = copy;
     return copy->data;
@@ -204,7 +211,8 @@ struct transaction_mark transaction_mark(const struct transaction *transaction)
 {
     return (struct transaction_mark){.writes = transaction->writes.size,
                                      .conditions = transaction->conditions.size,
-                                     .bytes = transaction->bytes};
+                                     .bytes = transaction->bytes,
+                                     .copied_bytes = transaction->copied_bytes};
 }
 
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark)
@@ -212,6 +220,7 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
     transaction->writes.size = mark.writes;
     transaction->conditions.size = mark.conditions;
     transaction->bytes = mark.bytes;
+    free_copies(transaction, mark.copied_bytes);
     if (transaction->index.count > transaction_write_count(transaction)) {
         memset(transaction->index.entries, 0,
                transaction->index.size * sizeof *transaction->index.entries);

@@ -27,6 +27,7 @@ struct transaction {
     struct buf conditions;           /* owned: an array of struct transaction_condition */
     size_t bytes;                    /* size of all written keys and values */
     struct transaction_copy *copies; /* owned */
+    size_t copied_bytes;             /* their size */
     struct {
         uint32_t *entries;  /* owned: numbers of writes, counted from 1; 0: empty */
         size_t size, count; /* count: number of writes in the index */
@@ -43,6 +44,13 @@ struct transaction_write {
 static inline size_t transaction_write_count(const struct transaction *transaction)
 {
     return transaction->writes.size / sizeof(struct transaction_write);
+}
+
+#define TRANSACTION_BYTES (1u << 20) /* size above which further commands wait for the next one */
+
+static inline bool transaction_is_full(const struct transaction *transaction)
+{
+    return transaction->bytes + transaction->copied_bytes > TRANSACTION_BYTES;
 }
 
 void transaction_deinit(struct transaction *transaction);
@@ -68,16 +76,16 @@ MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
 /* Allocates memory that stays valid until the transaction is cleared. Returns NULL if there is
- * none. */
+ * none, or if the transaction has allocated 32 MiB more than the largest value. */
 uint8_t *transaction_allocate(struct transaction *transaction, size_t size);
 /* Copies bytes to such memory. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
                                               struct varve_slice bytes,
                                               struct varve_slice *ret_copy);
 
-/* A savepoint: transaction_go_back undoes the reads and writes after it. */
+/* A savepoint: transaction_go_back undoes the reads, writes and allocations after it. */
 struct transaction_mark {
-    size_t writes, conditions, bytes;
+    size_t writes, conditions, bytes, copied_bytes;
 };
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);

@@ -188,6 +188,12 @@ class Commands(CommandCase):
         self.assertEqual(one.pipeline([("multi",), ("set", "t", "3"), ("discard",),
                                        ("get", "t")])[3], b"2x")
 
+    def test_short_commands_do_not_copy_values_without_limit(self):
+        conn, calls = self.resp(), [("setrange", "wide%d" % n, 13 << 20, "x") for n in range(4)]
+        self.assertRegex(str(conn.pipeline([("multi",), *calls, ("exec",)])[-1]), r"\AOOM")
+        self.assertEqual(conn.call("exists", "wide0"), 0)
+        self.assertEqual(conn.pipeline(calls), 4 * [(13 << 20) + 1])
+
     def test_concurrent_increments_are_atomic(self):
         def count(number):
             conn = self.resp()
