@@ -235,6 +235,9 @@ enum varve_status walk_flushdb(struct call *call)
 {
     struct session_walk *walk = &call->session->walk;
     struct varve_batch *batch = NULL;
+    if (call->count > 2 ||
+        (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
+        return call_refuse_syntax(call);
     enum varve_status status = varve_batch_new(&batch);
     if (status != VARVE_OK)
         return status;

@@ -41,9 +41,9 @@ static const struct command commands[] = {
     {"setex", string_setex, 4, COMMAND_WRITES, WRITE, 1, 1, 1},
     {"ttl", key_ttl, 2, 0, READ, 1, 1, 1},
     {"ping", client_ping, -1, COMMAND_STORELESS, 0, 0, 0, 0},
-    {"multi", run_multi, 1, COMMAND_ALONE | COMMAND_AT_ONCE, 0, 0, 0, 0},
+    {"multi", run_multi, 1, COMMAND_ALONE | COMMAND_AT_ONCE | COMMAND_STORELESS, 0, 0, 0, 0},
     {"exec", run_exec, 1, COMMAND_ALONE | COMMAND_AT_ONCE, 0, 0, 0, 0},
-    {"discard", run_discard, 1, COMMAND_ALONE | COMMAND_AT_ONCE, 0, 0, 0, 0},
+    {"discard", run_discard, 1, COMMAND_ALONE | COMMAND_AT_ONCE | COMMAND_STORELESS, 0, 0, 0, 0},
     {"watch", run_watch, -2, COMMAND_ALONE | COMMAND_AT_ONCE, READ, 1, -1, 1},
     {"unwatch", run_unwatch, 1, COMMAND_ALONE, 0, 0, 0, 0},
     {"append", string_append, 3, COMMAND_WRITES, BOTH, 1, 1, 1},
@@ -511,6 +511,8 @@ static enum commands_outcome serve_command(struct session *session, struct trans
     struct session_queue *queue = &session->queue;
     if (place == COMMANDS_ON_LOOP && !check_call(&call, command)) {
         queue->has_errors |= queue->is_open;
+        if (queue->is_open && command != NULL && command->run == run_exec)
+            session_queue_clear(session);
         return COMMANDS_SERVED;
     }
     if (queue->is_open && (command->flags & COMMAND_AT_ONCE) == 0) {

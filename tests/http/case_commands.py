@@ -185,6 +185,7 @@ class Commands(CommandCase):
         self.assertEqual(large, ["OK"] * 99)
         refused = one.pipeline([("multi",), ("lpush", "t"), ("set", "t", "3"), ("exec",)])[3]
         self.assertRegex(str(refused), "EXECABORT")
+        self.assertEqual(one.pipeline([("multi",), ("exec", "x"), ("ping",)])[2], "PONG")
         self.assertEqual(one.pipeline([("multi",), ("set", "t", "3"), ("discard",),
                                        ("get", "t")])[3], b"2x")
 
@@ -269,6 +270,7 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("exists", conn.call("randomkey")), 1)
         self.assertEqual(conn.call("keys", "sc[ac]n/000?"), sorted(keys)[:10])
         self.assertRaises(ReplyError, conn.call, "scan", "12345")
+        self.assertRaises(ReplyError, conn.call, "flushdb", "scan/*")
         self.assertGreater(conn.call("dbsize"), 1000)
         self.assertEqual(conn.call("flushdb"), "OK")
         self.assertEqual((conn.call("dbsize"), conn.call("randomkey")), (0, None))
