@@ -167,8 +167,8 @@ static void lend(struct command_loop *loop, struct session *session, bool walks)
 static void on_delivered(void *context, struct varve_write_request *request)
 {
     struct command_loop *loop = context;
-    if (request == &loop->runs.write) {
-        command_runs_on_delivered(&loop->runs);
+    if (request->batch != NULL) { /* a worker returns a session without a batch */
+        command_runs_on_delivered(&loop->runs, request);
         return;
     }
     struct session *session =
@@ -415,7 +415,7 @@ static bool drain(struct command_loop *loop, uint64_t until_ms)
         close(loop->listen_fd);
         loop->listen_fd = -1;
     }
-    if ((loop->lent > 0 || loop->runs.is_committing) && db != NULL &&
+    if ((loop->lent > 0 || loop->runs.pending > 0) && db != NULL &&
         now_ms >= atomic_load_explicit(&loop->patient_until_ms, memory_order_relaxed))
         varve_interrupt(db);
     bool is_over = now_ms >= until_ms;

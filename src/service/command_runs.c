@@ -2,6 +2,11 @@
  * Only one commit is pending at a time. Sessions that want to write meanwhile wait for it, but
  * reads do not. If a batch fails, one client may be the reason, so each of its clients gets its own
  * transaction next.
+ *
+ * A batch with hundreds of conditions would nearly always conflict with that of another loop. So a
+ * transaction with many reads is committed in parts, which succeed or fail independently. A run
+ * that has read an uncommitted write is in one part with that write and all runs between them. Any
+ * other read is a condition of its own part. So the parts are serializable in any order.
  */
 #include "service/command_runs.h"
 
@@ -12,6 +17,7 @@
 
 /* After so many consecutive conflicts each client gets its own transaction. */
 #define CONFLICTS_MAX 3u
+#define PART_CONDITIONS 16u /* a part with fewer conditions also takes the next run */
 
 void command_runs_init(struct command_runs *runs, struct session_host *host,
                        struct mailbox *mailbox, struct session_list *ready)
@@ -25,24 +31,43 @@ void command_runs_init(struct command_runs *runs, struct session_host *host,
 void command_runs_deinit(struct command_runs *runs)
 {
     transaction_deinit(&runs->transaction);
-    varve_batch_free(runs->batch);
+    for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
+        varve_batch_free(runs->parts[i].write.batch);
 }
 
 struct transaction *command_runs_open(struct command_runs *runs)
 {
     struct transaction *transaction = &runs->transaction;
-    if (runs->is_committing || transaction_is_full(transaction) ||
+    if (runs->pending > 0 || transaction_is_full(transaction) ||
         transaction_write_count(transaction) > LIMIT_BATCH_OPS ||
         (runs->alone > 0 && runs->members.first != NULL))
         return NULL;
     transaction->db = service_db(runs->host->service);
+    transaction->depends_on = SIZE_MAX;
     return transaction;
+}
+
+/* A part needs writes, because the store commits no batch without them. */
+static bool can_split(const struct command_runs *runs, const struct command_part *before,
+                      const struct command_part *part)
+{
+    return before->end.conditions - before->begin.conditions >= PART_CONDITIONS &&
+           before->end.writes > before->begin.writes && part->end.writes > part->begin.writes &&
+           runs->transaction.depends_on >= part->begin.writes &&
+           runs->part_count < COMMAND_PARTS_MAX;
 }
 
 void command_runs_add(struct command_runs *runs, struct session *session)
 {
     session_list_add_waiting(&runs->members, session);
-    runs->member_count++;
+    struct command_part *part = &runs->parts[runs->part_count++];
+    part->begin = part > runs->parts ? part[-1].end : (struct transaction_mark){0};
+    part->end = transaction_mark(&runs->transaction);
+    part->member_count = 1;
+    for (; part > runs->parts && !can_split(runs, part - 1, part); part--, runs->part_count--) {
+        part[-1].end = part->end;
+        part[-1].member_count += part->member_count;
+    }
 }
 
 void command_runs_wait(struct command_runs *runs, struct session *session)
@@ -54,14 +79,17 @@ void command_runs_wait(struct command_runs *runs, struct session *session)
 static void clear(struct command_runs *runs)
 {
     transaction_clear(&runs->transaction);
-    runs->is_committing = false;
-    runs->member_count = 0;
-    if (runs->batch != NULL && varve_batch_bytes(runs->batch) > TRANSACTION_BYTES) {
-        varve_batch_free(runs->batch);
-        runs->batch = NULL;
-    } else if (runs->batch != NULL) {
-        varve_batch_clear(runs->batch);
+    for (size_t i = 0; i < runs->part_count; i++) {
+        struct varve_batch **batch = &runs->parts[i].write.batch;
+        size_t kept_bytes = i == 0 ? TRANSACTION_BYTES : TRANSACTION_BYTES / COMMAND_PARTS_MAX;
+        if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
+            varve_batch_free(*batch);
+            *batch = NULL;
+        } else if (*batch != NULL) {
+            varve_batch_clear(*batch);
+        }
     }
+    runs->part_count = 0;
     for (struct session *s = session_list_take(&runs->waiting), *next = NULL; s != NULL; s = next) {
         next = s->next_waiting;
         s->is_waiting = false;
@@ -69,43 +97,43 @@ static void clear(struct command_runs *runs)
     }
 }
 
-/* Handles one client's run after the common commit has failed. */
-static void fail_run(struct command_runs *runs, struct session *session, enum varve_status status)
+/* Handles one client's run after the commit of its part has failed. */
+static void fail_run(struct command_runs *runs, struct session *session,
+                     const struct command_part *part)
 {
+    enum varve_status status = part->write.status;
     uint64_t now_ms = runs->host->now_ms;
     session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
     if (status == VARVE_CONFLICT) {
+        runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && part->member_count > 1;
         if (session->conflicts_since_ms == 0)
             session->conflicts_since_ms = now_ms;
         if (now_ms - session->conflicts_since_ms <= runs->host->settings->config.request_timeout_ms)
             session_go_back(session);
         else
             session_refuse_run(session, VARVE_BUSY);
-    } else if (runs->member_count == 1 || status == VARVE_OUTCOME_UNKNOWN) {
+    } else if (part->member_count == 1 || status == VARVE_OUTCOME_UNKNOWN) {
         session_refuse_run(session, status);
     } else {
+        runs->alone++;
         session_go_back(session);
     }
 }
 
-static void finish(struct command_runs *runs, enum varve_status status)
+static void finish(struct command_runs *runs)
 {
-    size_t count = runs->member_count;
+    struct session *session = session_list_take(&runs->members);
     runs->alone -= runs->alone > 0;
-    runs->conflicts = status == VARVE_CONFLICT ? runs->conflicts + 1 : 0;
-    if (status == VARVE_CONFLICT)
-        meter_add(&runs->host->meter.command_conflicts, 1);
-    bool parts = status == VARVE_CONFLICT ? runs->conflicts % CONFLICTS_MAX == 0
-                                          : status != VARVE_OK && status != VARVE_OUTCOME_UNKNOWN;
-    if (parts && count > 1)
-        runs->alone = count;
-    for (struct session *s = session_list_take(&runs->members), *next = NULL; s != NULL; s = next) {
-        next = s->next_waiting;
-        if (status == VARVE_OK)
-            session_finish_run(s);
-        else
-            fail_run(runs, s, status);
-        session_list_add_ready(runs->ready, s);
+    for (struct command_part *part = runs->parts; part < runs->parts + runs->part_count; part++) {
+        if (part->write.status == VARVE_CONFLICT)
+            meter_add(&runs->host->meter.command_conflicts, 1);
+        for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting) {
+            if (part->write.status == VARVE_OK)
+                session_finish_run(session);
+            else
+                fail_run(runs, session, part);
+            session_list_add_ready(runs->ready, session);
+        }
     }
     clear(runs);
 }
@@ -113,47 +141,55 @@ static void finish(struct command_runs *runs, enum varve_status status)
 /* Commits on a worker, because the keys of conditions must be read from disk. */
 static void run_commit(struct thread_job *job)
 {
-    struct command_runs *runs =
-        (struct command_runs *)(void *)((char *)job - offsetof(struct command_runs, job));
-    enum varve_status status = varve_write_async(runs->transaction.db, &runs->write);
+    struct command_part *part =
+        (struct command_part *)(void *)((char *)job - offsetof(struct command_part, job));
+    enum varve_status status = varve_write_async(part->db, &part->write);
     if (status == VARVE_OK)
         return;
-    runs->write.status = status;
-    runs->write.next = NULL;
-    runs->write.receiver->deliver(runs->write.receiver, &runs->write);
+    part->write.status = status;
+    part->write.next = NULL;
+    part->write.receiver->deliver(part->write.receiver, &part->write);
+}
+
+/* Makes the part pending, or sets its final status. */
+static void gather(struct command_runs *runs, struct command_part *part)
+{
+    struct varve_write_request *write = &part->write;
+    *write = (struct varve_write_request){
+        .batch = write->batch, .receiver = &runs->mailbox->receiver, .sync = VARVE_SYNC_DEFAULT};
+    if (transaction_write_count(&runs->transaction) == 0) {
+        write->status = transaction_validate(&runs->transaction);
+        return;
+    }
+    write->status = write->batch == NULL ? varve_batch_new(&write->batch) : VARVE_OK;
+    if (write->status == VARVE_OK)
+        write->status = transaction_fill(&runs->transaction, part->begin, part->end, write->batch);
+    if (write->status != VARVE_OK)
+        return;
+    runs->pending++;
+    mailbox_gather(runs->mailbox, runs->transaction.db, write);
 }
 
 void command_runs_commit(struct command_runs *runs)
 {
-    if (runs->is_committing || runs->members.first == NULL)
+    if (runs->pending > 0 || runs->members.first == NULL)
         return;
-    enum varve_status status = VARVE_OK;
-    if (transaction_write_count(&runs->transaction) == 0) {
-        finish(runs, transaction_validate(&runs->transaction));
-        return;
-    }
-    if (runs->batch == NULL)
-        status = varve_batch_new(&runs->batch);
-    if (status == VARVE_OK)
-        status = transaction_fill(&runs->transaction, runs->batch);
-    if (status != VARVE_OK) {
-        finish(runs, status);
-        return;
-    }
-    runs->is_committing = true;
-    runs->write = (struct varve_write_request){
-        .batch = runs->batch, .receiver = &runs->mailbox->receiver, .sync = VARVE_SYNC_DEFAULT};
-    mailbox_gather(runs->mailbox, runs->transaction.db, &runs->write);
+    for (size_t i = 0; i < runs->part_count; i++)
+        gather(runs, &runs->parts[i]);
     mailbox_submit(runs->mailbox);
+    if (runs->pending == 0)
+        finish(runs);
 }
 
-void command_runs_on_delivered(struct command_runs *runs)
+void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write)
 {
-    if (runs->write.status != VARVE_WOULD_BLOCK) {
-        finish(runs, runs->write.status);
-        return;
+    struct command_part *part = (struct command_part *)(void *)write;
+    if (write->status == VARVE_WOULD_BLOCK) {
+        part->db = runs->transaction.db;
+        part->job.run = run_commit;
+        part->job.priority = THREAD_JOB_HIGH;
+        thread_pool_submit(runs->host->service->workers, &part->job);
+    } else if (--runs->pending == 0) {
+        finish(runs);
     }
-    runs->job.run = run_commit;
-    runs->job.priority = THREAD_JOB_HIGH;
-    thread_pool_submit(runs->host->service->workers, &runs->job);
 }

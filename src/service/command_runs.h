@@ -1,6 +1,6 @@
 /*
  * service/command_runs.h: commits the writes of all sessions of an event loop. Their runs are
- * executed one after the other in one transaction and committed as one batch. So clients that
+ * executed one after the other in one transaction and committed together. So clients that
  * change the same key do not conflict with each other. It knows no socket. For the loop's thread.
  */
 #ifndef SERVICE_COMMAND_RUNS_H
@@ -14,20 +14,28 @@
 #include "service/session.h"
 #include "service/transaction.h"
 
+#define COMMAND_PARTS_MAX 32u
+
+/* Consecutive runs that are committed as one batch. */
+struct command_part {
+    struct varve_write_request write; /* the first member; owns its batch, which may be NULL */
+    struct transaction_mark begin, end;
+    size_t member_count;
+    struct varve_db *db; /* for `job` */
+    struct thread_job job;
+};
+
 struct command_runs {
     struct session_host *host;      /* borrowed */
     struct mailbox *mailbox;        /* borrowed */
     struct session_list *ready;     /* borrowed: receives sessions that can continue */
     struct transaction transaction; /* shared by all runs */
     struct session_list members;    /* sessions whose runs are in `transaction` */
-    size_t member_count;
-    struct session_list waiting; /* sessions that want to write during a commit */
-    bool is_committing;
-    struct varve_batch *batch; /* owned; NULL: not created yet */
-    struct varve_write_request write;
-    struct thread_job job;
-    unsigned conflicts; /* consecutive ones */
-    size_t alone;       /* how many of the next transactions have only one session each */
+    struct session_list waiting;    /* sessions that want to write during a commit */
+    struct command_part parts[COMMAND_PARTS_MAX];
+    size_t part_count;
+    size_t pending; /* parts that are being committed */
+    size_t alone;   /* how many of the next transactions have only one session each */
 };
 
 void command_runs_init(struct command_runs *runs, struct session_host *host,
@@ -43,7 +51,7 @@ void command_runs_wait(struct command_runs *runs, struct session *session);
 
 /* Call it at the end of an iteration. Commits the transaction, unless a commit is pending. */
 void command_runs_commit(struct command_runs *runs);
-/* Call it when `write` has been delivered. */
-void command_runs_on_delivered(struct command_runs *runs);
+/* Call it when the write of a part has been delivered. */
+void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);
 
 #endif

@@ -28,7 +28,8 @@ static bool commit_on_worker(struct session *session, struct transaction *transa
     if (transaction_write_count(transaction) > 0) {
         status = varve_batch_new(&batch);
         if (status == VARVE_OK)
-            status = transaction_fill(transaction, batch);
+            status = transaction_fill(transaction, (struct transaction_mark){0},
+                                      transaction_mark(transaction), batch);
         if (status == VARVE_OK)
             status = varve_write(transaction->db, batch, VARVE_SYNC_DEFAULT, NULL);
         varve_batch_free(batch);

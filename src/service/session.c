@@ -321,6 +321,7 @@ void session_finish_run(struct session *session)
     session->ends_queue = false;
     session->is_joined = false;
     session->conflicts_since_ms = 0;
+    session->conflicts = 0;
 }
 
 void session_trim(struct session *session)

@@ -29,6 +29,11 @@ static struct transaction_write *writes_of(const struct transaction *transaction
     return (struct transaction_write *)(void *)transaction->writes.data;
 }
 
+static size_t condition_count(const struct transaction *transaction)
+{
+    return transaction->conditions.size / sizeof(struct transaction_condition);
+}
+
 static void free_copies(struct transaction *transaction, size_t kept_bytes)
 {
     while (transaction->copied_bytes > kept_bytes) {
@@ -133,10 +138,13 @@ static enum varve_status find_write(struct transaction *transaction, struct varv
     return VARVE_OK;
 }
 
-static enum varve_status read_written(const struct transaction *transaction,
+static enum varve_status read_written(struct transaction *transaction,
                                       const struct transaction_write *write,
                                       struct varve_value *ret_value)
 {
+    size_t at = (size_t)(write - writes_of(transaction));
+    if (at < transaction->depends_on)
+        transaction->depends_on = at;
     uint64_t expires_at =
         write->expires_at > 0 ? varve_expiry_unix_s(transaction->db, write->expires_at) : 0;
     if (write->is_delete ||
@@ -209,16 +217,16 @@ enum varve_status transaction_delete(struct transaction *transaction, struct var
 
 struct transaction_mark transaction_mark(const struct transaction *transaction)
 {
-    return (struct transaction_mark){.writes = transaction->writes.size,
-                                     .conditions = transaction->conditions.size,
+    return (struct transaction_mark){.writes = transaction_write_count(transaction),
+                                     .conditions = condition_count(transaction),
                                      .bytes = transaction->bytes,
                                      .copied_bytes = transaction->copied_bytes};
 }
 
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark)
 {
-    transaction->writes.size = mark.writes;
-    transaction->conditions.size = mark.conditions;
+    transaction->writes.size = mark.writes * sizeof(struct transaction_write);
+    transaction->conditions.size = mark.conditions * sizeof(struct transaction_condition);
     transaction->bytes = mark.bytes;
     free_copies(transaction, mark.copied_bytes);
     if (transaction->index.count > transaction_write_count(transaction)) {
@@ -231,7 +239,7 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
 enum varve_status transaction_validate(const struct transaction *transaction)
 {
     const struct transaction_condition *conditions = (const void *)transaction->conditions.data;
-    size_t count = transaction->conditions.size / sizeof *conditions;
+    size_t count = condition_count(transaction);
     if (count < 2)
         return VARVE_OK;
     struct transaction reader = {.db = transaction->db, .may_block = transaction->may_block};
@@ -244,21 +252,22 @@ enum varve_status transaction_validate(const struct transaction *transaction)
     return status == VARVE_WOULD_BLOCK ? VARVE_CONFLICT : status;
 }
 
-enum varve_status transaction_fill(const struct transaction *transaction, struct varve_batch *batch)
+enum varve_status transaction_fill(const struct transaction *transaction,
+                                   struct transaction_mark begin, struct transaction_mark end,
+                                   struct varve_batch *batch)
 {
-    const struct transaction_condition *condition = (const void *)transaction->conditions.data;
-    size_t conditions = transaction->conditions.size / sizeof *condition;
-    const struct transaction_write *write = writes_of(transaction);
+    const struct transaction_condition *conditions = (const void *)transaction->conditions.data;
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < conditions; i++, condition++) {
+    for (size_t i = begin.conditions; status == VARVE_OK && i < end.conditions; i++) {
+        const struct transaction_condition *condition = &conditions[i];
         struct varve_check check = {.key = condition->key,
                                     .kind = VARVE_CHECK_IS,
                                     .revisions = &condition->revision,
                                     .revision_count = 1};
         status = varve_batch_check(batch, &check);
     }
-    for (size_t i = transaction_write_count(transaction); status == VARVE_OK && i > 0;
-         i--, write++) {
+    for (size_t i = begin.writes; status == VARVE_OK && i < end.writes; i++) {
+        const struct transaction_write *write = &writes_of(transaction)[i];
         if (write->is_delete)
             status = varve_batch_delete(batch, write->key);
         else if (write->expires_at > 0)

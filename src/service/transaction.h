@@ -28,6 +28,7 @@ struct transaction {
     size_t bytes;                    /* size of all written keys and values */
     struct transaction_copy *copies; /* owned */
     size_t copied_bytes;             /* their size */
+    size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
     struct {
         uint32_t *entries;  /* owned: numbers of writes, counted from 1; 0: empty */
         size_t size, count; /* count: number of writes in the index */
@@ -85,7 +86,8 @@ MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
 
 /* A savepoint: transaction_go_back undoes the reads, writes and allocations after it. */
 struct transaction_mark {
-    size_t writes, conditions, bytes, copied_bytes;
+    size_t writes, conditions; /* counts */
+    size_t bytes, copied_bytes;
 };
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
@@ -94,8 +96,11 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
  * the store. VARVE_CONFLICT: it must be executed again. Otherwise fails like varve_get. */
 MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
 
-/* Adds the conditions and writes to an empty batch. Fails like varve_batch_put. */
+/* Adds the conditions and writes between two savepoints to an empty batch. Fails like
+ * varve_batch_put. */
 MUST_CHECK enum varve_status transaction_fill(const struct transaction *transaction,
+                                              struct transaction_mark begin,
+                                              struct transaction_mark end,
                                               struct varve_batch *batch);
 
 #endif

@@ -2,8 +2,10 @@
 
 import concurrent.futures
 import os
+import random
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -225,6 +227,22 @@ class Commands(CommandCase):
         for run in runs:
             run.result()
         self.assertEqual(self.resp().call("get", "counter"), b"1220")
+
+    def test_long_pipelines_on_shared_keys_count_once(self):
+        """They are committed in parts, of which some depend on others and some conflict."""
+        conns, source, counts = [self.resp() for _ in range(80)], random.Random(1), {}
+        for number in range(12):
+            keys = [["part%d" % source.randrange(1000 << number % 6) for _ in range(16)]
+                    for _ in conns]
+            self.daemon.signal(signal.SIGSTOP)  # so that all pipelines arrive together
+            for conn, own in zip(conns, keys):
+                conn.send(b"".join(pack("incr", key) for key in own))
+            self.daemon.signal(signal.SIGCONT)
+            for conn, own in zip(conns, keys):
+                for key in own:
+                    counts.setdefault(key, []).append(conn.reply())
+        for (key, seen), last in zip(counts.items(), conns[0].call("mget", *counts)):
+            self.assertEqual(sorted(seen), list(range(1, int(last) + 1)), key)
 
     def test_reads_are_atomic_after_a_command_that_writes_nothing(self):
         def write():
