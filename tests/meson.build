@@ -13,3 +13,8 @@ subdir('crash')
 subdir('api')
 subdir('fuzz')
 subdir('bench')
+
+# show/redis_clients.sh installs hiredis and compiles this itself; the target is for working on it.
+hiredis_dep = dependency('hiredis', required: false, disabler: true, include_type: 'system')
+executable('hiredis_example', 'show/redis/example.c', dependencies: hiredis_dep,
+  build_by_default: false)
