@@ -2,14 +2,17 @@
 #include "service/command.h"
 
 #include <string.h>
-#include <strings.h>
 
 #include "service/limits.h"
 
 bool command_word_is(struct varve_slice text, const char *word)
 {
-    size_t size = strlen(word);
-    return text.size == size && strncasecmp((const char *)text.data, word, size) == 0;
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t c = text.data[i];
+        if (word[i] == '\0' || word[i] != (c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c))
+            return false;
+    }
+    return word[text.size] == '\0';
 }
 
 bool call_is(const struct call *call, size_t at, const char *word)

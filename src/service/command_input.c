@@ -9,7 +9,7 @@
 
 #include <varve/options.h>
 
-#define NUMBER_LINE_BYTES 24u                      /* *<number>\r\n, and some more */
+#define NUMBER_DIGITS_MAX 18u                      /* so that a length cannot overflow */
 #define WORDS_LINE_BYTES (16u << 10)               /* maximum length of an inline command */
 #define KEY_LINE_BYTES (VARVE_KEY_BYTES_MAX + 40u) /* PUT, a key and a length */
 #define CUT_LINE "the line is too long"
@@ -38,7 +38,7 @@ static bool begins(struct varve_slice text, const char *word)
 static bool read_number(const uint8_t *at, size_t size, size_t *ret_number)
 {
     size_t number = 0;
-    if (size == 0 || size > 18)
+    if (size == 0 || size > NUMBER_DIGITS_MAX)
         return false;
     for (size_t i = 0; i < size; i++) {
         if (at[i] < '0' || at[i] > '9')
@@ -76,14 +76,15 @@ static enum input_step read_length(struct command_input *input, struct varve_sli
         return INPUT_PARTIAL;
     if (line[0] != (uint8_t)kind)
         return refuse(input, INPUT_BROKEN, error);
-    const uint8_t *end = memchr(line, '\n', size < NUMBER_LINE_BYTES ? size : NUMBER_LINE_BYTES);
-    if (end == NULL)
-        return size < NUMBER_LINE_BYTES ? INPUT_PARTIAL : refuse(input, INPUT_BROKEN, error);
-    size_t digits = (size_t)(end - line);
-    if (digits < 2 || line[digits - 1] != '\r' || !read_number(line + 1, digits - 2, ret_length) ||
-        *ret_length > most)
+    size_t at = 1, length = 0;
+    for (; at < size && at <= NUMBER_DIGITS_MAX && line[at] >= '0' && line[at] <= '9'; at++)
+        length = length * 10 + (size_t)(line[at] - '0');
+    if (at == size || (at + 1 == size && line[at] == '\r'))
+        return INPUT_PARTIAL;
+    if (at == 1 || line[at] != '\r' || line[at + 1] != '\n' || length > most)
         return refuse(input, INPUT_BROKEN, error);
-    input->at += digits + 1;
+    *ret_length = length;
+    input->at += at + 2;
     return INPUT_COMMAND;
 }
 
