@@ -35,6 +35,30 @@ size_t block_builder_bytes(const struct block_builder *builder); /* as finished 
 MUST_CHECK enum varve_status block_builder_finish(struct block_builder *builder,
                                                   struct varve_slice *ret_block);
 
+/* Decodes the sizes of the entry at `at`. NULL unless its key and value end at or before `end`. */
+static inline const uint8_t *block_entry_sizes(const uint8_t *at, const uint8_t *end,
+                                               uint32_t *ret_shared, uint32_t *ret_own,
+                                               uint32_t *ret_value)
+{
+    if (end - at < 3)
+        return NULL;
+    if ((at[0] | at[1] | at[2]) < 0x80) {
+        *ret_shared = at[0];
+        *ret_own = at[1];
+        *ret_value = at[2];
+        at += 3;
+    } else {
+        at = varint32_decode(at, end, ret_shared);
+        if (at != NULL)
+            at = varint32_decode(at, end, ret_own);
+        if (at != NULL)
+            at = varint32_decode(at, end, ret_value);
+        if (at == NULL)
+            return NULL;
+    }
+    return (uint64_t)*ret_own + *ret_value <= (uint64_t)(end - at) ? at : NULL;
+}
+
 /* Iterates over one block, whose bytes must outlive the iterator. Damage is reported as
  * VARVE_CORRUPT when it is reached. Only sizes and bounds are checked, not the kinds and order of
  * keys. The struct is made to be embedded: base.ops stays NULL and the functions below are called

@@ -54,36 +54,12 @@ static void iterator_fail(struct block_iterator *it)
     it->base.status = status_raise(VARVE_CORRUPT);
 }
 
-/* Decodes the sizes of the entry at `at`. NULL unless its key and value end at or before `end`. */
-static inline const uint8_t *entry_sizes(const uint8_t *at, const uint8_t *end,
-                                         uint32_t *ret_shared, uint32_t *ret_own,
-                                         uint32_t *ret_value)
-{
-    if (end - at < 3)
-        return NULL;
-    if ((at[0] | at[1] | at[2]) < 0x80) {
-        *ret_shared = at[0];
-        *ret_own = at[1];
-        *ret_value = at[2];
-        at += 3;
-    } else {
-        at = varint32_decode(at, end, ret_shared);
-        if (at != NULL)
-            at = varint32_decode(at, end, ret_own);
-        if (at != NULL)
-            at = varint32_decode(at, end, ret_value);
-        if (at == NULL)
-            return NULL;
-    }
-    return (uint64_t)*ret_own + *ret_value <= (uint64_t)(end - at) ? at : NULL;
-}
-
 /* Moves to the entry at `offset`. The key buffer must hold the previous key. */
 static inline bool entry_load(struct block_iterator *it, uint32_t offset)
 {
     const uint8_t *end = it->data + it->restarts_offset;
     uint32_t shared = 0, own = 0, value = 0;
-    const uint8_t *at = entry_sizes(it->data + offset, end, &shared, &own, &value);
+    const uint8_t *at = block_entry_sizes(it->data + offset, end, &shared, &own, &value);
     if (at == NULL || shared > it->key.size) {
         iterator_fail(it);
         return false;
@@ -133,7 +109,7 @@ static bool restart_key(const struct block_iterator *it, uint32_t restart,
         return false;
     uint32_t shared = 0, own = 0, value = 0;
     const uint8_t *at =
-        entry_sizes(it->data + offset, it->data + it->restarts_offset, &shared, &own, &value);
+        block_entry_sizes(it->data + offset, it->data + it->restarts_offset, &shared, &own, &value);
     if (at == NULL || shared != 0 || own <= ENTRY_TAG_BYTES || own > ENTRY_KEY_BYTES_MAX)
         return false;
     *ret_key = varve_slice_of(at, own);

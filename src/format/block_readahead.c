@@ -9,16 +9,6 @@
 
 #include "os/pages.h"
 
-/* The end of the blocks that fit into `bytes_max`; always beyond `at`. */
-static size_t blocks_end(const struct sstable_index *index, size_t at, size_t bytes_max)
-{
-    const uint64_t begin = sstable_index_offset(index, at);
-    size_t end = at + 1;
-    while (end < index->count && sstable_index_offset(index, end + 1) - begin <= bytes_max)
-        end++;
-    return end;
-}
-
 static void unpacked_drop(struct block_readahead *readahead)
 {
     buffer_free(readahead->unpacked);
@@ -26,15 +16,10 @@ static void unpacked_drop(struct block_readahead *readahead)
 }
 
 enum varve_status block_readahead_read(struct block_readahead *readahead,
-                                       struct sstable_reader *reader, size_t at, size_t bytes_max)
+                                       struct sstable_reader *reader, uint64_t begin, size_t bytes)
 {
-    const struct sstable_index *index = sstable_reader_index(reader);
-    assert(at < index->count);
     unpacked_drop(readahead);
-    readahead->first = readahead->end = 0;
-    const size_t end = blocks_end(index, at, bytes_max);
-    const uint64_t begin = sstable_index_offset(index, at);
-    const size_t bytes = (size_t)(sstable_index_offset(index, end) - begin);
+    readahead->begin = readahead->end = 0;
     if (bytes > readahead->capacity) {
         uint8_t *stored = buffer_alloc(bytes);
         if (stored == NULL)
@@ -46,22 +31,19 @@ enum varve_status block_readahead_read(struct block_readahead *readahead,
     enum varve_status status = sstable_reader_read_stored(reader, begin, readahead->stored, bytes);
     if (status != VARVE_OK)
         return status;
-    readahead->first = at;
-    readahead->end = end;
+    readahead->begin = begin;
+    readahead->end = begin + bytes;
     return VARVE_OK;
 }
 
 enum varve_status block_readahead_take(struct block_readahead *readahead,
-                                       struct sstable_reader *reader, size_t at,
+                                       struct sstable_reader *reader, struct block_handle handle,
                                        struct varve_slice *ret_data)
 {
-    const struct sstable_index *index = sstable_reader_index(reader);
-    assert(block_readahead_holds(readahead, at));
+    assert(block_readahead_holds(readahead, handle));
     unpacked_drop(readahead);
-    const uint64_t begin = sstable_index_offset(index, readahead->first);
-    const uint8_t *stored = readahead->stored + (sstable_index_offset(index, at) - begin);
-    return sstable_reader_unpack_block(reader, sstable_index_handle(index, at), stored,
-                                       &readahead->unpacked, ret_data);
+    const uint8_t *stored = readahead->stored + (handle.offset - readahead->begin);
+    return sstable_reader_unpack_block(reader, handle, stored, &readahead->unpacked, ret_data);
 }
 
 void block_readahead_deinit(struct block_readahead *readahead)

@@ -11,26 +11,28 @@
 struct block_readahead {
     uint8_t *stored;
     size_t capacity;
-    size_t first, end; /* the blocks that it holds: first <= n < end */
-    uint8_t *unpacked; /* the last block taken, unless it is uncompressed in `stored` */
+    uint64_t begin, end; /* the part of the file that it holds */
+    uint8_t *unpacked;   /* the last block taken, unless it is uncompressed in `stored` */
 };
 
-static inline bool block_readahead_holds(const struct block_readahead *readahead, size_t at)
+static inline bool block_readahead_holds(const struct block_readahead *readahead,
+                                         struct block_handle handle)
 {
-    return at >= readahead->first && at < readahead->end;
+    return handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES <= readahead->end &&
+           handle.offset >= readahead->begin;
 }
 
-/* Replaces the content by block `at` and as many of the following blocks as fit into `bytes_max`,
- * but at least one. After a failure the buffer is empty. VARVE_IO, VARVE_CORRUPT,
- * VARVE_NO_MEMORY. */
+/* Replaces the content by the `bytes` of data blocks at offset `begin`. After a failure the buffer
+ * is empty. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status block_readahead_read(struct block_readahead *readahead,
-                                                  struct sstable_reader *reader, size_t at,
-                                                  size_t bytes_max);
+                                                  struct sstable_reader *reader, uint64_t begin,
+                                                  size_t bytes);
 
 /* Verifies and uncompresses a block that the buffer holds. *ret_data is valid until the next call
  * of take or read. VARVE_CORRUPT, VARVE_UNSUPPORTED (compression), VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status block_readahead_take(struct block_readahead *readahead,
-                                                  struct sstable_reader *reader, size_t at,
+                                                  struct sstable_reader *reader,
+                                                  struct block_handle handle,
                                                   struct varve_slice *ret_data);
 void block_readahead_deinit(struct block_readahead *readahead);
 

@@ -12,7 +12,6 @@
 
 #define LINE_BITS_LOG2 9u /* 512 bits */
 #define LAYOUT 1u
-#define TRAILER_BYTES 2u
 #define PROBES_MAX 14u
 #define PROBES_PER_PRODUCT 7u
 #define MULTIPLIER UINT64_C(0x9e3779b97f4a7c15) /* 2^64 / golden ratio, odd */
@@ -54,7 +53,8 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
         return status_raise(VARVE_TOO_LARGE);
     const unsigned probes = probes_for(bits_per_key);
     const size_t start = out->size;
-    enum varve_status status = buf_append_zeros(out, lines * BLOOM_LINE_BYTES + TRAILER_BYTES);
+    enum varve_status status =
+        buf_append_zeros(out, lines * BLOOM_LINE_BYTES + BLOOM_TRAILER_BYTES);
     if (status != VARVE_OK)
         return status;
 
@@ -74,36 +74,40 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
     return VARVE_OK;
 }
 
+uint8_t bloom_probes(struct varve_slice filter)
+{
+    return filter.data[filter.size - BLOOM_TRAILER_BYTES];
+}
+
+bool bloom_shape_is_valid(uint64_t size, unsigned probes)
+{
+    return size > BLOOM_LINE_BYTES && size % BLOOM_LINE_BYTES == BLOOM_TRAILER_BYTES &&
+           size / BLOOM_LINE_BYTES <= UINT32_MAX && probes >= 1 && probes <= PROBES_MAX;
+}
+
 bool bloom_is_valid(struct varve_slice filter)
 {
-    if (filter.size < BLOOM_LINE_BYTES + TRAILER_BYTES)
-        return false;
-    size_t line_bytes = filter.size - TRAILER_BYTES;
-    uint8_t probes = filter.data[line_bytes], layout = filter.data[line_bytes + 1];
-    return line_bytes % BLOOM_LINE_BYTES == 0 && line_bytes / BLOOM_LINE_BYTES <= UINT32_MAX &&
-           probes >= 1 && probes <= PROBES_MAX && layout == LAYOUT;
+    return filter.size >= BLOOM_TRAILER_BYTES && filter.data[filter.size - 1] == LAYOUT &&
+           bloom_shape_is_valid(filter.size, bloom_probes(filter));
 }
 
 bool bloom_pass_all(uint8_t *data, size_t size)
 {
-    if (size < BLOOM_LINE_BYTES + TRAILER_BYTES)
+    if (size < BLOOM_LINE_BYTES + BLOOM_TRAILER_BYTES)
         return false;
-    memset(data, 0xff, size - TRAILER_BYTES);
-    data[size - TRAILER_BYTES] = 1; /* one probe per key */
-    data[size - TRAILER_BYTES + 1] = LAYOUT;
+    memset(data, 0xff, size - BLOOM_TRAILER_BYTES);
+    data[size - BLOOM_TRAILER_BYTES] = 1; /* one probe per key */
+    data[size - BLOOM_TRAILER_BYTES + 1] = LAYOUT;
     return bloom_is_valid(varve_slice_of(data, size));
 }
 
-static inline const uint8_t *filter_line(struct varve_slice filter, uint64_t hash)
+static inline size_t line_offset(uint64_t size, uint64_t hash)
 {
-    uint64_t lines = (filter.size - TRAILER_BYTES) / BLOOM_LINE_BYTES;
-    return filter.data + line_of(hash, lines) * BLOOM_LINE_BYTES;
+    return line_of(hash, size / BLOOM_LINE_BYTES) * BLOOM_LINE_BYTES;
 }
 
-bool bloom_may_contain(struct varve_slice filter, uint64_t hash)
+static inline bool line_may_contain(const uint8_t *line, unsigned probes, uint64_t hash)
 {
-    const unsigned probes = filter.data[filter.size - TRAILER_BYTES];
-    const uint8_t *line = filter_line(filter, hash);
     const unsigned now = probes < PROBES_PER_PRODUCT ? probes : PROBES_PER_PRODUCT;
     const uint64_t first = hash * MULTIPLIER;
     unsigned all = 1;
@@ -120,7 +124,23 @@ bool bloom_may_contain(struct varve_slice filter, uint64_t hash)
     return all & 1;
 }
 
+bool bloom_may_contain(struct varve_slice filter, uint64_t hash)
+{
+    const unsigned probes = filter.data[filter.size - BLOOM_TRAILER_BYTES];
+    return line_may_contain(filter.data + line_offset(filter.size, hash), probes, hash);
+}
+
 void bloom_prefetch(struct varve_slice filter, uint64_t hash)
 {
-    __builtin_prefetch(filter_line(filter, hash));
+    __builtin_prefetch(filter.data + line_offset(filter.size, hash));
+}
+
+size_t bloom_line_offset(uint64_t size, uint64_t hash)
+{
+    return line_offset(size, hash);
+}
+
+bool bloom_line_may_contain(const uint8_t line[BLOOM_LINE_BYTES], unsigned probes, uint64_t hash)
+{
+    return line_may_contain(line, probes, hash);
 }

@@ -18,6 +18,7 @@
 #include "base/buf.h"
 
 #define BLOOM_LINE_BYTES 64u
+#define BLOOM_TRAILER_BYTES 2u
 #define BLOOM_BITS_PER_KEY_MAX 32u
 
 /* Appends a filter over `count` hashes of user keys (base/hash.h); duplicates are allowed.
@@ -33,5 +34,11 @@ bool bloom_may_contain(struct varve_slice filter, uint64_t hash);
 /* Writes a filter of `size` bytes that matches every key. False when no filter has that size. */
 bool bloom_pass_all(uint8_t *data, size_t size);
 void bloom_prefetch(struct varve_slice filter, uint64_t hash);
+
+/* For readers that have only a part of a filter of `size` bytes. */
+uint8_t bloom_probes(struct varve_slice filter);
+bool bloom_shape_is_valid(uint64_t size, unsigned probes);
+size_t bloom_line_offset(uint64_t size, uint64_t hash);
+bool bloom_line_may_contain(const uint8_t line[BLOOM_LINE_BYTES], unsigned probes, uint64_t hash);
 
 #endif

@@ -26,6 +26,7 @@ void sstable_properties_deinit(struct sstable_properties *properties)
         return;
     buf_deinit(&properties->smallest);
     buf_deinit(&properties->largest);
+    buf_deinit(&properties->partition_map);
 }
 
 /* The field for a tag; NULL for a tag that is not a number. */
@@ -84,7 +85,10 @@ enum varve_status sstable_properties_encode(const struct sstable_properties *pro
         if (status != VARVE_OK)
             return status;
     }
-    return VARVE_OK;
+    if (p.partition_map.size == 0)
+        return VARVE_OK;
+    enum varve_status status = buf_append_varint(out, SSTABLE_PROPERTY_PARTITION_MAP);
+    return status == VARVE_OK ? buf_append_prefixed(out, buf_slice(&p.partition_map)) : status;
 }
 
 static bool properties_agree(const struct sstable_properties *p)
@@ -107,6 +111,8 @@ static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last
         tag <= *last_tag)
         return status_raise(VARVE_CORRUPT);
     *last_tag = tag;
+    if (tag == SSTABLE_PROPERTY_PARTITION_MAP)
+        return buf_assign(&p->partition_map, content);
     uint64_t *number = property_number(p, tag);
     struct buf *key = property_key(p, tag);
     *known += number != NULL || key != NULL;

@@ -12,7 +12,7 @@
  *           data block k and < the first key of block k + 1. Values are handles: offset and size
  *           (varints); the size excludes the trailer of 5 bytes.
  *   properties: fields (varint tag, varint length, bytes) in ascending order of tags; numbers are
- *           fixed64. All tags of enum sstable_property are required; unknown ones are ignored.
+ *           fixed64. Tags up to SSTABLE_PROPERTY_MAX are required; unknown ones are ignored.
  *   footer: 96 bytes: handles of filter, index, properties (fixed64 offset, fixed64 size each),
  *           file id (fixed64), format version (fixed32), reserved (24 zeros), masked crc32c of the
  *           bytes before it (fixed32), magic "varvesst" (8)
@@ -35,6 +35,14 @@ struct block_handle {
 
 #define BLOCK_HANDLE_BYTES_MAX (2 * VARINT64_BYTES_MAX)
 
+/* True when the block and its trailer end at or before `limit`. */
+static inline bool block_handle_fits(struct block_handle handle, uint64_t limit)
+{
+    return limit >= SSTABLE_BLOCK_TRAILER_BYTES &&
+           handle.size <= limit - SSTABLE_BLOCK_TRAILER_BYTES &&
+           handle.offset <= limit - SSTABLE_BLOCK_TRAILER_BYTES - handle.size;
+}
+
 /* On disk; never renumber. */
 enum sstable_property {
     SSTABLE_PROPERTY_FILE_ID = 1,
@@ -52,7 +60,8 @@ enum sstable_property {
     SSTABLE_PROPERTY_EXPIRY_MAX_S = 13,
     SSTABLE_PROPERTY_SMALLEST = 14,
     SSTABLE_PROPERTY_LARGEST = 15,
-    SSTABLE_PROPERTY_MAX = SSTABLE_PROPERTY_LARGEST
+    SSTABLE_PROPERTY_MAX = SSTABLE_PROPERTY_LARGEST,
+    SSTABLE_PROPERTY_PARTITION_MAP = 32 /* optional */
 };
 
 struct sstable_properties {
@@ -64,6 +73,7 @@ struct sstable_properties {
     uint64_t time_min_ms, time_max_ms;
     uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries; 0 and 0 if there are none */
     struct buf smallest, largest;        /* internal keys */
+    struct buf partition_map;            /* partition_map.h; may be empty */
 };
 void sstable_properties_deinit(struct sstable_properties *properties);
 

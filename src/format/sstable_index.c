@@ -249,6 +249,22 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
            offset_bytes + index->common_bytes + index->tail_ends[index->count - 1];
 }
 
+/* Beyond its smallest size, an entry grows by its key only, and no faster than in the block. The
+ * restart offset there makes up for an offset of 8 bytes here. */
+struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
+                                                   size_t block_bytes)
+{
+    const size_t count = (size_t)properties->data_block_count;
+    const size_t entry_bytes = PREFIX_BYTES + 2 * sizeof(uint32_t) + TAIL_BYTES_MIN;
+    const size_t common = common_size(entry_user_key(buf_slice(&properties->smallest)),
+                                      entry_user_key(buf_slice(&properties->largest)));
+    const size_t least = count * entry_bytes, saved = count * (common + PREFIX_BYTES);
+    return (struct size_estimate){
+        .likely = block_bytes > least + saved ? block_bytes - saved : least,
+        .max = block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
+    };
+}
+
 static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
 {
     size_t begin = at != 0 ? index->tail_ends[at - 1] : 0;

@@ -27,6 +27,13 @@ MUST_CHECK enum varve_status sstable_index_init(struct sstable_index *index,
 void sstable_index_deinit(struct sstable_index *index); /* a zeroed index is allowed */
 size_t sstable_index_memory_bytes(const struct sstable_index *index);
 
+struct size_estimate {
+    size_t likely, max;
+};
+/* Predicts that memory for a table with these properties and an index block of `block_bytes`. */
+struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
+                                                   size_t block_bytes);
+
 /* The first block whose separator is >= the internal key `target`; `count` if there is none. */
 size_t sstable_index_find(const struct sstable_index *index, struct varve_slice target);
 

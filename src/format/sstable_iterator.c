@@ -15,18 +15,16 @@
 #include <stdlib.h>
 
 #include "format/block_readahead.h"
+#include "format/index_cursor.h"
 
 #define PREFETCH_BYTES_MIN ((uint64_t)32 << 10)
 #define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)
 
 struct sstable_iterator {
     struct entry_iterator base;
-    struct sstable_reader *reader;
-    struct block_fetcher *fetcher;
-    bool fill;
     uint64_t *skipped; /* NULL: damage is a failure */
-    const struct sstable_index *index;
-    size_t pinned_at;     /* number of the pinned block; index->count if there is none */
+    struct index_cursor index;
+    size_t pinned_at;     /* number of the pinned block; index.count if there is none */
     struct block_ref pin; /* if pin.pin is NULL, the block is in `readahead` */
     struct block_readahead readahead;
     struct block_iterator data;
@@ -44,8 +42,8 @@ static struct sstable_iterator *of(struct entry_iterator *it)
 
 static void block_drop(struct sstable_iterator *it)
 {
-    it->fetcher->release(it->fetcher, &it->pin);
-    it->pinned_at = it->index->count;
+    it->index.fetcher->release(it->index.fetcher, &it->pin);
+    it->pinned_at = it->index.count;
 }
 
 /* Invalidates the iterator, at an end or after a failure. */
@@ -57,13 +55,12 @@ static void stop(struct sstable_iterator *it, enum varve_status status)
 }
 
 /* Requests prefetching if entering block `at` continues a sequential scan. */
-static void prefetch_advance(struct sstable_iterator *it, size_t at)
+static void prefetch_advance(struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     const bool sequential = at != 0 && at == it->prefetch.next_at;
     it->prefetch.next_at = at + 1;
     if (!sequential)
         it->prefetch.bytes = it->prefetch.until = 0;
-    const struct block_handle handle = sstable_index_handle(it->index, at);
     const uint64_t end = handle.offset + handle.size;
     if (!sequential || !it->pin.was_read || end + it->prefetch.bytes / 2 < it->prefetch.until)
         return;
@@ -71,61 +68,67 @@ static void prefetch_advance(struct sstable_iterator *it, size_t at)
     it->prefetch.bytes = it->prefetch.bytes == 0 ? PREFETCH_BYTES_MIN : 2 * it->prefetch.bytes;
     if (it->prefetch.bytes > PREFETCH_BYTES_MAX)
         it->prefetch.bytes = PREFETCH_BYTES_MAX;
-    sstable_reader_will_read(it->reader, from, it->prefetch.bytes);
+    sstable_reader_will_read(it->index.reader, from, it->prefetch.bytes);
     it->prefetch.until = from + it->prefetch.bytes;
 }
 
 /* True when block `at` and the following ones should be read into the readahead buffer. */
 static bool may_read_ahead(const struct sstable_iterator *it, size_t at)
 {
-    return it->fetcher->account != NULL && it->pin.pin != NULL && it->pin.was_read &&
+    return it->index.fetcher->account != NULL && it->pin.pin != NULL && it->pin.was_read &&
            at == it->prefetch.next_at && it->prefetch.bytes != 0;
 }
 
 /* Errors are ignored: the block is then fetched, and the fetch reports what is wrong. */
-static void readahead_fill(struct sstable_iterator *it, size_t at)
+static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     const size_t held = it->readahead.capacity;
-    enum varve_status status =
-        block_readahead_read(&it->readahead, it->reader, at, (size_t)it->prefetch.bytes / 2);
-    const uint64_t blocks = it->readahead.end - it->readahead.first;
-    const uint64_t bytes = status == VARVE_OK ? sstable_index_offset(it->index, it->readahead.end) -
-                                                    sstable_index_offset(it->index, at)
-                                              : 0;
-    it->fetcher->account(it->fetcher, blocks, bytes,
-                         (int64_t)it->readahead.capacity - (int64_t)held);
+    uint64_t bytes = 0;
+    uint64_t blocks = index_cursor_extent(&it->index, at, handle, it->prefetch.bytes / 2, &bytes);
+    if (block_readahead_read(&it->readahead, it->index.reader, handle.offset, (size_t)bytes) !=
+        VARVE_OK)
+        blocks = bytes = 0;
+    it->index.fetcher->account(it->index.fetcher, blocks, bytes,
+                               (int64_t)it->readahead.capacity - (int64_t)held);
 }
 
-static enum varve_status block_take(struct sstable_iterator *it, size_t at)
+static enum varve_status block_take(struct sstable_iterator *it, struct block_handle handle)
 {
-    if (!block_readahead_holds(&it->readahead, at))
-        return it->fetcher->fetch(it->fetcher, it->reader, sstable_index_handle(it->index, at),
-                                  it->fill, &it->pin);
+    if (!block_readahead_holds(&it->readahead, handle))
+        return it->index.fetcher->fetch(it->index.fetcher, it->index.reader, handle, it->index.fill,
+                                        &it->pin);
     it->pin.was_read = true;
-    return block_readahead_take(&it->readahead, it->reader, at, &it->pin.data);
+    return block_readahead_take(&it->readahead, it->index.reader, handle, &it->pin.data);
 }
 
 /* Pins block `at`. False when there is no such block or it is damaged; the iterator is then
  * invalid. */
 static bool block_enter(struct sstable_iterator *it, size_t at)
 {
-    if (at >= it->index->count) {
+    if (at >= it->index.count) {
         stop(it, VARVE_OK);
         return false;
     }
     if (it->pinned_at == at)
         return true;
-    const bool reads_ahead = !block_readahead_holds(&it->readahead, at) && may_read_ahead(it, at);
+    struct block_handle handle;
+    enum varve_status status = index_cursor_handle(&it->index, at, &handle);
+    if (status != VARVE_OK) {
+        stop(it, status);
+        return false;
+    }
+    const bool reads_ahead =
+        may_read_ahead(it, at) && !block_readahead_holds(&it->readahead, handle);
     block_drop(it);
     if (reads_ahead)
-        readahead_fill(it, at);
-    enum varve_status status = block_take(it, at);
+        readahead_fill(it, at, handle);
+    status = block_take(it, handle);
     if (status != VARVE_OK) {
         stop(it, status);
         return false;
     }
     it->pinned_at = at;
-    prefetch_advance(it, at);
+    prefetch_advance(it, at, handle);
     status = block_iterator_init(&it->data, it->pin.data);
     if (status != VARVE_OK) {
         stop(it, status);
@@ -194,14 +197,17 @@ static void seek_first(struct entry_iterator *base)
 static void seek_last(struct entry_iterator *base)
 {
     struct sstable_iterator *it = of(base);
-    go_last_of_block(it, it->index->count - 1);
+    go_last_of_block(it, it->index.count - 1);
 }
 
 static void seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
     struct sstable_iterator *it = of(base);
-    const size_t at = sstable_index_find(it->index, internal_key);
-    const bool entered = block_enter(it, at);
+    size_t at;
+    const enum varve_status status = index_cursor_find(&it->index, internal_key, &at);
+    if (status != VARVE_OK)
+        stop(it, status);
+    const bool entered = status == VARVE_OK && block_enter(it, at);
     if (entered)
         block_iterator_seek(&it->data, internal_key);
     if ((entered && !entry_show(it)) || is_to_skip(it))
@@ -236,8 +242,9 @@ static void iterator_free(struct entry_iterator *base)
 {
     struct sstable_iterator *it = of(base);
     block_drop(it);
+    index_cursor_release(&it->index);
     if (it->readahead.capacity > 0)
-        it->fetcher->account(it->fetcher, 0, 0, -(int64_t)it->readahead.capacity);
+        it->index.fetcher->account(it->index.fetcher, 0, 0, -(int64_t)it->readahead.capacity);
     block_readahead_deinit(&it->readahead);
     block_iterator_deinit(&it->data);
     free(it);
@@ -259,11 +266,8 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     it->base.ops = &sstable_iterator_ops;
-    it->reader = reader;
-    it->fetcher = fetcher;
-    it->fill = fill;
-    it->index = sstable_reader_index(reader);
-    it->pinned_at = it->index->count;
+    index_cursor_init(&it->index, reader, fetcher, fill);
+    it->pinned_at = it->index.count;
     *ret_iterator = &it->base;
     return VARVE_OK;
 }

@@ -3,6 +3,9 @@
  * point lookups only and is loaded by the first one. A data block's crc is checked at every read
  * from the file; it covers the table's id and the block's offset, so a misplaced block fails too.
  * Index and filter stay in memory; the filter is aligned to a cache line.
+ *
+ * A partitioned reader keeps the partition map instead. A fetcher sees a partition as a block whose
+ * handle lies behind the data blocks.
  */
 #include "format/sstable_reader.h"
 
@@ -22,10 +25,18 @@ struct sstable_reader {
     uint64_t file_bytes;
     uint64_t data_end; /* end of the data blocks */
     struct sstable_properties properties;
-    struct sstable_index index;
+    struct block_handle index_block, properties_block;
+    struct sstable_index index;     /* zeroed if partitioned */
     struct block_handle filter;     /* size 0: the table has none */
     _Atomic(uint8_t *) filter_data; /* NULL until loaded */
+    struct partition_map map;       /* zeroed if resident */
+    atomic_bool skips_filter;       /* one of its partitions is damaged */
 };
+
+static bool is_partitioned(const struct sstable_reader *reader)
+{
+    return reader->map.count != 0;
+}
 
 /* Verifies a block as stored, with its trailer. */
 static enum varve_status stored_block_check(const struct sstable_reader *reader,
@@ -38,28 +49,14 @@ static enum varve_status stored_block_check(const struct sstable_reader *reader,
     return VARVE_OK;
 }
 
-/* Reads a stored block and its trailer into `ret_data`, which has room for both, and verifies it.
- * The block must end at or before `limit`. */
-static enum varve_status stored_block_read(const struct sstable_reader *reader,
-                                           struct block_handle handle, bool may_wait,
-                                           uint8_t *ret_data)
+static inline enum varve_status bytes_read(const struct sstable_reader *reader, uint64_t offset,
+                                           size_t bytes, bool may_wait, uint8_t *ret_data)
 {
-    size_t bytes = (size_t)handle.size + SSTABLE_BLOCK_TRAILER_BYTES, got = 0;
+    size_t got = 0;
     enum varve_status status =
-        may_wait ? env_file_read(reader->file, handle.offset, ret_data, bytes, &got)
-                 : env_file_read_cached(reader->file, handle.offset, ret_data, bytes, &got);
-    if (status != VARVE_OK)
-        return status;
-    if (got != bytes)
-        return status_raise(VARVE_CORRUPT);
-    return stored_block_check(reader, handle, ret_data);
-}
-
-static bool handle_fits(struct block_handle handle, uint64_t limit)
-{
-    return limit >= SSTABLE_BLOCK_TRAILER_BYTES &&
-           handle.size <= limit - SSTABLE_BLOCK_TRAILER_BYTES &&
-           handle.offset <= limit - SSTABLE_BLOCK_TRAILER_BYTES - handle.size;
+        may_wait ? env_file_read(reader->file, offset, ret_data, bytes, &got)
+                 : env_file_read_cached(reader->file, offset, ret_data, bytes, &got);
+    return status == VARVE_OK && got != bytes ? status_raise(VARVE_CORRUPT) : status;
 }
 
 /* Returns a data block as stored, followed by its compression byte, in a buffer (os/pages.h); a
@@ -67,7 +64,7 @@ static bool handle_fits(struct block_handle handle, uint64_t limit)
 static enum varve_status block_read(const struct sstable_reader *reader, struct block_handle handle,
                                     bool is_part, bool may_wait, uint8_t **ret_data)
 {
-    if (!handle_fits(handle, is_part ? reader->file_bytes : reader->data_end))
+    if (!block_handle_fits(handle, is_part ? reader->file_bytes : reader->data_end))
         return status_raise(VARVE_CORRUPT);
     size_t bytes = (size_t)handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
     const size_t lines = (bytes + BLOOM_LINE_BYTES - 1) / BLOOM_LINE_BYTES;
@@ -75,12 +72,37 @@ static enum varve_status block_read(const struct sstable_reader *reader, struct 
         is_part ? aligned_alloc(BLOOM_LINE_BYTES, lines * BLOOM_LINE_BYTES) : buffer_alloc(bytes);
     if (data == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = stored_block_read(reader, handle, may_wait, data);
+    enum varve_status status = bytes_read(reader, handle.offset, bytes, may_wait, data);
+    if (status == VARVE_OK)
+        status = stored_block_check(reader, handle, data);
     if (status != VARVE_OK) {
         (is_part ? free : buffer_free)(data);
         return status;
     }
     *ret_data = data;
+    return VARVE_OK;
+}
+
+static enum varve_status partition_read(const struct sstable_reader *reader,
+                                        struct block_handle handle, bool may_wait,
+                                        uint8_t **ret_data, size_t *ret_size)
+{
+    const size_t at = partition_map_at(&reader->map, handle);
+    const size_t size = partition_bytes(&reader->map, at);
+    assert(handle.size <= size);
+    uint8_t *data = buffer_alloc(size);
+    if (data == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    enum varve_status status =
+        bytes_read(reader, handle.offset, (size_t)handle.size, may_wait, data);
+    if (status == VARVE_OK)
+        status = partition_unpack(&reader->map, at, data);
+    if (status != VARVE_OK) {
+        buffer_free(data);
+        return status;
+    }
+    *ret_data = data;
+    *ret_size = size;
     return VARVE_OK;
 }
 
@@ -90,6 +112,8 @@ static enum varve_status data_block_read(struct sstable_reader *reader, struct b
     uint8_t *stored = NULL;
     if (!may_wait && handle.size > SSTABLE_INLINE_BLOCK_BYTES)
         return VARVE_WOULD_BLOCK;
+    if (handle.offset >= reader->data_end && is_partitioned(reader))
+        return partition_read(reader, handle, may_wait, ret_data, ret_size);
     enum varve_status status = block_read(reader, handle, false, may_wait, &stored);
     if (status != VARVE_OK)
         return status;
@@ -126,11 +150,9 @@ enum varve_status sstable_reader_read_cached_block(struct sstable_reader *reader
 enum varve_status sstable_reader_read_stored(struct sstable_reader *reader, uint64_t offset,
                                              uint8_t *ret_data, size_t size)
 {
-    size_t got = 0;
     if (offset > reader->data_end || size > reader->data_end - offset)
         return status_raise(VARVE_CORRUPT);
-    enum varve_status status = env_file_read(reader->file, offset, ret_data, size, &got);
-    return status == VARVE_OK && got != size ? status_raise(VARVE_CORRUPT) : status;
+    return bytes_read(reader, offset, size, true, ret_data);
 }
 
 enum varve_status sstable_reader_unpack_block(struct sstable_reader *reader,
@@ -211,16 +233,18 @@ enum varve_status sstable_footer_read(struct env_file *file, const char *path, u
     return VARVE_OK;
 }
 
-static enum varve_status properties_read(struct sstable_reader *reader, struct block_handle handle)
+/* The caller frees the properties, also after a failure. */
+static enum varve_status properties_read(const struct sstable_reader *reader,
+                                         struct sstable_properties *properties)
 {
+    const struct block_handle handle = reader->properties_block;
     uint8_t *data = NULL;
     enum varve_status status = part_read(reader, handle, true, &data);
     if (status != VARVE_OK)
         return status;
-    status =
-        sstable_properties_decode(varve_slice_of(data, (size_t)handle.size), &reader->properties);
+    status = sstable_properties_decode(varve_slice_of(data, (size_t)handle.size), properties);
     free(data);
-    if (status == VARVE_OK && reader->properties.file_id != reader->file_id)
+    if (status == VARVE_OK && properties->file_id != reader->file_id)
         status = status_raise(VARVE_CORRUPT);
     return status;
 }
@@ -237,6 +261,49 @@ static enum varve_status index_read(struct sstable_reader *reader, struct block_
     return status;
 }
 
+static enum varve_status filter_read(const struct sstable_reader *reader, bool may_wait,
+                                     uint8_t **ret_data)
+{
+    uint8_t *data = NULL;
+    enum varve_status status = part_read(reader, reader->filter, may_wait, &data);
+    if (status != VARVE_OK)
+        return status;
+    if (!bloom_is_valid(varve_slice_of(data, (size_t)reader->filter.size))) {
+        free(data);
+        return status_raise(VARVE_CORRUPT);
+    }
+    *ret_data = data;
+    return VARVE_OK;
+}
+
+/* Computes the partition map from the file. A damaged filter gets no partitions, which
+ * sstable_reader_probe reports. */
+static enum varve_status map_compute(const struct sstable_reader *reader, struct buf *out)
+{
+    uint8_t *index = NULL, *filter = NULL;
+    enum varve_status status =
+        reader->filter.size != 0 ? filter_read(reader, true, &filter) : VARVE_OK;
+    if (status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
+        status = part_read(reader, reader->index_block, true, &index);
+    const size_t filter_bytes = filter != NULL ? (size_t)reader->filter.size : 0;
+    if (status == VARVE_OK)
+        status = partition_map_build(varve_slice_of(index, (size_t)reader->index_block.size),
+                                     varve_slice_of(filter, filter_bytes), out);
+    free(index);
+    free(filter);
+    return status;
+}
+
+static enum varve_status map_open(struct sstable_reader *reader)
+{
+    struct buf *bytes = &reader->properties.partition_map;
+    enum varve_status status = bytes->size == 0 ? map_compute(reader, bytes) : VARVE_OK;
+    if (status != VARVE_OK)
+        return status;
+    return partition_map_init(&reader->map, &reader->properties, reader->index_block,
+                              reader->filter);
+}
+
 static enum varve_status part_failed(const struct sstable_reader *reader, enum varve_status status,
                                      struct block_handle handle, const char *part,
                                      struct varve_error *ret_error)
@@ -245,7 +312,8 @@ static enum varve_status part_failed(const struct sstable_reader *reader, enum v
                      "cannot read the table's %s: %s", part, status_reason(status));
 }
 
-static enum varve_status parts_read(struct sstable_reader *reader, struct varve_error *ret_error)
+static enum varve_status parts_read(struct sstable_reader *reader, size_t room_bytes,
+                                    struct varve_error *ret_error)
 {
     struct sstable_footer footer = {0};
     enum varve_status status = sstable_footer_read(reader->file, reader->path, reader->file_id,
@@ -254,12 +322,40 @@ static enum varve_status parts_read(struct sstable_reader *reader, struct varve_
         return status;
     reader->data_end = footer.filter.offset;
     reader->filter = footer.filter;
-    status = properties_read(reader, footer.properties);
+    reader->index_block = footer.index;
+    reader->properties_block = footer.properties;
+    status = properties_read(reader, &reader->properties);
     if (status != VARVE_OK)
         return part_failed(reader, status, footer.properties, "properties", ret_error);
-    status = index_read(reader, footer.index);
+    if (sstable_reader_can_partition(reader) &&
+        sstable_reader_resident_bytes(reader).max > room_bytes) {
+        status = map_open(reader);
+    } else {
+        buf_deinit(&reader->properties.partition_map);
+        status = index_read(reader, footer.index);
+    }
     if (status != VARVE_OK)
         return part_failed(reader, status, footer.index, "index", ret_error);
+    return VARVE_OK;
+}
+
+enum varve_status sstable_reader_verify_map(const struct sstable_reader *reader,
+                                            struct varve_error *ret_error)
+{
+    if (!sstable_reader_can_partition(reader))
+        return VARVE_OK;
+    struct sstable_properties stored = {0};
+    struct buf computed = {0};
+    enum varve_status status = properties_read(reader, &stored);
+    if (status == VARVE_OK)
+        status = map_compute(reader, &computed);
+    if (status == VARVE_OK && stored.partition_map.size != 0 &&
+        varve_slice_compare(buf_slice(&stored.partition_map), buf_slice(&computed)) != 0)
+        status = status_raise(VARVE_CORRUPT);
+    sstable_properties_deinit(&stored);
+    buf_deinit(&computed);
+    if (status != VARVE_OK)
+        return part_failed(reader, status, reader->properties_block, "partition map", ret_error);
     return VARVE_OK;
 }
 
@@ -279,21 +375,21 @@ enum varve_status sstable_reader_load_filter(struct sstable_reader *reader, bool
         atomic_load_explicit(&reader->filter_data, memory_order_acquire) != NULL)
         return VARVE_OK;
     uint8_t *data = NULL;
-    enum varve_status status = part_read(reader, reader->filter, may_wait, &data);
-    if (status == VARVE_OK && !bloom_is_valid(varve_slice_of(data, (size_t)reader->filter.size)))
-        status = status_raise(VARVE_CORRUPT);
+    enum varve_status status = filter_read(reader, may_wait, &data);
     if (status == VARVE_WOULD_BLOCK)
         return status;
-    if (status != VARVE_OK) {
-        free(data);
+    if (status != VARVE_OK)
         return part_failed(reader, status, reader->filter, "filter", ret_error);
-    }
     filter_set(reader, data);
     return VARVE_OK;
 }
 
 enum varve_status sstable_reader_do_without_filter(struct sstable_reader *reader)
 {
+    if (is_partitioned(reader)) {
+        atomic_store_explicit(&reader->skips_filter, true, memory_order_relaxed);
+        return VARVE_OK;
+    }
     size_t size = (size_t)reader->filter.size; /* bounded by the file's size */
     size_t room = (size + BLOOM_LINE_BYTES - 1) / BLOOM_LINE_BYTES * BLOOM_LINE_BYTES;
     uint8_t *data = aligned_alloc(BLOOM_LINE_BYTES, room);
@@ -310,6 +406,15 @@ enum varve_status sstable_reader_do_without_filter(struct sstable_reader *reader
 enum varve_status sstable_reader_open(struct env *env, const char *path, uint64_t file_id,
                                       uint64_t file_bytes, struct sstable_reader **ret_reader,
                                       struct varve_error *ret_error)
+{
+    return sstable_reader_open_within(env, path, file_id, file_bytes, SIZE_MAX, ret_reader,
+                                      ret_error);
+}
+
+enum varve_status sstable_reader_open_within(struct env *env, const char *path, uint64_t file_id,
+                                             uint64_t file_bytes, size_t room_bytes,
+                                             struct sstable_reader **ret_reader,
+                                             struct varve_error *ret_error)
 {
     struct sstable_reader *reader = calloc(1, sizeof *reader);
     char *path_copy = strdup(path);
@@ -328,7 +433,7 @@ enum varve_status sstable_reader_open(struct env *env, const char *path, uint64_
         status = error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot open the table: %s",
                            status_reason(status));
     else
-        status = parts_read(reader, ret_error);
+        status = parts_read(reader, room_bytes, ret_error);
     if (status != VARVE_OK) {
         sstable_reader_free(reader);
         return status;
@@ -380,16 +485,61 @@ const char *sstable_reader_path(const struct sstable_reader *reader)
     return reader->path;
 }
 
+/* Without index, filter and map. */
+static size_t own_bytes(const struct sstable_reader *reader)
+{
+    return sizeof *reader + strlen(reader->path) + 1 + reader->properties.smallest.capacity +
+           reader->properties.largest.capacity;
+}
+
+static size_t filter_memory_bytes(const struct sstable_reader *reader)
+{
+    return (size_t)reader->filter.size + SSTABLE_BLOCK_TRAILER_BYTES;
+}
+
 size_t sstable_reader_memory_bytes(const struct sstable_reader *reader)
 {
-    return sizeof *reader + strlen(reader->path) + 1 + sstable_index_memory_bytes(&reader->index) +
-           (size_t)reader->filter.size + SSTABLE_BLOCK_TRAILER_BYTES +
-           reader->properties.smallest.capacity + reader->properties.largest.capacity;
+    if (!is_partitioned(reader))
+        return own_bytes(reader) + sstable_index_memory_bytes(&reader->index) +
+               filter_memory_bytes(reader);
+    const bool loaded = atomic_load_explicit(&reader->filter_data, memory_order_relaxed) != NULL;
+    return own_bytes(reader) + reader->properties.partition_map.capacity +
+           (loaded ? filter_memory_bytes(reader) : 0);
+}
+
+struct size_estimate sstable_reader_resident_bytes(const struct sstable_reader *reader)
+{
+    const size_t rest = own_bytes(reader) + filter_memory_bytes(reader);
+    const struct size_estimate index =
+        sstable_index_memory_estimate(&reader->properties, (size_t)reader->index_block.size);
+    return (struct size_estimate){rest + index.likely, rest + index.max};
+}
+
+bool sstable_reader_can_partition(const struct sstable_reader *reader)
+{
+    return partition_map_pays(reader->index_block.size, reader->filter.size);
 }
 
 const struct sstable_index *sstable_reader_index(const struct sstable_reader *reader)
 {
-    return &reader->index;
+    return is_partitioned(reader) ? NULL : &reader->index;
+}
+
+const struct partition_map *sstable_reader_partitions(const struct sstable_reader *reader)
+{
+    return is_partitioned(reader) ? &reader->map : NULL;
+}
+
+enum varve_status sstable_reader_fetch_partition(struct sstable_reader *reader,
+                                                 struct block_fetcher *fetcher, size_t at,
+                                                 bool fill, struct block_ref *ret)
+{
+    enum varve_status status =
+        fetcher->fetch(fetcher, reader, partition_map_handle(&reader->map, at), fill, ret);
+    if (status != VARVE_OK || ret->data.size == partition_bytes(&reader->map, at))
+        return status;
+    fetcher->release(fetcher, ret); /* cached before somebody replaced the file */
+    return status_raise(VARVE_CORRUPT);
 }
 
 bool sstable_reader_has_filter(const struct sstable_reader *reader)
@@ -409,72 +559,43 @@ bool sstable_reader_may_contain(const struct sstable_reader *reader, uint64_t ha
     return reader->filter.size == 0 || bloom_may_contain(loaded_filter(reader), hash);
 }
 
-void sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash)
+bool sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash)
 {
-    if (reader->filter.size != 0)
-        bloom_prefetch(loaded_filter(reader), hash);
+    const uint8_t *data = atomic_load_explicit(&reader->filter_data, memory_order_acquire);
+    if (data == NULL)
+        return reader->filter.size == 0 || is_partitioned(reader);
+    bloom_prefetch(varve_slice_of(data, (size_t)reader->filter.size), hash);
+    return true;
 }
 
-/* Returns the iterator's current entry if it has the target's user key. */
-static enum varve_status found_take(const struct block_iterator *data, struct varve_slice target,
-                                    uint64_t *ret_tag, struct varve_slice *ret_value)
+/* Not inlined, so that the probe of a resident filter saves no registers. */
+__attribute__((noinline)) static enum varve_status
+partition_probe(struct sstable_reader *reader, struct block_fetcher *fetcher, uint64_t hash)
 {
-    if (!data->base.valid)
-        return status_failed(data->base.status) ? data->base.status : VARVE_NOT_FOUND;
-    if (!entry_key_is_valid(data->base.key))
+    const struct partition_map *map = &reader->map;
+    assert(is_partitioned(reader));
+    if (atomic_load_explicit(&reader->skips_filter, memory_order_relaxed))
+        return VARVE_OK;
+    if (map->probes == 0)
         return status_raise(VARVE_CORRUPT);
-    if (varve_slice_compare(entry_user_key(data->base.key), entry_user_key(target)) != 0)
-        return VARVE_NOT_FOUND;
-    *ret_tag = entry_key_tag(data->base.key);
-    *ret_value = data->base.value;
-    return VARVE_OK;
-}
-
-/* Searches block `at` for the target. *ret_after is true when the target is after all keys of the
- * block. The block stays pinned only on VARVE_OK. */
-static enum varve_status block_get(struct sstable_reader *reader, struct block_fetcher *fetcher,
-                                   size_t at, struct varve_slice target, bool fill, bool *ret_after,
-                                   uint64_t *ret_tag, struct varve_slice *ret_value,
-                                   struct block_ref *ret_pin)
-{
+    const size_t offset = bloom_line_offset(reader->filter.size, hash);
+    const size_t at = map->index_count + offset / PARTITION_FILTER_BYTES;
     struct block_ref pin = {0};
-    enum varve_status status =
-        fetcher->fetch(fetcher, reader, sstable_index_handle(&reader->index, at), fill, &pin);
+    enum varve_status status = sstable_reader_fetch_partition(reader, fetcher, at, true, &pin);
     if (status != VARVE_OK)
         return status;
-    uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
-    struct block_iterator data = {0};
-    block_iterator_use_key_buffer(&data, key_room);
-    status = block_iterator_init(&data, pin.data);
-    if (status == VARVE_OK) {
-        block_iterator_seek(&data, target);
-        *ret_after = !data.base.valid && data.base.status == VARVE_OK;
-        status = found_take(&data, target, ret_tag, ret_value);
-    }
-    if (status == VARVE_OK)
-        *ret_pin = pin;
-    else
-        fetcher->release(fetcher, &pin);
+    if (!bloom_line_may_contain(pin.data.data + offset % PARTITION_FILTER_BYTES, map->probes, hash))
+        status = VARVE_NOT_FOUND;
+    fetcher->release(fetcher, &pin);
     return status;
 }
 
-enum varve_status sstable_reader_get(struct sstable_reader *reader, struct block_fetcher *fetcher,
-                                     struct varve_slice target, bool fill, uint64_t *ret_tag,
-                                     struct varve_slice *ret_value, struct block_ref *ret_pin)
+enum varve_status sstable_reader_probe(struct sstable_reader *reader, struct block_fetcher *fetcher,
+                                       uint64_t hash)
 {
-    const struct sstable_index *index = &reader->index;
-    const size_t at = sstable_index_find(index, target);
-    if (at == index->count)
-        return VARVE_NOT_FOUND;
-    bool after = false;
-    enum varve_status status =
-        block_get(reader, fetcher, at, target, fill, &after, ret_tag, ret_value, ret_pin);
-    if (!after)
-        return status;
-    /* The target is after this block's last key, but not after its separator. All keys of the next
-     * block are after the separator. So the next block can only have the target's user key if the
-     * separator has it too. */
-    if (at + 1 == index->count || !sstable_index_user_key_is(index, at, entry_user_key(target)))
-        return VARVE_NOT_FOUND;
-    return block_get(reader, fetcher, at + 1, target, fill, &after, ret_tag, ret_value, ret_pin);
+    const uint8_t *data = atomic_load_explicit(&reader->filter_data, memory_order_acquire);
+    if (data == NULL)
+        return reader->filter.size != 0 ? partition_probe(reader, fetcher, hash) : VARVE_OK;
+    const struct varve_slice filter = varve_slice_of(data, (size_t)reader->filter.size);
+    return bloom_may_contain(filter, hash) ? VARVE_OK : VARVE_NOT_FOUND;
 }

@@ -4,11 +4,15 @@
  *
  * A reader is thread safe and immutable once open, except that the filter is loaded on first use.
  * Data blocks are fetched through a block_fetcher, so that a cache can be put in between.
+ *
+ * A reader is resident, with its index and filter in memory, or partitioned: it then fetches their
+ * partitions (partition_map.h) like data blocks.
  */
 #ifndef FORMAT_SSTABLE_READER_H
 #define FORMAT_SSTABLE_READER_H
 
 #include "format/block.h"
+#include "format/partition_map.h"
 #include "format/sstable_index.h"
 #include "os/env.h"
 
@@ -41,6 +45,13 @@ MUST_CHECK enum varve_status sstable_reader_open(struct env *env, const char *pa
                                                  uint64_t file_id, uint64_t file_bytes,
                                                  struct sstable_reader **ret_reader,
                                                  struct varve_error *ret_error);
+/* The same, but the reader is partitioned if it can be and might otherwise need more memory than
+ * `room_bytes`. Index and filter are then not read, unless the table lacks a partition map. */
+MUST_CHECK enum varve_status sstable_reader_open_within(struct env *env, const char *path,
+                                                        uint64_t file_id, uint64_t file_bytes,
+                                                        size_t room_bytes,
+                                                        struct sstable_reader **ret_reader,
+                                                        struct varve_error *ret_error);
 void sstable_reader_free(struct sstable_reader *reader); /* NULL is allowed */
 
 /* Reads and checks the footer only: one small read shows whether the file is this table and has its
@@ -57,13 +68,17 @@ uint64_t sstable_reader_cache_id(const struct sstable_reader *reader);
 void sstable_reader_set_cache_id(struct sstable_reader *reader, uint64_t cache_id);
 const char *sstable_reader_path(const struct sstable_reader *reader);
 struct env_file *sstable_reader_file(const struct sstable_reader *reader);
-/* Memory of the index, the filter (loaded or not) and the reader itself. */
+/* Memory of the index, the filter (loaded or not) and the reader itself. A partitioned reader
+ * counts its map instead, and the filter only once it is loaded. */
 size_t sstable_reader_memory_bytes(const struct sstable_reader *reader);
+/* That memory if the table is resident. */
+struct size_estimate sstable_reader_resident_bytes(const struct sstable_reader *reader);
+bool sstable_reader_can_partition(const struct sstable_reader *reader); /* false for small tables */
 bool sstable_reader_has_filter(const struct sstable_reader *reader);
 /* Loads and verifies the filter unless it is already in memory or the table has none. Call it
- * before the two functions below, and to verify a whole table. With `may_wait` false it reads from
- * the page cache only, else returns VARVE_WOULD_BLOCK. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_IO,
- * VARVE_NO_MEMORY. */
+ * before sstable_reader_may_contain, and to verify a whole table. With `may_wait` false it reads
+ * from the page cache only, else returns VARVE_WOULD_BLOCK. VARVE_CORRUPT, VARVE_UNSUPPORTED,
+ * VARVE_IO, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_reader_load_filter(struct sstable_reader *reader,
                                                         bool may_wait,
                                                         struct varve_error *ret_error);
@@ -72,10 +87,26 @@ MUST_CHECK enum varve_status sstable_reader_load_filter(struct sstable_reader *r
 MUST_CHECK enum varve_status sstable_reader_do_without_filter(struct sstable_reader *reader);
 /* `hash` is hash_slice of the user key. True for a table without a filter. */
 bool sstable_reader_may_contain(const struct sstable_reader *reader, uint64_t hash);
-void sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash);
+/* Prepares sstable_reader_probe. False if the filter has to be loaded for it. */
+bool sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash);
+/* Asks the loaded filter, or else one of its partitions. VARVE_OK: the table may have the key.
+ * VARVE_NOT_FOUND: it has not. VARVE_CORRUPT: the filter is damaged. Errors of the fetcher. */
+MUST_CHECK enum varve_status sstable_reader_probe(struct sstable_reader *reader,
+                                                  struct block_fetcher *fetcher, uint64_t hash);
 
-/* Valid until the reader is freed. */
+/* The index of a resident reader and the map of a partitioned one, else NULL. Valid until the
+ * reader is freed. index_cursor.h works with both. */
 const struct sstable_index *sstable_reader_index(const struct sstable_reader *reader);
+const struct partition_map *sstable_reader_partitions(const struct sstable_reader *reader);
+/* Fetches partition `at` of the map, unpacked. The caller releases it. Errors of the fetcher. */
+MUST_CHECK enum varve_status sstable_reader_fetch_partition(struct sstable_reader *reader,
+                                                            struct block_fetcher *fetcher,
+                                                            size_t at, bool fill,
+                                                            struct block_ref *ret);
+/* Checks that the partition map in the file is that of its index and filter. VARVE_CORRUPT,
+ * VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status sstable_reader_verify_map(const struct sstable_reader *reader,
+                                                       struct varve_error *ret_error);
 
 /* Reads one block from the file, verifies it and uncompresses it into a buffer of *ret_size
  * bytes, which the caller frees with buffer_free. Fetchers call this on a cache miss.

@@ -13,6 +13,7 @@
 #include "base/hash.h"
 #include "format/block.h"
 #include "format/bloom.h"
+#include "format/partition_map.h"
 
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */
@@ -292,7 +293,8 @@ uint64_t sstable_writer_entries(const struct sstable_writer *writer)
     return writer->properties.entry_count;
 }
 
-static enum varve_status filter_store(struct sstable_writer *writer,
+/* Also builds the partition map, which needs the filter and the `index` block. */
+static enum varve_status filter_store(struct sstable_writer *writer, struct varve_slice index,
                                       struct block_handle *ret_handle)
 {
     struct buf filter = {0};
@@ -304,6 +306,8 @@ static enum varve_status filter_store(struct sstable_writer *writer,
     memory_tell(writer, filter.capacity);
     if (status == VARVE_OK)
         status = block_store(writer, buf_slice(&filter), COMPRESSION_NONE, ret_handle);
+    if (status == VARVE_OK && partition_map_pays(index.size, filter.size))
+        status = partition_map_build(index, buf_slice(&filter), &writer->properties.partition_map);
     buf_deinit(&filter);
     return status;
 }
@@ -315,6 +319,7 @@ static enum varve_status properties_store(struct sstable_writer *writer,
     enum varve_status status = sstable_properties_encode(&writer->properties, &properties);
     if (status == VARVE_OK)
         status = block_store(writer, buf_slice(&properties), COMPRESSION_NONE, ret_handle);
+    buf_deinit(&writer->properties.partition_map); /* only readers need it */
     buf_deinit(&properties);
     return status;
 }
@@ -324,10 +329,10 @@ static enum varve_status meta_store(struct sstable_writer *writer)
 {
     struct sstable_footer footer = {.file_id = writer->options.file_id};
     struct varve_slice index = {0};
-    enum varve_status status = filter_store(writer, &footer.filter);
+    enum varve_status status = block_builder_finish(&writer->index, &index);
     if (status != VARVE_OK)
         return status;
-    status = block_builder_finish(&writer->index, &index);
+    status = filter_store(writer, index, &footer.filter);
     if (status != VARVE_OK)
         return status;
     status = block_store(writer, index, COMPRESSION_NONE, &footer.index);

@@ -1,6 +1,9 @@
 /*
  * Fuzz target: opens, scans and searches a table. Checksums reject nearly every mutation, so each
  * input is tried as it is and then again with corrected checksums.
+ *
+ * Large tables are also read in partitions. One seed lacks its partition map, so that the reader
+ * computes valid checksums for mutated partitions.
  */
 #include <stdlib.h>
 
@@ -14,10 +17,16 @@
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     uint64_t file_bytes = 0;
-    if (which > COMPRESSION_ZSTD)
+    enum { WITH_MAP = COMPRESSION_ZSTD + 1, WITHOUT_MAP };
+    if (which > WITHOUT_MAP)
         return false;
-    small_table_make(fuzz_path(), (enum compression)which, &file_bytes);
+    if (which < WITH_MAP)
+        small_table_make(fuzz_path(), (enum compression)which, &file_bytes);
+    else
+        small_table_make_partitioned(fuzz_path(), &file_bytes);
     fuzz_file_read(out);
+    if (which == WITHOUT_MAP)
+        small_table_hide_map(out);
     must_ok(env_remove(env_posix(), fuzz_path()));
     return true;
 }
@@ -46,22 +55,28 @@ static void walk(struct sstable_reader *reader, size_t size)
     struct block_fetcher fetcher = {.fetch = fetch, .release = release};
     struct entry_iterator *it = NULL;
     must_ok(sstable_iterator_new(reader, &fetcher, false, &it));
+    /* The handles in partitions are not compared with each other, so they may repeat a block. */
+    const size_t steps_max = sstable_reader_partitions(reader) != NULL ? size * size : size;
     size_t steps = 0;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it), steps++)
         must(entry_key_is_valid(it->key));
-    must(steps <= size);
+    must(steps <= steps_max);
     steps = 0;
     for (it->ops->seek_last(it); it->valid; it->ops->prev(it))
         steps++;
-    must(steps <= size);
+    must(steps <= steps_max);
     it->ops->seek(it, varve_slice_of(target, sizeof target));
     entry_iterator_free(it);
 
     uint64_t tag = 0;
     struct varve_slice value = {0};
     struct block_ref pin = {0};
-    if (sstable_reader_load_filter(reader, true, NULL) == VARVE_OK)
-        (void)sstable_reader_may_contain(reader, size * 0x9e3779b97f4a7c15ull);
+    const uint64_t hash = size * 0x9e3779b97f4a7c15ull;
+    if (sstable_reader_prefetch_filter(reader, hash) ||
+        sstable_reader_load_filter(reader, true, NULL) == VARVE_OK) {
+        const enum varve_status probed = sstable_reader_probe(reader, &fetcher, hash);
+        must(probed == VARVE_OK || probed == VARVE_NOT_FOUND || probed == VARVE_CORRUPT);
+    }
     enum varve_status status = sstable_reader_get(
         reader, &fetcher, varve_slice_of(target, sizeof target), false, &tag, &value, &pin);
     must(status == VARVE_OK || status == VARVE_NOT_FOUND || status == VARVE_CORRUPT ||
@@ -76,6 +91,12 @@ static void table_try(const uint8_t *data, size_t size)
     fuzz_file_write(data, size);
     if (sstable_reader_open(env_posix(), fuzz_path(), SMALL_TABLE_ID, size, &reader, &error) ==
         VARVE_OK)
+        walk(reader, size);
+    sstable_reader_free(reader);
+    if (sstable_reader_open_within(env_posix(), fuzz_path(), SMALL_TABLE_ID, size, 0, &reader,
+                                   &error) != VARVE_OK)
+        return;
+    if (sstable_reader_partitions(reader) != NULL)
         walk(reader, size);
     sstable_reader_free(reader);
 }

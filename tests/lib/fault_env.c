@@ -22,7 +22,7 @@ struct fault_env {
         uint64_t calls[FAULT_KINDS + 1];
         int64_t wall_offset_ms;
         size_t handles;
-        uint64_t advices, advised_bytes, announced_bytes;
+        uint64_t advices, advised_bytes, announced_bytes, read_bytes;
     } mu;
 };
 
@@ -121,6 +121,9 @@ static enum varve_status file_read(struct env_file *file, uint64_t offset, void 
         status = env_file_read(self->base, offset, data, size, ret_size);
     if (status == VARVE_OK)
         read_corrupt(&rule, data, ret_size);
+    mutex_lock(&self->fault->mu.lock);
+    self->fault->mu.read_bytes += size;
+    mutex_unlock(&self->fault->mu.lock);
     return status;
 }
 
@@ -447,6 +450,14 @@ void fault_env_advices(struct fault_env *fault, uint64_t *ret_count, uint64_t *r
     *ret_count = fault->mu.advices;
     *ret_bytes = fault->mu.advised_bytes;
     mutex_unlock(&fault->mu.lock);
+}
+
+uint64_t fault_env_read_bytes(struct fault_env *fault)
+{
+    mutex_lock(&fault->mu.lock);
+    uint64_t bytes = fault->mu.read_bytes;
+    mutex_unlock(&fault->mu.lock);
+    return bytes;
 }
 
 uint64_t fault_env_announced_bytes(struct fault_env *fault)

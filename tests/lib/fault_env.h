@@ -86,6 +86,9 @@ void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms);
 /* The number of prefetch requests, and their total size. */
 void fault_env_advices(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes);
 
+/* The number of bytes that calls of kind FAULT_READ asked for. */
+uint64_t fault_env_read_bytes(struct fault_env *fault);
+
 /* The number of bytes for which early writeback was requested. */
 uint64_t fault_env_announced_bytes(struct fault_env *fault);
 

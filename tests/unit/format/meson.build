@@ -2,7 +2,7 @@ format_support = static_library('format-support',
   ['small_files.c', 'sstable_fixture.c', 'support.c'],
   dependencies: [format_dep, testlib_dep])
 foreach name : ['batch_codec', 'block', 'block_readahead', 'bloom', 'bytes', 'compress', 'filename',
-    'manifest', 'sstable', 'sstable_index', 'wal']
+    'manifest', 'partitions', 'sstable', 'sstable_index', 'wal']
   test('unit-format-' + name,
     executable('test_format_' + name, 'test_' + name + '.c', link_with: format_support,
       dependencies: [format_dep, testlib_dep, check_dep]),

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/crc32c.h"
 #include "format/batch_codec.h"
 #include "format/manifest_log.h"
 #include "format/sstable_writer.h"
@@ -48,10 +49,11 @@ void small_wal_make(const char *path, struct small_wal *ret_wal)
     buf_deinit(&batch);
 }
 
-void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes)
+static void table_make(const char *path, enum compression compression, size_t block_bytes,
+                       unsigned entries, uint64_t *ret_file_bytes)
 {
     const struct sstable_writer_options options = {.file_id = SMALL_TABLE_ID,
-                                                   .block_bytes = 256,
+                                                   .block_bytes = block_bytes,
                                                    .restart_interval = 4,
                                                    .bloom_bits_per_key = 10,
                                                    .compression = compression,
@@ -61,12 +63,12 @@ void small_table_make(const char *path, enum compression compression, uint64_t *
     struct sstable_properties properties = {0};
     struct buf key = {0};
     must_ok(sstable_writer_new(env_posix(), path, &options, &writer));
-    for (unsigned i = 0; i < SMALL_TABLE_ENTRIES; i++) {
+    for (unsigned i = 0; i < entries; i++) {
         enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE : ENTRY_PUT;
         buf_clear(&key);
         must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each */
-        must_ok(buf_append_fixed64(&key, entry_tag(100 - i, kind)));
-        char value[16];
+        must_ok(buf_append_fixed64(&key, entry_tag(entries + 40 - i, kind)));
+        char value[24];
         snprintf(value, sizeof value, "value %u", i);
         must_ok(sstable_writer_add(writer, buf_slice(&key),
                                    varve_slice_str(kind == ENTRY_DELETE ? "" : value)));
@@ -75,6 +77,61 @@ void small_table_make(const char *path, enum compression compression, uint64_t *
     sstable_writer_free(writer);
     sstable_properties_deinit(&properties);
     buf_deinit(&key);
+}
+
+void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes)
+{
+    table_make(path, compression, 256, SMALL_TABLE_ENTRIES, ret_file_bytes);
+}
+
+void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes)
+{
+    table_make(path, COMPRESSION_NONE, 1, 320, ret_file_bytes);
+}
+
+struct sstable_footer small_table_footer(const struct buf *table)
+{
+    struct sstable_footer footer = {0};
+    must_ok(sstable_footer_decode(table->data + table->size - SSTABLE_FOOTER_BYTES, table->size,
+                                  &footer));
+    return footer;
+}
+
+/* Returns the offset of the map's tag. */
+static size_t map_find(const struct buf *table, struct varve_slice *ret_map)
+{
+    const struct block_handle block = small_table_footer(table).properties;
+    struct varve_slice fields = varve_slice_of(table->data + block.offset, (size_t)block.size);
+    for (;;) {
+        const size_t offset = (size_t)(fields.data - table->data);
+        uint64_t tag = 0;
+        must(slice_take_varint(&fields, &tag) && slice_take_prefixed(&fields, ret_map));
+        if (tag == SSTABLE_PROPERTY_PARTITION_MAP)
+            return offset;
+    }
+}
+
+struct block_handle small_table_map(const struct buf *table)
+{
+    struct varve_slice map = {0};
+    (void)map_find(table, &map);
+    return (struct block_handle){(uint64_t)(map.data - table->data), map.size};
+}
+
+void small_table_seal_properties(struct buf *table)
+{
+    const struct sstable_footer footer = small_table_footer(table);
+    uint8_t *block = table->data + footer.properties.offset;
+    const size_t size = (size_t)footer.properties.size + 1;
+    const uint32_t crc = sstable_block_crc(footer.file_id, footer.properties.offset, block, size);
+    fixed32_encode(block + size, crc32c_mask(crc));
+}
+
+void small_table_hide_map(struct buf *table)
+{
+    struct varve_slice map = {0};
+    table->data[map_find(table, &map)] = 127;
+    small_table_seal_properties(table);
 }
 
 static void table_add(struct manifest_edit *edit, uint64_t file_id)

@@ -9,6 +9,7 @@
 
 #include "base/buf.h"
 #include "format/compress.h"
+#include "format/sstable.h"
 
 #define SMALL_WAL_FRAMES 25u
 #define SMALL_WAL_SEGMENT 7u
@@ -33,6 +34,17 @@ void small_wal_make(const char *path, struct small_wal *ret_wal);
 /* A table with several data blocks (most of them compressed, unless `compression` is NONE), a
  * filter, tombstones and several versions of some keys. */
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes);
+
+/* The same with just enough data blocks to have a partition map. */
+void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes);
+
+/* For the bytes of a valid table: its footer, and the place of its partition map. */
+struct sstable_footer small_table_footer(const struct buf *table);
+struct block_handle small_table_map(const struct buf *table);
+/* Corrects the checksum of its properties. */
+void small_table_seal_properties(struct buf *table);
+/* Gives the map an unknown tag, so that readers find none. */
+void small_table_hide_map(struct buf *table);
 
 /* A manifest with every kind of field. Returns the offset of each record and, at the end, that of
  * the file's end. */

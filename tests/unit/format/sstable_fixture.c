@@ -58,6 +58,17 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
     }
 }
 
+size_t entries_lower_bound(const struct fixture *f, struct varve_slice target)
+{
+    size_t low = 0, high = f->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        bool less = entry_key_compare(buf_slice(&f->keys[middle]), target) < 0;
+        *(less ? &low : &high) = middle + less;
+    }
+    return low;
+}
+
 enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, size_t bloom_bits,
                                          enum compression compression)
 {

@@ -30,6 +30,8 @@ void fixture_deinit(struct fixture *f);
 
 /* Adds random entries, up to `count`. The sequences of a key's versions have gaps. */
 void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64_t seed);
+/* The first entry whose key is >= `target`; `count` if there is none. */
+size_t entries_lower_bound(const struct fixture *f, struct varve_slice target);
 
 /* Write the entries to the file at `path` and open it. */
 enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, size_t bloom_bits,

@@ -183,10 +183,10 @@ static enum varve_status wal_round(const struct tmpdir *dir)
 }
 
 static enum varve_status table_write(const char *path, enum compression compression,
-                                     uint64_t *ret_file_bytes)
+                                     bool partitioned, uint64_t *ret_file_bytes)
 {
     const struct sstable_writer_options options = {.file_id = 1,
-                                                   .block_bytes = 300,
+                                                   .block_bytes = partitioned ? 1 : 300,
                                                    .restart_interval = 4,
                                                    .bloom_bits_per_key = 10,
                                                    .compression = compression};
@@ -194,7 +194,7 @@ static enum varve_status table_write(const char *path, enum compression compress
     struct sstable_properties properties = {0};
     uint8_t key[20] = {0};
     enum varve_status status = sstable_writer_new(env_posix(), path, &options, &writer);
-    for (unsigned i = 0; i < 200 && status == VARVE_OK; i++) {
+    for (unsigned i = 0; i < 300 && status == VARVE_OK; i++) {
         snprintf((char *)key, 12, "key/%06u", i);
         fixed64_encode(key + 12, entry_tag(1, ENTRY_PUT));
         status =
@@ -207,7 +207,8 @@ static enum varve_status table_write(const char *path, enum compression compress
     return status;
 }
 
-static enum varve_status table_pass(const struct tmpdir *dir, enum compression compression)
+static enum varve_status table_pass(const struct tmpdir *dir, enum compression compression,
+                                    bool partitioned)
 {
     const char *path = tmpdir_path(dir, "000001.sst");
     uint64_t file_bytes = 0;
@@ -215,9 +216,12 @@ static enum varve_status table_pass(const struct tmpdir *dir, enum compression c
     struct sstable_reader *reader = NULL;
     struct entry_iterator *it = NULL;
     support_fetcher_init(&fetcher);
-    enum varve_status status = table_write(path, compression, &file_bytes);
+    enum varve_status status = table_write(path, compression, partitioned, &file_bytes);
     if (status == VARVE_OK)
-        status = sstable_reader_open(env_posix(), path, 1, file_bytes, &reader, NULL);
+        status = sstable_reader_open_within(env_posix(), path, 1, file_bytes, 0, &reader, NULL);
+    must(status != VARVE_OK || (sstable_reader_partitions(reader) != NULL) == partitioned);
+    if (status == VARVE_OK)
+        status = sstable_reader_verify_map(reader, NULL);
     if (status == VARVE_OK)
         status = sstable_reader_load_filter(reader, true, NULL);
     if (status == VARVE_OK)
@@ -234,17 +238,22 @@ static enum varve_status table_pass(const struct tmpdir *dir, enum compression c
 
 static enum varve_status table_round(const struct tmpdir *dir)
 {
-    return table_pass(dir, COMPRESSION_NONE);
+    return table_pass(dir, COMPRESSION_NONE, false);
 }
 
 static enum varve_status lz4_table_round(const struct tmpdir *dir)
 {
-    return table_pass(dir, COMPRESSION_LZ4);
+    return table_pass(dir, COMPRESSION_LZ4, false);
 }
 
 static enum varve_status zstd_table_round(const struct tmpdir *dir)
 {
-    return table_pass(dir, COMPRESSION_ZSTD);
+    return table_pass(dir, COMPRESSION_ZSTD, false);
+}
+
+static enum varve_status partitioned_table_round(const struct tmpdir *dir)
+{
+    return table_pass(dir, COMPRESSION_NONE, true);
 }
 
 static enum varve_status edit_drop(void *context, const struct manifest_edit *edit)
@@ -291,6 +300,7 @@ START_TEST(table_memory)
     each_allocation(table_round);
     each_allocation(lz4_table_round);
     each_allocation(zstd_table_round);
+    each_allocation(partitioned_table_round);
 }
 END_TEST
 

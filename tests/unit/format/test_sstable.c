@@ -24,17 +24,6 @@ static void ck_stands(const struct entry_iterator *it, const struct fixture *f, 
     ck_slice_eq(it->value, buf_slice(&f->values[i]));
 }
 
-static size_t lower_bound(const struct fixture *f, struct varve_slice target)
-{
-    size_t low = 0, high = f->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        bool less = entry_key_compare(buf_slice(&f->keys[middle]), target) < 0;
-        *(less ? &low : &high) = middle + less;
-    }
-    return low;
-}
-
 /* A target is an entry, a neighbour of one, or has a truncated or extended key. */
 static void target_make(const struct fixture *f, struct prng *prng, struct buf *ret)
 {
@@ -70,14 +59,15 @@ static void check_get(struct fixture *f, struct varve_slice target)
     struct block_ref pin = {0};
     enum varve_status status =
         sstable_reader_get(f->reader, &f->fetcher.base, target, true, &tag, &value, &pin);
-    size_t i = lower_bound(f, target);
+    size_t i = entries_lower_bound(f, target);
     bool there = i < f->count && varve_slice_compare(entry_user_key(buf_slice(&f->keys[i])),
                                                      entry_user_key(target)) == 0;
     ck_status(status, there ? VARVE_OK : VARVE_NOT_FOUND);
     if (there) {
         ck_assert_uint_eq(tag, entry_key_tag(buf_slice(&f->keys[i])));
         ck_slice_eq(value, buf_slice(&f->values[i]));
-        ck_assert(sstable_reader_may_contain(f->reader, hash_slice(entry_user_key(target))));
+        ck_ok(
+            sstable_reader_probe(f->reader, &f->fetcher.base, hash_slice(entry_user_key(target))));
         f->fetcher.base.release(&f->fetcher.base, &pin);
     }
 }
@@ -103,7 +93,7 @@ static void check_table(struct fixture *f, uint64_t seed)
     struct buf target = {0};
     for (unsigned round = 0; round < budget_choose(100, 600, 600); round++) {
         target_make(f, &prng, &target);
-        size_t at = lower_bound(f, buf_slice(&target));
+        size_t at = entries_lower_bound(f, buf_slice(&target));
         it->ops->seek(it, buf_slice(&target));
         ck_stands(it, f, at);
         if (at < f->count && at > 0 && prng_chance(&prng, 50)) {
@@ -127,8 +117,9 @@ START_TEST(against_an_array)
         unsigned versions;
         size_t block_bytes, bloom_bits;
     } cases[] = {
-        {1, 1, 4096, 10},   {2, 2, 1, 10},      {300, 1, 1, 0},     {300, 40, 100, 10},
-        {1500, 1, 500, 10}, {1500, 5, 500, 32}, {3000, 3, 4096, 1},
+        {1, 1, 4096, 10},   {2, 2, 1, 10},      {300, 1, 1, 0},
+        {300, 40, 100, 10}, {1500, 1, 500, 10}, {1500, 5, 500, 32},
+        {3000, 3, 4096, 1}, {900, 40, 1, 0},    {3000, 3, 100, 32},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct fixture f;
@@ -138,6 +129,12 @@ START_TEST(against_an_array)
         table_open(&f);
         ck_assert_int_eq(sstable_reader_has_filter(f.reader), cases[i].bloom_bits != 0);
         check_table(&f, i);
+        sstable_reader_free(f.reader);
+        ck_ok(sstable_reader_open_within(f.env, f.path, FILE_ID, f.file_bytes, 0, &f.reader, NULL));
+        if (sstable_reader_partitions(f.reader) != NULL)
+            check_table(&f, i);
+        else
+            ck_assert_uint_lt(f.written.data_block_count, 400);
         fixture_deinit(&f);
     }
 }

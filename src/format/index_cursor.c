@@ -1,0 +1,98 @@
+/*
+ * A partition often serves a single get, so it is searched as it is stored, and a handle is decoded
+ * and validated only when it is used.
+ */
+#include "format/index_cursor.h"
+
+#include <assert.h>
+
+static enum varve_status partition_enter(struct index_cursor *cursor,
+                                         const struct partition_map *map, size_t at)
+{
+    const size_t end = partition_map_first_block(map, at + 1);
+    if (end == cursor->end)
+        return VARVE_OK;
+    index_cursor_release(cursor);
+    enum varve_status status = sstable_reader_fetch_partition(cursor->reader, cursor->fetcher, at,
+                                                              cursor->fill, &cursor->partition);
+    if (status != VARVE_OK)
+        return status;
+    cursor->first = partition_map_first_block(map, at);
+    cursor->end = end;
+    return VARVE_OK;
+}
+
+static struct index_entry entry_of(const struct index_cursor *cursor, size_t at)
+{
+    assert(at >= cursor->first && at < cursor->end);
+    return partition_entry(cursor->partition.data, at - cursor->first);
+}
+
+struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at)
+{
+    return entry_of(cursor, at).separator;
+}
+
+enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
+                                                struct varve_slice target, size_t *ret_at)
+{
+    const struct partition_map *map = sstable_reader_partitions(cursor->reader);
+    const size_t partition = partition_map_find(map, target);
+    *ret_at = cursor->count;
+    if (partition == map->index_count)
+        return VARVE_OK;
+    enum varve_status status = partition_enter(cursor, map, partition);
+    size_t low = cursor->first, high = partition_map_first_block(map, partition + 1) - 1;
+    while (status == VARVE_OK && low < high) {
+        const size_t middle = low + (high - low) / 2;
+        if (entry_key_compare(entry_of(cursor, middle).separator, target) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    *ret_at = high;
+    return status;
+}
+
+/* The data blocks end where the filter begins. */
+static bool handle_of(const struct index_cursor *cursor, size_t at, struct block_handle *ret_handle)
+{
+    return block_handle_decode(entry_of(cursor, at).handle, ret_handle) && ret_handle->size != 0 &&
+           block_handle_fits(*ret_handle, sstable_reader_partitions(cursor->reader)->filter.offset);
+}
+
+enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, size_t at,
+                                                  struct block_handle *ret_handle)
+{
+    if (at < cursor->first || at >= cursor->end) {
+        const struct partition_map *map = sstable_reader_partitions(cursor->reader);
+        enum varve_status status = partition_enter(cursor, map, partition_map_find_block(map, at));
+        if (status != VARVE_OK)
+            return status;
+    }
+    return handle_of(cursor, at, ret_handle) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+}
+
+/* Where block `at` ends with its trailer; UINT64_MAX if the cursor does not have it. */
+static uint64_t block_end(const struct index_cursor *cursor, size_t at)
+{
+    if (cursor->resident != NULL)
+        return at < cursor->count ? sstable_index_offset(cursor->resident, at + 1) : UINT64_MAX;
+    struct block_handle handle = {0};
+    if (at == cursor->end || !handle_of(cursor, at, &handle))
+        return UINT64_MAX;
+    return handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
+}
+
+size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
+                           uint64_t bytes_max, uint64_t *ret_bytes)
+{
+    size_t blocks = 0;
+    uint64_t bytes = 0, more = handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
+    do {
+        bytes = more;
+        more = block_end(cursor, at + ++blocks) - handle.offset;
+    } while (more > bytes && more <= bytes_max);
+    *ret_bytes = bytes;
+    return blocks;
+}

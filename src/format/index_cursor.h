@@ -1,0 +1,79 @@
+/*
+ * format/index_cursor.h: finds the data blocks of a table, whether its index is resident or read in
+ * partitions. Keeps at most one partition pinned. Errors are those of the fetcher, and
+ * VARVE_CORRUPT. Not thread safe.
+ */
+#ifndef FORMAT_INDEX_CURSOR_H
+#define FORMAT_INDEX_CURSOR_H
+
+#include "format/sstable_reader.h"
+
+struct index_cursor {
+    struct sstable_reader *reader;
+    struct block_fetcher *fetcher;
+    bool fill;
+    const struct sstable_index *resident; /* NULL: in partitions */
+    size_t count;                         /* of the table's data blocks */
+    struct block_ref partition;
+    size_t first, end; /* the partition has the blocks first <= n < end */
+};
+
+/* `cursor` is zeroed. The reader and the fetcher must outlive it. `fill`: cache the partitions. */
+static inline void index_cursor_init(struct index_cursor *cursor, struct sstable_reader *reader,
+                                     struct block_fetcher *fetcher, bool fill)
+{
+    cursor->reader = reader;
+    cursor->fetcher = fetcher;
+    cursor->fill = fill;
+    cursor->resident = sstable_reader_index(reader);
+    cursor->count = cursor->resident != NULL
+                        ? cursor->resident->count
+                        : (size_t)sstable_reader_properties(reader)->data_block_count;
+}
+
+/* Unpins the partition. The cursor stays usable. */
+static inline void index_cursor_release(struct index_cursor *cursor)
+{
+    if (cursor->end == 0)
+        return;
+    cursor->fetcher->release(cursor->fetcher, &cursor->partition);
+    cursor->first = cursor->end = 0;
+}
+
+/* The slow paths of the two functions below. */
+MUST_CHECK enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
+                                                           struct varve_slice target,
+                                                           size_t *ret_at);
+MUST_CHECK enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, size_t at,
+                                                             struct block_handle *ret_handle);
+
+/* The first block whose separator is >= the internal key `target`; `count` if there is none. After
+ * a failure *ret_at is the last block that it could be. */
+MUST_CHECK static inline enum varve_status
+index_cursor_find(struct index_cursor *cursor, struct varve_slice target, size_t *ret_at)
+{
+    if (cursor->resident == NULL)
+        return index_cursor_find_partitioned(cursor, target, ret_at);
+    *ret_at = sstable_index_find(cursor->resident, target);
+    return VARVE_OK;
+}
+
+/* The handle of block `at` < count. It lies within the data blocks. */
+MUST_CHECK static inline enum varve_status
+index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle *ret_handle)
+{
+    if (cursor->resident == NULL)
+        return index_cursor_handle_partitioned(cursor, at, ret_handle);
+    *ret_handle = sstable_index_handle(cursor->resident, at);
+    return VARVE_OK;
+}
+
+/* The separator of a block of the pinned partition; valid as long as that. */
+struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at);
+
+/* Block `at`, whose `handle` the cursor has returned last, and as many following blocks as fit into
+ * `bytes_max` and need no other partition: returns their number, and their size with trailers. */
+size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
+                           uint64_t bytes_max, uint64_t *ret_bytes);
+
+#endif

@@ -1,0 +1,66 @@
+/*
+ * format/partition_map.h: divides a table's index and filter blocks into partitions that can be
+ * read and verified one by one. The map has about a hundredth of their size, and follows from their
+ * bytes alone. It is searched in its encoded form (FORMAT.md). Immutable, thread safe.
+ *
+ * Partitions have numbers: first those of the index, then those of the filter.
+ */
+#ifndef FORMAT_PARTITION_MAP_H
+#define FORMAT_PARTITION_MAP_H
+
+#include "format/sstable.h"
+
+#define PARTITION_FILTER_BYTES 2048u
+
+/* Smaller indexes and filters are always read as a whole, and their tables have no map. */
+static inline bool partition_map_pays(uint64_t index_bytes, uint64_t filter_bytes)
+{
+    return index_bytes + filter_bytes > 8192;
+}
+
+/* Appends the map of these blocks to `out`. `filter` is valid (bloom.h) or empty. VARVE_CORRUPT: a
+ * malformed index block. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status partition_map_build(struct varve_slice index,
+                                                 struct varve_slice filter, struct buf *out);
+
+struct partition_map {
+    size_t index_count, count; /* partitions of the index, and of both */
+    unsigned probes;           /* of the filter; 0: it has no partitions */
+    struct block_handle index, filter;
+    const uint8_t *records, *crcs, *keys;
+};
+
+/* Validates the bounds in `properties->partition_map`, which must outlive the map. The order of the
+ * keys is not checked. VARVE_CORRUPT. */
+MUST_CHECK enum varve_status partition_map_init(struct partition_map *map,
+                                                const struct sstable_properties *properties,
+                                                struct block_handle index,
+                                                struct block_handle filter);
+
+/* The place of partition `at` < count in the file. It has no trailer. */
+struct block_handle partition_map_handle(const struct partition_map *map, size_t at);
+/* The inverse, for a handle that partition_map_handle has returned. */
+size_t partition_map_at(const struct partition_map *map, struct block_handle handle);
+
+/* The first index partition whose last separator is >= the internal key `target`; index_count if
+ * there is none. */
+size_t partition_map_find(const struct partition_map *map, struct varve_slice target);
+/* The index partition that has the entry of a data block. */
+size_t partition_map_find_block(const struct partition_map *map, size_t block);
+/* The number of data blocks before index partition `at` <= index_count. */
+size_t partition_map_first_block(const struct partition_map *map, size_t at);
+
+/* The size of a partition in memory, where the offsets of its entries follow an index partition. */
+size_t partition_bytes(const struct partition_map *map, size_t at);
+/* Verifies a partition that was read into `data`, of partition_bytes, and completes it.
+ * VARVE_CORRUPT. */
+MUST_CHECK enum varve_status partition_unpack(const struct partition_map *map, size_t at,
+                                              uint8_t *data);
+
+struct index_entry {
+    struct varve_slice separator, handle; /* the handle is encoded and not validated */
+};
+/* An entry of an unpacked index partition. */
+struct index_entry partition_entry(struct varve_slice partition, size_t entry);
+
+#endif
