@@ -81,7 +81,9 @@ struct varve_options {
     size_t table_bytes;            /* output table target, 64 KiB to 4 GiB; default 64 MiB */
     /* For data blocks and the indexes and filters of open tables; default 256 MiB. Indexes and
      * filters may use up to 64 MiB beyond it, if memory_budget_bytes has room for that beside full
-     * memtables and a full write queue. An eighth always remains for data blocks. */
+     * memtables and a full write queue. An eighth always remains for data blocks. Indexes and
+     * filters take about 2 bytes per key with values of 100 bytes, 6 with values of 1,000. Those
+     * that do not fit are read and cached in partitions of a few KiB, like data blocks. */
     size_t block_cache_bytes;
     /* All memory of the store: 4 MiB to 1 TiB, at least block_cache_bytes plus 2 * memtable_bytes.
      * At 90 % the block cache shrinks and memtables are flushed early; at 100 % writes wait for a
@@ -89,9 +91,8 @@ struct varve_options {
      * queue. */
     size_t memory_budget_bytes;
     /* Tables kept open, 16 to 100,000; default 4,000. Fewer if they would need more than three
-     * quarters of the process's file descriptors (RLIMIT_NOFILE at open), or if their indexes and
-     * filters exceed the cache: these take about 2 bytes per key with values of 100 bytes, 6 with
-     * values of 1,000. Reading from a table that is not open loads its index and filter again. */
+     * quarters of the process's file descriptors (RLIMIT_NOFILE at open). Reading from a table that
+     * is not open takes two more small reads. */
     size_t open_tables_max;
 
     /* For data blocks; a block that shrinks by less than an eighth is stored uncompressed. Tables

@@ -42,8 +42,8 @@
 /* The fraction of the budget that the cache keeps whatever others use. */
 #define FLOOR_FRACTION 4u
 
-/* The fraction of the budget that open tables leave for blocks. It is small because reopening a
- * table costs as much as reading some hundred blocks. */
+/* The fraction of the budget that open tables leave for blocks. It is small because a byte of index
+ * or filter is used far more often than a byte of data. */
 #define BLOCKS_FRACTION 8u
 
 struct cached_block {
@@ -83,7 +83,7 @@ struct block_cache {
     struct cache_fetcher blocking, non_blocking;
     size_t budget_bytes, together_bytes;
     struct memory_budget *memory;
-    _Atomic int64_t charged_bytes, slot_bytes;
+    _Atomic int64_t charged_bytes, slot_bytes, reserved_bytes;
     _Atomic uint64_t readahead_blocks, readahead_bytes; /* read by iterators without the cache */
     struct block_shard shards[SHARD_COUNT];
 };
@@ -130,18 +130,39 @@ static size_t own_bytes_max(const struct block_cache *cache, size_t room)
     return larger(smaller(room, cache->budget_bytes), cache->budget_bytes / FLOOR_FRACTION);
 }
 
-bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes)
+/* How much more memory open tables may take; negative if they have too much. */
+static int64_t tables_room(const struct block_cache *cache, size_t more_bytes)
 {
     const int64_t charged = atomic_load_explicit(&cache->charged_bytes, memory_order_relaxed);
     const size_t room = room_now(cache, more_bytes), most = own_bytes_max(cache, room);
     const size_t own = most - most / BLOCKS_FRACTION;
     const size_t beyond =
         left_of(smaller(room, cache->together_bytes), cache->budget_bytes / BLOCKS_FRACTION);
-    return charged > 0 && (size_t)charged > larger(own, beyond);
+    return (int64_t)larger(own, beyond) - charged;
+}
+
+static int64_t reserved_now(const struct block_cache *cache)
+{
+    return atomic_load_explicit(&cache->reserved_bytes, memory_order_relaxed);
+}
+
+bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes)
+{
+    return tables_room(cache, more_bytes) < 0;
+}
+
+int64_t block_cache_resident_room(const struct block_cache *cache, size_t more_bytes)
+{
+    return tables_room(cache, more_bytes) - reserved_now(cache);
+}
+
+void block_cache_reserve(struct block_cache *cache, int64_t bytes)
+{
+    atomic_fetch_add_explicit(&cache->reserved_bytes, bytes, memory_order_relaxed);
 }
 
 /* What blocks may use in one shard if others need `more_bytes`: the rest of the budget after open
- * tables, or an eighth of the budget if these exceed it. */
+ * tables, or an eighth of the budget and what is reserved for partitions if that is more. */
 static size_t shard_share(struct block_cache *cache, size_t more_bytes)
 {
     const int64_t charged = atomic_load_explicit(&cache->charged_bytes, memory_order_relaxed) +
@@ -149,7 +170,8 @@ static size_t shard_share(struct block_cache *cache, size_t more_bytes)
     const size_t taken = charged > 0 ? (size_t)charged : 0, room = room_now(cache, more_bytes);
     const size_t own = left_of(own_bytes_max(cache, room), taken);
     const size_t beyond = left_of(smaller(room, cache->together_bytes), taken);
-    return larger(own, smaller(beyond, cache->budget_bytes / BLOCKS_FRACTION)) / SHARD_COUNT;
+    const size_t least = cache->budget_bytes / BLOCKS_FRACTION + (size_t)reserved_now(cache);
+    return larger(own, smaller(beyond, least)) / SHARD_COUNT;
 }
 
 static void block_charge(struct block_cache *cache, struct cached_block *block,

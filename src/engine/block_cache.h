@@ -45,6 +45,14 @@ void block_cache_trim(struct block_cache *cache, size_t more_bytes);
 /* True if open tables use more than they may, if others need `more_bytes`. */
 bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes);
 
+/* How much more memory resident tables may take if others need `more_bytes`; negative if they have
+ * too much. What is reserved for partitions is not available to them. */
+int64_t block_cache_resident_room(const struct block_cache *cache, size_t more_bytes);
+
+/* Moves `bytes` from the room of resident tables to that of blocks, where the partitions of the
+ * other tables are cached; a negative number moves them back. */
+void block_cache_reserve(struct block_cache *cache, int64_t bytes);
+
 /* Charges memory of open tables to the budget; a negative number gives it back. */
 void block_cache_charge(struct block_cache *cache, int64_t bytes);
 

@@ -24,6 +24,19 @@ static enum varve_status lookup_memtables(struct lookup *lookup)
     return status;
 }
 
+/* If `status` says that the filter is damaged, the table is searched without it from now on. */
+static enum varve_status lookup_filter_status(const struct lookup *lookup,
+                                              struct sstable_reader *reader,
+                                              enum varve_status status)
+{
+    if (status != VARVE_CORRUPT && status != VARVE_UNSUPPORTED)
+        return status;
+    log_write(&lookup->env->core->log, VARVE_LOG_WARNING,
+              "%s: the Bloom filter is damaged; reads continue without it",
+              sstable_reader_path(reader));
+    return sstable_reader_do_without_filter(reader);
+}
+
 static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
 {
     struct block_cache *blocks = lookup->env->blocks;
@@ -32,27 +45,20 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
     bool filtered = sstable_reader_has_filter(reader);
     lookup->runs++;
     lookup->filters += filtered;
-    if (!sstable_reader_may_contain(reader, lookup->hash)) {
+    enum varve_status status = sstable_reader_probe(reader, fetcher, lookup->hash);
+    if (status == VARVE_NOT_FOUND) {
         lookup->filtered_out++;
         return VARVE_NOT_FOUND;
     }
+    if (status != VARVE_OK)
+        status = lookup_filter_status(lookup, reader, status);
+    if (status != VARVE_OK)
+        return status;
     lookup->blocks++;
-    enum varve_status status = sstable_reader_get(reader, fetcher, lookup->target, true,
-                                                  &lookup->tag, &lookup->value, &lookup->ref);
+    status = sstable_reader_get(reader, fetcher, lookup->target, true, &lookup->tag, &lookup->value,
+                                &lookup->ref);
     lookup->false_positives += filtered && status == VARVE_NOT_FOUND;
     return status;
-}
-
-/* Loads a table's filter. If that fails, the table is searched without it. */
-static enum varve_status lookup_filter(const struct lookup *lookup, struct sstable_reader *reader)
-{
-    enum varve_status status = sstable_reader_load_filter(reader, !lookup->must_not_wait, NULL);
-    if (status != VARVE_CORRUPT && status != VARVE_UNSUPPORTED)
-        return status;
-    log_write(&lookup->env->core->log, VARVE_LOG_WARNING,
-              "%s: the Bloom filter is damaged; reads continue without it",
-              sstable_reader_path(reader));
-    return sstable_reader_do_without_filter(reader);
 }
 
 /* Pins a table that may contain the key, and prefetches the cache line of its filter. */
@@ -70,12 +76,14 @@ static enum varve_status lookup_gather(struct lookup *lookup, const struct table
         return status;
     }
     struct sstable_reader *reader = table_handle_reader(handle);
-    status = lookup_filter(lookup, reader);
+    if (!sstable_reader_prefetch_filter(reader, lookup->hash)) {
+        status = sstable_reader_load_filter(reader, !lookup->must_not_wait, NULL);
+        status = lookup_filter_status(lookup, reader, status);
+    }
     if (status != VARVE_OK) {
         table_cache_release(tables, handle);
         return status;
     }
-    sstable_reader_prefetch_filter(reader, lookup->hash);
     lookup->gathered[lookup->gathered_count++] = handle;
     return VARVE_OK;
 }

@@ -20,7 +20,8 @@ void quarantine_close(struct quarantine *quarantine)
     *quarantine = (struct quarantine){0};
 }
 
-/* Also loads the table's filter, if it is readable. */
+/* Also loads the table's whole filter, if it is readable. A key must get the same result each time
+ * it is probed, and reading a partition could fail one time only. */
 static void table_add(struct quarantine *quarantine, const struct table *table)
 {
     struct quarantined_table *added = &quarantine->tables[quarantine->count++];
@@ -30,7 +31,7 @@ static void table_add(struct quarantine *quarantine, const struct table *table)
         added->handle = NULL;
         return;
     }
-    status = sstable_reader_load_filter(table_handle_reader(added->handle), true, NULL);
+    status = table_cache_load_filter(quarantine->cache, added->handle);
     if (status == VARVE_OK)
         return;
     table_cache_release(quarantine->cache, added->handle);

@@ -6,7 +6,10 @@
  * The limits apply to all shards together. If they are exceeded, unpinned tables are closed by the
  * CLOCK algorithm: a hand moves through the shards and their handles, and closes a table that was
  * not used since it last passed. So a hit changes no list. The memory limit is only checked when a
- * table is opened or its filter loaded, not for each read.
+ * table is opened, and now and then while partitioned ones are used.
+ *
+ * A table changes between resident and partitioned by being closed, so a reader never changes under
+ * its users. "Index and filter" in DESIGN.md has the rules.
  *
  * If the process runs out of file descriptors, each of its stores closes a table.
  *
@@ -36,15 +39,24 @@
  * that the previous one has closed. */
 #define OPEN_LEAST 16u
 
+/* A partitioned table reserves this fraction of its resident size for cached partitions. */
+#define RESERVED_FRACTION 2u
+
+/* Making a table resident again reads at most this much for each use that it has had. */
+#define PROMOTION_BYTES_PER_USE 1024u
+
 struct table_handle {
     struct table_handle *hash_next;
     struct table_handle *newer, *older; /* in the shard's list */
     struct sstable_reader *reader;
     uint64_t file_id;
     struct table_cache *owner;
-    size_t charged_bytes;
+    _Atomic size_t charged_bytes;
+    struct size_estimate if_resident; /* zeroed unless it is partitioned */
+    _Atomic size_t uses;              /* counted if partitioned */
     _Atomic uint32_t references;
-    bool used; /* since the hand last passed; under the shard's lock */
+    bool can_shrink; /* resident, and large enough to be partitioned */
+    bool used;       /* since the hand last passed; under the shard's lock */
 };
 
 struct table_shard {
@@ -64,7 +76,7 @@ struct table_cache {
     size_t open_max;
     struct block_cache *blocks;
     struct table_watcher *watcher; /* NULL: none */
-    _Atomic size_t open_count;
+    _Atomic size_t open_count, can_shrink_count;
     _Atomic size_t hand;         /* the shard in which a table is closed next */
     _Atomic uint64_t suspect;    /* file id of a table that may be damaged, or 0 */
     struct table_shard shards[]; /* SHARD_COUNT; none in a guest */
@@ -75,13 +87,14 @@ static struct table_shard *shard_of(struct table_cache *cache, uint64_t hash)
     return &cache->host->shards[hash / BUCKET_COUNT % SHARD_COUNT];
 }
 
-static bool close_one(struct table_cache *cache);
+static bool close_one(struct table_cache *cache, bool to_shrink);
 
 /* Called when the process has no file descriptor left. */
 static bool close_idle(struct process_fd_cache *fd_cache)
 {
     return close_one(
-        (struct table_cache *)(void *)((char *)fd_cache - offsetof(struct table_cache, fd_cache)));
+        (struct table_cache *)(void *)((char *)fd_cache - offsetof(struct table_cache, fd_cache)),
+        false);
 }
 
 static struct table_cache *cache_alloc(struct env *env, const char *dir, size_t shards)
@@ -128,16 +141,28 @@ enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_
     return VARVE_OK;
 }
 
-static void handle_unref(struct table_cache *cache, struct table_handle *handle)
+static int64_t reserved_bytes(const struct table_handle *handle)
 {
-    if (atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel) != 1)
-        return;
-    block_cache_charge(cache->blocks, -(int64_t)handle->charged_bytes);
+    return (int64_t)(handle->if_resident.likely / RESERVED_FRACTION);
+}
+
+static void handle_free(struct table_cache *cache, struct table_handle *handle)
+{
+    block_cache_charge(cache->blocks, -(int64_t)atomic_load(&handle->charged_bytes));
+    block_cache_reserve(cache->blocks, -reserved_bytes(handle));
+    atomic_fetch_sub_explicit(&cache->host->can_shrink_count, handle->can_shrink,
+                              memory_order_relaxed);
     atomic_fetch_sub_explicit(&cache->host->open_count, 1, memory_order_relaxed);
     sstable_reader_free(handle->reader);
     if (handle->owner != cache->host) /* last, because the guest may be freed at once */
         atomic_fetch_sub(&handle->owner->open_count, 1);
     free(handle);
+}
+
+static inline void handle_unref(struct table_cache *cache, struct table_handle *handle)
+{
+    if (atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel) == 1)
+        handle_free(cache, handle);
 }
 
 static struct table_handle **find_locked(struct table_shard *shard, uint64_t hash,
@@ -223,14 +248,14 @@ void table_cache_free(struct table_cache *cache)
 }
 
 /* Removes the first unpinned handle that was not used since the hand last passed; NULL if there is
- * none in this shard. */
-static struct table_handle *evict_locked(struct table_shard *shard)
+ * none in this shard. `to_shrink`: only one that can shrink. */
+static struct table_handle *evict_locked(struct table_shard *shard, bool to_shrink)
 {
     assert(mutex_is_held(&shard->lock));
     for (size_t steps = shard->count; steps > 0; steps--) {
         struct table_handle *handle = shard->oldest;
         bool pinned = atomic_load_explicit(&handle->references, memory_order_acquire) > 1;
-        if (!pinned && !handle->used) {
+        if (!pinned && !handle->used && (handle->can_shrink || !to_shrink)) {
             remove_locked(shard, handle);
             return handle;
         }
@@ -254,13 +279,13 @@ static bool are_too_large(struct table_cache *cache, size_t more_bytes)
 }
 
 /* Closes one table. False if all are pinned, that is after two rounds without one. */
-static bool close_one(struct table_cache *cache)
+static bool close_one(struct table_cache *cache, bool to_shrink)
 {
     for (size_t tries = 2 * SHARD_COUNT; tries > 0; tries--) {
         size_t at = atomic_fetch_add_explicit(&cache->hand, 1, memory_order_relaxed);
         struct table_shard *shard = &cache->shards[at % SHARD_COUNT];
         mutex_lock(&shard->lock);
-        struct table_handle *handle = evict_locked(shard);
+        struct table_handle *handle = evict_locked(shard, to_shrink);
         mutex_unlock(&shard->lock);
         if (handle == NULL)
             continue;
@@ -270,13 +295,22 @@ static bool close_one(struct table_cache *cache)
     return false;
 }
 
+/* Closes one table if memory is short, preferably one that will be partitioned from then on. */
+static bool close_for_memory(struct table_cache *cache, size_t more_bytes)
+{
+    if (atomic_load_explicit(&cache->can_shrink_count, memory_order_relaxed) != 0 &&
+        block_cache_resident_room(cache->blocks, more_bytes) < 0 && close_one(cache, true))
+        return true;
+    return are_too_large(cache, more_bytes) && close_one(cache, false);
+}
+
 /* Closes only a few at a time, because others may wait for the caller. */
 static void close_some(struct table_cache *cache, bool for_memory)
 {
     for (size_t left = CLOSED_MOST; left > 0; left--) {
-        if (!are_too_many(cache) && !(for_memory && are_too_large(cache, 0)))
-            return;
-        if (!close_one(cache))
+        const bool closed = are_too_many(cache) ? close_one(cache, false)
+                                                : for_memory && close_for_memory(cache, 0);
+        if (!closed)
             return;
     }
 }
@@ -284,7 +318,7 @@ static void close_some(struct table_cache *cache, bool for_memory)
 /* Closes as many as necessary, because the alternative, flushing a memtable, is more expensive. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes)
 {
-    while (are_too_large(cache->host, more_bytes) && close_one(cache->host)) {
+    while (close_for_memory(cache->host, more_bytes)) {
     }
 }
 
@@ -297,6 +331,20 @@ static uint64_t guest_cache_id(const struct table_cache *cache, uint64_t file_id
     return UINT64_C(1) << 63 | atomic_fetch_add(&cache->host->last_id, 1);
 }
 
+static size_t resident_room(struct table_cache *cache)
+{
+    const int64_t room = block_cache_resident_room(cache->blocks, 0);
+    return room > 0 ? (size_t)room : 0;
+}
+
+/* Charges what the reader has grown by. */
+static void handle_charge(struct table_cache *cache, struct table_handle *handle)
+{
+    const size_t bytes = sstable_reader_memory_bytes(handle->reader);
+    const size_t before = atomic_exchange(&handle->charged_bytes, bytes);
+    block_cache_charge(cache->blocks, (int64_t)bytes - (int64_t)before);
+}
+
 static enum varve_status open_handle(struct table_cache *cache, const struct table *table,
                                      struct table_handle **ret_handle,
                                      struct varve_error *ret_error)
@@ -304,8 +352,11 @@ static enum varve_status open_handle(struct table_cache *cache, const struct tab
     struct table_handle *handle = calloc(1, sizeof *handle);
     if (handle == NULL)
         return error_set(ret_error, VARVE_NO_MEMORY, cache->dir, STATUS_NO_OFFSET, "out of memory");
+    /* A table that displaces another may be closed again before its whole index has paid off. */
+    const bool displaces = table_cache_open_count(cache->host) >= cache->host->open_max;
+    const size_t room = displaces ? 0 : resident_room(cache);
     enum varve_status status =
-        table_open(cache->env, cache->dir, &table->meta, &handle->reader, ret_error);
+        table_open_within(cache->env, cache->dir, &table->meta, room, &handle->reader, ret_error);
     if (status != VARVE_OK) {
         free(handle);
         return status;
@@ -316,10 +367,16 @@ static enum varve_status open_handle(struct table_cache *cache, const struct tab
         sstable_reader_set_cache_id(handle->reader, guest_cache_id(cache, handle->file_id));
         atomic_fetch_add_explicit(&cache->host->open_count, 1, memory_order_relaxed);
     }
-    handle->charged_bytes = sstable_reader_memory_bytes(handle->reader);
+    if (sstable_reader_partitions(handle->reader) != NULL)
+        handle->if_resident = sstable_reader_resident_bytes(handle->reader);
+    else
+        handle->can_shrink = sstable_reader_can_partition(handle->reader);
     atomic_init(&handle->references, 1);
     atomic_fetch_add_explicit(&cache->open_count, 1, memory_order_relaxed);
-    block_cache_charge(cache->blocks, (int64_t)handle->charged_bytes);
+    atomic_fetch_add_explicit(&cache->host->can_shrink_count, handle->can_shrink,
+                              memory_order_relaxed);
+    block_cache_reserve(cache->blocks, reserved_bytes(handle));
+    handle_charge(cache, handle);
     *ret_handle = handle;
     return VARVE_OK;
 }
@@ -373,11 +430,44 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
     return VARVE_OK;
 }
 
+/* Counts a use of a pinned, partitioned table. If it has had enough of them and there is room, it
+ * leaves the cache, so that the next use opens it as a resident one. */
+static void promote_if_due(struct table_cache *cache, struct table_handle *handle)
+{
+    const size_t bytes = handle->if_resident.max;
+    const size_t uses = atomic_fetch_add_explicit(&handle->uses, 1, memory_order_relaxed) + 1;
+    if (uses % (bytes / PROMOTION_BYTES_PER_USE) != 0)
+        return;
+    if (bytes > resident_room(cache)) {
+        close_some(cache->host, true); /* those that were pinned when the last one was opened */
+        return;
+    }
+    const uint64_t hash = hash_mix(handle->file_id);
+    struct table_shard *shard = shard_of(cache, hash);
+    mutex_lock(&shard->lock);
+    const bool is_cached = *find_locked(shard, hash, cache, handle->file_id) == handle;
+    if (is_cached) {
+        remove_locked(shard, handle);
+        atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel); /* not the last */
+    }
+    mutex_unlock(&shard->lock);
+}
+
 void table_cache_release(struct table_cache *cache, struct table_handle *handle)
 {
+    if (handle->if_resident.max != 0)
+        promote_if_due(cache, handle);
     handle_unref(cache, handle);
     if (are_too_many(cache->host)) /* because of this pin */
         close_some(cache->host, false);
+}
+
+enum varve_status table_cache_load_filter(struct table_cache *cache, struct table_handle *handle)
+{
+    enum varve_status status = sstable_reader_load_filter(handle->reader, true, NULL);
+    if (status == VARVE_OK)
+        handle_charge(cache, handle);
+    return status;
 }
 
 struct sstable_reader *table_handle_reader(struct table_handle *handle)
@@ -388,9 +478,12 @@ struct sstable_reader *table_handle_reader(struct table_handle *handle)
 static void blocks_drop(struct table_cache *cache, const struct table_handle *handle)
 {
     const struct sstable_index *index = sstable_reader_index(handle->reader);
-    for (size_t at = 0; at < index->count; at++)
-        block_cache_drop(cache->blocks, sstable_reader_cache_id(handle->reader),
-                         sstable_index_offset(index, at));
+    const uint64_t id = sstable_reader_cache_id(handle->reader);
+    const struct partition_map *map = sstable_reader_partitions(handle->reader);
+    for (size_t at = 0; map != NULL && at < map->count; at++)
+        block_cache_drop(cache->blocks, id, partition_map_handle(map, at).offset);
+    for (size_t at = 0; index != NULL && at < index->count; at++)
+        block_cache_drop(cache->blocks, id, sstable_index_offset(index, at));
 }
 
 void table_cache_drop(struct table_cache *cache, uint64_t file_id)

@@ -20,12 +20,21 @@ static bool properties_match(const struct sstable_properties *found,
 enum varve_status table_open(struct env *env, const char *dir, const struct manifest_table *meta,
                              struct sstable_reader **ret_reader, struct varve_error *ret_error)
 {
+    return table_open_within(env, dir, meta, SIZE_MAX, ret_reader, ret_error);
+}
+
+enum varve_status table_open_within(struct env *env, const char *dir,
+                                    const struct manifest_table *meta, size_t room_bytes,
+                                    struct sstable_reader **ret_reader,
+                                    struct varve_error *ret_error)
+{
     char path[FILENAME_BYTES_MAX];
     struct sstable_reader *reader = NULL;
     enum varve_status status = filename_path(path, dir, FILE_TABLE, meta->file_id);
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
-    status = sstable_reader_open(env, path, meta->file_id, meta->file_bytes, &reader, ret_error);
+    status = sstable_reader_open_within(env, path, meta->file_id, meta->file_bytes, room_bytes,
+                                        &reader, ret_error);
     if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "the manifest names this table, but it is missing");

@@ -14,5 +14,10 @@ MUST_CHECK enum varve_status table_open(struct env *env, const char *dir,
                                         const struct manifest_table *meta,
                                         struct sstable_reader **ret_reader,
                                         struct varve_error *ret_error);
+/* The same with sstable_reader_open_within. */
+MUST_CHECK enum varve_status table_open_within(struct env *env, const char *dir,
+                                               const struct manifest_table *meta, size_t room_bytes,
+                                               struct sstable_reader **ret_reader,
+                                               struct varve_error *ret_error);
 
 #endif

@@ -126,6 +126,8 @@ enum varve_status table_verify(struct env *env, const char *dir, const struct ma
         status = sstable_iterator_new(reader, &direct.base, false, &it);
     if (status == VARVE_OK)
         status = pass_run(&pass, it);
+    if (status == VARVE_OK)
+        status = sstable_reader_verify_map(reader, ret_error);
     *ret_blocks += direct.blocks;
     entry_iterator_free(it);
     sstable_reader_free(reader);

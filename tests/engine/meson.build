@@ -1,7 +1,7 @@
 # These tests also run under ThreadSanitizer.
 concurrent_tests = ['entry_tree', 'memtable', 'block_cache', 'table_cache', 'commit', 'db',
   'concurrent', 'snapshot', 'checkpoint', 'backup', 'manual', 'removal', 'clock', 'counters',
-  'stalls', 'damage', 'full_disk_callers', 'shared']
+  'stalls', 'damage', 'full_disk_callers', 'shared', 'partitions']
 
 # Components of the engine, each on its own.
 engine_test_lib = static_library('engine-test', 'array_iterator.c', 'table_files.c',
@@ -29,7 +29,7 @@ foreach name, suite : {'orders': 'engine', 'planner': 'engine', 'expiry': 'engin
   'snapshot': 'engine', 'removal': 'engine', 'options': 'engine', 'cached': 'engine',
   'manual': 'engine', 'rereads': 'engine', 'counters': 'engine', 'stalls': 'engine',
   'stats': 'engine', 'store_dir': 'engine', 'forms': 'engine', 'shared': 'engine',
-  'memory': 'engine', 'damage': 'engine'}
+  'memory': 'engine', 'partitions': 'engine', 'damage': 'engine'}
   test('engine-' + name,
     executable('test_engine_' + name, 'test_' + name + '.c', link_with: store_test_lib,
       dependencies: [engine_dep, testlib_dep, check_dep, threads_dep]),
@@ -84,4 +84,6 @@ test('engine-recovers',
 
 # Programs that the show scripts run with full sizes.
 executable('expire_many', 'expire_many.c',
+  dependencies: [engine_dep, testlib_dep])
+executable('get_cost', 'get_cost.c',
   dependencies: [engine_dep, testlib_dep])

@@ -395,8 +395,8 @@ static void get_all_long(struct varve_db *db)
 }
 
 /* The indexes and filters of all tables need more memory than the cache has. If the budget has
- * memory for them, no get has to open a table. If not, tables are closed, and gets still find
- * everything. */
+ * memory for them, no get has to open a table. If not, tables are partitioned, and stay open
+ * too. */
 START_TEST(indexes_larger_than_the_cache)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -421,12 +421,14 @@ START_TEST(indexes_larger_than_the_cache)
 
     options.memory_budget_bytes = MIB(4); /* memtables and the queue leave less than the cache */
     db = rig_open(fault_env_env(calls), &options);
-    get_all_long(db);
+    for (uint64_t i = 0; i < LONG_KEYS; i++) /* many rounds, for tables that had to make room */
+        get_long(db, i * 101 % LONG_KEYS);
     opens = fault_env_calls(calls, FAULT_OPEN);
     get_all_long(db);
-    ck_assert_uint_gt(fault_env_calls(calls, FAULT_OPEN), opens);
+    ck_assert_uint_eq(fault_env_calls(calls, FAULT_OPEN), opens);
     const struct varve_stats tight = stats_of(db);
-    ck_assert_uint_eq(tight.tables_open, 16); /* the minimum */
+    ck_assert_uint_eq(tight.tables_open, tight.tables);
+    ck_assert_uint_le(tight.cache_bytes, options.block_cache_bytes);
     ck_assert_uint_gt(tight.tables, 16);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     fault_env_free(calls);
