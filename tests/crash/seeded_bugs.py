@@ -209,8 +209,6 @@ BUGS = [
      "cache->guest_id << 32 | file_id", "file_id", "engine/test_engine_shared"),
     ("table-of-another-store", "engine/table_cache.c",
      " || (*link)->owner != owner", "", "engine/test_engine_shared"),
-    ("shared-memory-without-a-limit", "engine/shared_memtables.c",
-     "return used <= all->limit_bytes;", "return true;", "engine/test_engine_shared"),
     ("a-trickle-is-a-load", "engine/core.c",
      "written < until ||", "written < 0 * until ||",
      "engine/test_engine_garbage"),

@@ -284,6 +284,27 @@ static void reopen_with_large_memtables(struct world *world)
     world->db = rig_open(env, &world->options);
 }
 
+/* Neither a full memtable nor a quiet store flushes these deletes, but only the scan. */
+START_TEST(scans_have_deletes_flushed)
+{
+    struct world world;
+    struct varve_iterator *it = NULL;
+    world_init(&world, _i);
+    fill(&world);
+    reopen_with_large_memtables(&world);
+    delete_from(&world, 0);
+    seconds_pass(&world, 1);
+    ck_assert(!is_skipped_quickly(&world));
+    must_ok(varve_iterator_new(world.db, NULL, &it));
+    ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_END);
+    varve_iterator_free(it);
+    seconds_pass(&world, 2);
+    ck_assert_uint_eq(stats_of(&world).flushes, 1);
+    ck_assert_uint_eq(stats_of(&world).table_bytes, 0);
+    world_deinit(&world);
+}
+END_TEST
+
 /* A queue whose consumers keep up. The log contains no more than a few seconds of writes, and an
  * idle store keeps no spare segments. */
 START_TEST(log_size_follows_the_load)
@@ -339,6 +360,7 @@ int main(void)
     tcase_add_loop_test(tests, small_values_overwrite_large_ones, 0, 2);
     tcase_add_loop_test(tests, entries_of_released_snapshots_are_compacted, 0, 6);
     tcase_add_loop_test(tests, expired_keys_are_compacted, 0, 4);
+    tcase_add_loop_test(tests, scans_have_deletes_flushed, 0, 2);
     tcase_add_loop_test(tests, log_size_follows_the_load, 0, 2);
     tcase_add_loop_test(tests, long_log_stalls_no_writes, 0, 2);
     suite_add_tcase(suite, tests);
