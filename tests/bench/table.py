@@ -3,10 +3,11 @@
 Reads lines of `row<TAB>column<TAB>figure`, one per round. Each cell is the median of its figures,
 with minimum and maximum. Rows and columns keep the order in which they first appear.
 
-    table.py --title TEXT [--ratio NAME=COLUMN/COLUMN[,COLUMN...]]... [--less-is-better] FILE
+    table.py --title TEXT [--ratio NAME=COLUMN/COLUMN[,COLUMN...]]... [--less-is-better]
+             [--paired] FILE
 
 A ratio compares the median of the first column with the best of the others. Above 1 the first one
-is better.
+is better. With --paired it is the median of the ratios within each round.
 """
 
 import argparse
@@ -49,11 +50,19 @@ def ratio(cells, row, own, others, less_is_better):
     return f"{mine / max(peers):.2f}" if max(peers) else ""
 
 
+def paired_ratio(cells, row, own, others, less_is_better):
+    rounds = zip(cells[row, own], *(cells[row, other] for other in others))
+    return cell([min(peers) / mine if less_is_better else mine / max(peers)
+                 for mine, *peers in rounds])
+
+
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--title", required=True)
     parser.add_argument("--ratio", action="append", default=[])
     parser.add_argument("--less-is-better", action="store_true")
+    parser.add_argument("--paired", dest="compare", action="store_const", const=paired_ratio,
+                        default=ratio)
     parser.add_argument("file")
     options = parser.parse_args()
     rows, columns, cells = read(options.file)
@@ -67,7 +76,7 @@ def main():
     print("|" + "---|" * len(heads))
     for row in rows:
         line = [row] + [cell(cells.get((row, column), [])) for column in columns]
-        line += [ratio(cells, row, own, others, options.less_is_better)
+        line += [options.compare(cells, row, own, others, options.less_is_better)
                  for _, own, others in ratios]
         print("| " + " | ".join(line) + " |")
 
