@@ -25,6 +25,12 @@ add_project_arguments(cc.get_supported_arguments([
     '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
     '-Wno-missing-field-initializers',
   ]), language: 'c')
+# A short loop that crosses a cache line can take twice as long. Without alignment, unrelated
+# changes move code and so change the speed of scans by ten percent.
+if get_option('optimization') in ['2', '3']
+  add_project_arguments(cc.get_supported_arguments(
+    ['-falign-functions=32', '-falign-loops=64', '-fno-plt']), language: 'c')
+endif
 add_project_arguments('-DVARVE_VERSION_TEXT="@0@"'.format(meson.project_version()), language: 'c')
 
 public_inc = include_directories('include')
