@@ -117,11 +117,6 @@ void varve_iterator_free(struct varve_iterator *it)
     free(it);
 }
 
-static inline bool slice_equal(struct varve_slice a, struct varve_slice b)
-{
-    return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
-}
-
 /* The current user key of the merged iterator, which must be valid. */
 static inline struct varve_slice merged_user_key(const struct varve_iterator *it)
 {
@@ -129,7 +124,7 @@ static inline struct varve_slice merged_user_key(const struct varve_iterator *it
 }
 static inline bool merged_is_at_current(const struct varve_iterator *it)
 {
-    return it->merged->valid && slice_equal(merged_user_key(it), buf_slice(&it->current));
+    return it->merged->valid && user_key_compare(merged_user_key(it), buf_slice(&it->current)) == 0;
 }
 
 static inline bool merged_is_newer(const struct varve_iterator *it)
@@ -138,7 +133,7 @@ static inline bool merged_is_newer(const struct varve_iterator *it)
 }
 static inline bool merged_is_beyond_end(const struct varve_iterator *it)
 {
-    return it->end.size > 0 && varve_slice_compare(merged_user_key(it), buf_slice(&it->end)) >= 0;
+    return it->end.size > 0 && user_key_compare(merged_user_key(it), buf_slice(&it->end)) >= 0;
 }
 
 static inline void set_direction(struct varve_iterator *it, bool backward)
@@ -295,8 +290,8 @@ static enum varve_status newest_check(struct varve_iterator *it, struct varve_sl
 
 /* Decides whether an entry is visible, and removes the expiry from its value. VARVE_NOT_FOUND:
  * deleted or expired. */
-static enum varve_status entry_judge(struct varve_iterator *it, enum entry_kind kind,
-                                     struct varve_slice *value)
+static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kind kind,
+                                       struct varve_slice *value)
 {
     it->expires_at = 0;
     switch (kind) {
@@ -320,10 +315,11 @@ static enum varve_status entry_judge(struct varve_iterator *it, enum entry_kind 
 
 /* Moves forward past all entries of `current`. The merged iterator is at one of them, which is
  * already counted. */
-static enum varve_status leave_forward(struct varve_iterator *it)
+static inline enum varve_status leave_forward(struct varve_iterator *it)
 {
-    for (size_t steps = 0; merged_is_at_current(it); steps++) {
-        it->hidden += steps > 0;
+    it->merged->ops->next(it->merged);
+    for (size_t steps = 1; merged_is_at_current(it); steps++) {
+        it->hidden++;
         if (steps == HIDDEN_STEPS_MAX)
             return merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL);
         it->merged->ops->next(it->merged);
@@ -385,7 +381,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
             continue;
         struct varve_slice user_key = merged_user_key(it), value = merged->value;
         uint64_t tag = entry_key_tag(merged->key);
-        status = entry_judge(it, entry_tag_kind(tag), &value);
+        status = entry_resolve(it, entry_tag_kind(tag), &value);
         if (status == VARVE_OK && it->skips_damage)
             status = newest_check(it, user_key);
         if (status == VARVE_OK)
@@ -454,7 +450,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
             break;
         struct varve_slice value = buf_slice(&it->candidate);
         if (status == VARVE_OK)
-            status = entry_judge(it, entry_tag_kind(tag), &value);
+            status = entry_resolve(it, entry_tag_kind(tag), &value);
         if (status == VARVE_OK && it->skips_damage)
             status = newest_check(it, buf_slice(&it->current));
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)

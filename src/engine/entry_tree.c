@@ -80,7 +80,7 @@ static struct probe probe_of_key(const struct tree_base *base, struct varve_slic
 static bool entry_is_before(const struct tree_entry *entry, const struct probe *probe)
 {
     struct varve_slice key = tree_entry_key(entry);
-    int order = varve_slice_compare(entry_user_key(key), probe->user_key);
+    int order = user_key_compare(entry_user_key(key), probe->user_key);
     if (order != 0)
         return order < 0;
     return entry_key_tag(key) > probe->tag;

@@ -97,9 +97,13 @@ static enum varve_status children_open(struct state_source *source,
                                        struct entry_iterator **children, size_t *ret_count)
 {
     size_t count = 0;
-    enum varve_status status = memtable_iterator_new(read_state->active, &children[count]);
-    if (status == VARVE_OK)
-        count++;
+    enum varve_status status = VARVE_OK;
+    /* What is added from now on is newer than the iterator's snapshot. */
+    if (memtable_entries(read_state->active) > 0) {
+        status = memtable_iterator_new(read_state->active, &children[count]);
+        if (status == VARVE_OK)
+            count++;
+    }
     for (size_t i = 0; status == VARVE_OK && i < read_state->waiting_count; i++) {
         status = memtable_iterator_new(read_state->waiting[i], &children[count]);
         if (status == VARVE_OK)

@@ -10,6 +10,8 @@
 
 #include <varve/slice.h>
 
+#include "format/entry.h"
+
 #define KEY_PREFIX_BYTES 8u
 
 /* Big-endian, padded with zeros. If two keys have different prefixes, the key with the smaller
@@ -65,9 +67,8 @@ static inline int key_compare_behind_prefix(struct varve_slice a, struct varve_s
 {
     if (a.size <= KEY_PREFIX_BYTES || b.size <= KEY_PREFIX_BYTES)
         return (a.size > b.size) - (a.size < b.size);
-    return varve_slice_compare(
-        varve_slice_of(a.data + KEY_PREFIX_BYTES, a.size - KEY_PREFIX_BYTES),
-        varve_slice_of(b.data + KEY_PREFIX_BYTES, b.size - KEY_PREFIX_BYTES));
+    return user_key_compare(varve_slice_of(a.data + KEY_PREFIX_BYTES, a.size - KEY_PREFIX_BYTES),
+                            varve_slice_of(b.data + KEY_PREFIX_BYTES, b.size - KEY_PREFIX_BYTES));
 }
 
 #endif

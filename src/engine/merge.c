@@ -167,7 +167,7 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
     struct varve_slice user_key = entry_user_key(job->input->key);
     uint64_t tag = entry_key_tag(job->input->key);
     int order =
-        state->user_key.size == 0 ? -1 : varve_slice_compare(buf_slice(&state->user_key), user_key);
+        state->user_key.size == 0 ? -1 : user_key_compare(buf_slice(&state->user_key), user_key);
     bool new_key = order != 0;
 
     if (!entry_is_sound(job, state, order))

@@ -503,7 +503,7 @@ size_t run_first(const struct run *run, struct varve_slice user_key)
     size_t low = 0, high = run->table_count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (varve_slice_compare(entry_user_key(table_largest(run->tables[middle])), user_key) < 0)
+        if (user_key_compare(entry_user_key(table_largest(run->tables[middle])), user_key) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -517,7 +517,7 @@ struct table *run_find(const struct run *run, struct varve_slice user_key)
     if (at == run->table_count)
         return NULL;
     struct table *table = run->tables[at];
-    return varve_slice_compare(entry_user_key(table_smallest(table)), user_key) <= 0 ? table : NULL;
+    return user_key_compare(entry_user_key(table_smallest(table)), user_key) <= 0 ? table : NULL;
 }
 
 struct table_list run_overlap(const struct run *run, struct varve_slice smallest,

@@ -124,15 +124,32 @@ static inline void next_load(struct block_iterator *it)
         (void)entry_load(it, it->next_at);
 }
 
+/* Prefetches the entries after a restart point. The processor cannot predict the steps of the
+ * linear search or the scan that follows. */
+static void walk_prefetch(const struct block_iterator *it)
+{
+    if (!it->base.valid)
+        return;
+    size_t left = it->restarts_offset - it->at;
+    size_t size = left < WALK_PREFETCHED_BYTES ? left : WALK_PREFETCHED_BYTES;
+    for (size_t ahead = LINE_BYTES; ahead < size; ahead += LINE_BYTES)
+        __builtin_prefetch(it->data + it->at + ahead);
+}
+
 void block_iterator_next(struct block_iterator *it)
 {
     assert(it->base.valid);
+    if (it->restarts_offset - it->at > WALK_PREFETCHED_BYTES) {
+        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES - LINE_BYTES);
+        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES);
+    }
     next_load(it);
 }
 
 void block_iterator_seek_first(struct block_iterator *it)
 {
     (void)restart_load(it, 0);
+    walk_prefetch(it);
 }
 
 /* Moves forward to the last entry that begins before `limit`. */
@@ -159,18 +176,6 @@ static void restarts_prefetch(const struct block_iterator *it)
         if (offset < it->restarts_offset)
             __builtin_prefetch(it->data + offset);
     }
-}
-
-/* Prefetches the entries after a restart point. The processor cannot predict the steps of the
- * linear search that follows. */
-static void walk_prefetch(const struct block_iterator *it)
-{
-    if (!it->base.valid)
-        return;
-    size_t left = it->restarts_offset - it->at;
-    size_t size = left < WALK_PREFETCHED_BYTES ? left : WALK_PREFETCHED_BYTES;
-    for (size_t ahead = LINE_BYTES; ahead < size; ahead += LINE_BYTES)
-        __builtin_prefetch(it->data + it->at + ahead);
 }
 
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key)

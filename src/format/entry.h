@@ -55,9 +55,23 @@ static inline uint64_t entry_key_tag(struct varve_slice internal_key)
     assert(internal_key.size >= ENTRY_TAG_BYTES);
     return fixed64_decode(internal_key.data + internal_key.size - ENTRY_TAG_BYTES);
 }
+/* The order of varve_slice_compare. Most keys differ in their first two words, and comparing these
+ * costs less than calling memcmp. */
+static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
+{
+    const size_t word = sizeof(uint64_t);
+    for (int i = 0; i < 2 && a.size >= word && b.size >= word; i++) {
+        const uint64_t word_a = fixed64_decode(a.data), word_b = fixed64_decode(b.data);
+        if (word_a != word_b)
+            return __builtin_bswap64(word_a) < __builtin_bswap64(word_b) ? -1 : 1;
+        a = varve_slice_of(a.data + word, a.size - word);
+        b = varve_slice_of(b.data + word, b.size - word);
+    }
+    return varve_slice_compare(a, b);
+}
 static inline int entry_key_compare(struct varve_slice a, struct varve_slice b)
 {
-    int order = varve_slice_compare(entry_user_key(a), entry_user_key(b));
+    int order = user_key_compare(entry_user_key(a), entry_user_key(b));
     if (order != 0)
         return order;
     uint64_t tag_a = entry_key_tag(a), tag_b = entry_key_tag(b);

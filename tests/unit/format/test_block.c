@@ -261,11 +261,28 @@ START_TEST(invalid_blocks_are_rejected)
 }
 END_TEST
 
+/* Keys of all lengths around the words that are compared without memcmp. */
+START_TEST(user_keys_are_in_memcmp_order)
+{
+    struct prng prng = prng_make(1);
+    for (int i = 0; i < 20000; i++) {
+        uint8_t bytes[2][26] = {0};
+        for (int changes = 0; changes < 3; changes++)
+            bytes[prng_below(&prng, 2)][prng_below(&prng, 26)] = (uint8_t)prng_below(&prng, 256);
+        struct varve_slice a = varve_slice_of(bytes[0], prng_below(&prng, 27));
+        struct varve_slice b = varve_slice_of(bytes[1], prng_below(&prng, 27));
+        const int order = user_key_compare(a, b), expected = varve_slice_compare(a, b);
+        ck_assert((order < 0) == (expected < 0) && (order > 0) == (expected > 0));
+    }
+}
+END_TEST
+
 int main(void)
 {
     const struct test_entry tests[] = {
         {"against_an_array", against_an_array},
         {"builder_can_be_reused", builder_can_be_reused},
+        {"user_keys_are_in_memcmp_order", user_keys_are_in_memcmp_order},
         {"longest_key", longest_key},
         {"random_bytes_are_harmless", random_bytes_are_harmless},
         {"invalid_blocks_are_rejected", invalid_blocks_are_rejected},
