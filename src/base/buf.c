@@ -17,10 +17,8 @@ void buf_deinit(struct buf *buf)
     *buf = (struct buf){0};
 }
 
-enum varve_status buf_reserve(struct buf *buf, size_t more)
+enum varve_status buf_grow(struct buf *buf, size_t more)
 {
-    if (more <= buf->capacity - buf->size)
-        return VARVE_OK;
     if (more > BUF_CAPACITY_MAX - buf->size)
         return status_raise(VARVE_NO_MEMORY);
     size_t capacity = buf->size + more;

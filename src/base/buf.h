@@ -24,9 +24,15 @@ static inline void buf_clear(struct buf *buf)
     buf->size = 0;
 }
 
+/* The slow path of buf_reserve. */
+MUST_CHECK __attribute__((cold, noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
+
 /* Makes room for `more` bytes after `size`; the capacity grows at least by half. VARVE_NO_MEMORY
  * leaves the buf unchanged. */
-MUST_CHECK enum varve_status buf_reserve(struct buf *buf, size_t more);
+MUST_CHECK static inline enum varve_status buf_reserve(struct buf *buf, size_t more)
+{
+    return more <= buf->capacity - buf->size ? VARVE_OK : buf_grow(buf, more);
+}
 MUST_CHECK enum varve_status buf_append(struct buf *buf, const void *data, size_t size);
 MUST_CHECK enum varve_status buf_append_slice(struct buf *buf, struct varve_slice slice);
 MUST_CHECK enum varve_status buf_append_byte(struct buf *buf, uint8_t byte);
