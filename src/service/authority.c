@@ -69,6 +69,10 @@ static void classify(struct authority *authority, bool bracketed)
             same_text(without_last_dot(authority->host), varve_slice_str("localhost"));
         return;
     }
+    if (!bracketed && varve_slice_compare(authority->host, varve_slice_str("127.0.0.1")) == 0) {
+        authority->is_address = authority->is_loopback = true; /* the usual case needs no parser */
+        return;
+    }
     memcpy(text, authority->host.data, authority->host.size);
     text[authority->host.size] = '\0';
     if (bracketed) {
