@@ -19,6 +19,13 @@ static struct commit_write *write_of(struct commit_env *env)
     return (struct commit_write *)(void *)((char *)env - offsetof(struct commit_write, env));
 }
 
+/* Adds to a counter that changes only under wal.lock, and so needs no atomic addition. */
+static void leader_count(_Atomic uint64_t *counter, uint64_t n)
+{
+    atomic_store_explicit(counter, atomic_load_explicit(counter, memory_order_relaxed) + n,
+                          memory_order_relaxed);
+}
+
 static enum varve_status keys_observe(struct commit_env *env, struct varve_batch *batch,
                                       bool must_not_wait)
 {
@@ -72,8 +79,8 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     atomic_store_explicit(&core->figures.active_bytes, writer->offset, memory_order_relaxed);
     atomic_store_explicit(&core->figures.active_allocated_bytes, writer->written_until,
                           memory_order_relaxed);
-    COUNT(core->counters.wal_bytes, writer->offset - offset);
-    COUNT(core->counters.wal_groups, 1);
+    leader_count(&core->counters.wal_bytes, writer->offset - offset);
+    leader_count(&core->counters.wal_groups, 1);
     return VARVE_OK;
 }
 
@@ -123,9 +130,9 @@ static void batch_insert(struct memtable *memtable, struct counters *counters,
         user_bytes += op.key.size + op.value.size;
     }
     assert(status == VARVE_END);
-    COUNT(counters->puts, puts);
-    COUNT(counters->deletes, deletes);
-    COUNT(counters->user_write_bytes, user_bytes);
+    leader_count(&counters->puts, puts);
+    leader_count(&counters->deletes, deletes);
+    leader_count(&counters->user_write_bytes, user_bytes);
 }
 
 /* The first i with count <= 1 << i, or the last one. */
@@ -148,8 +155,8 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
         r->revision = ++sequence;
         batch_insert(wal->memtable, counters, pending_of(r)->sealed.bytes, sequence);
     }
-    COUNT(counters->batches, group->size.count);
-    COUNT(counters->wal_group_sizes[group_size_class(group->size.count)], 1);
+    leader_count(&counters->batches, group->size.count);
+    leader_count(&counters->wal_group_sizes[group_size_class(group->size.count)], 1);
     wal->last_sequence = sequence;
     atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
 }

@@ -22,7 +22,17 @@ static void must(int error)
         abort();
 }
 
-static void set_holder(struct mutex *mutex, pthread_t holder)
+/* Identifies the calling thread; never 0. Reading the register saves a call in each lock. */
+static uintptr_t this_thread(void)
+{
+#if (defined(__x86_64__) || defined(__aarch64__)) && __GNUC__ >= 11
+    return (uintptr_t)__builtin_thread_pointer();
+#else
+    return (uintptr_t)pthread_self();
+#endif
+}
+
+static void set_holder(struct mutex *mutex, uintptr_t holder)
 {
     atomic_store_explicit(&mutex->holder, holder, memory_order_relaxed);
 }
@@ -43,7 +53,7 @@ void mutex_lock(struct mutex *mutex)
 {
     assert(!mutex_is_held(mutex));
     must(pthread_mutex_lock(&mutex->lock));
-    set_holder(mutex, pthread_self());
+    set_holder(mutex, this_thread());
 }
 
 bool mutex_try_lock(struct mutex *mutex)
@@ -52,7 +62,7 @@ bool mutex_try_lock(struct mutex *mutex)
     if (error == EBUSY)
         return false;
     must(error);
-    set_holder(mutex, pthread_self());
+    set_holder(mutex, this_thread());
     return true;
 }
 
@@ -65,7 +75,7 @@ void mutex_unlock(struct mutex *mutex)
 
 bool mutex_is_held(struct mutex *mutex)
 {
-    return atomic_load_explicit(&mutex->holder, memory_order_relaxed) == pthread_self();
+    return atomic_load_explicit(&mutex->holder, memory_order_relaxed) == this_thread();
 }
 
 void cond_init(struct cond *cond)
@@ -88,7 +98,7 @@ void cond_wait(struct cond *cond, struct mutex *mutex)
     assert(mutex_is_held(mutex));
     set_holder(mutex, 0);
     must(pthread_cond_wait(&cond->cond, &mutex->lock));
-    set_holder(mutex, pthread_self());
+    set_holder(mutex, this_thread());
 }
 
 static struct timespec deadline_after(uint64_t timeout_ms)
@@ -111,7 +121,7 @@ bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms)
     struct timespec deadline = deadline_after(timeout_ms);
     set_holder(mutex, 0);
     int error = pthread_cond_timedwait(&cond->cond, &mutex->lock, &deadline);
-    set_holder(mutex, pthread_self());
+    set_holder(mutex, this_thread());
     if (error == ETIMEDOUT)
         return false;
     must(error);
