@@ -20,7 +20,7 @@ struct varve_batch;
 
 /* Caller frees with varve_batch_free. VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_new(struct varve_batch **ret_batch);
-VARVE_API void varve_batch_free(struct varve_batch *batch); /* takes NULL */
+VARVE_API void varve_batch_free(struct varve_batch *batch); /* accepts NULL */
 
 /* Empties the batch and keeps its memory for reuse. */
 VARVE_API void varve_batch_clear(struct varve_batch *batch);

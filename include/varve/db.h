@@ -212,7 +212,7 @@ struct varve_amplification {
     double runs_per_get;    /* runs whose filter or table a get checked, without memtables */
     double blocks_per_get;  /* data blocks that a get searched, cached or not */
     double space;           /* table_bytes / live_bytes_estimate */
-    double false_positives; /* rate of the Bloom filters */
+    double false_positives; /* false positive rate of the Bloom filters */
 };
 
 /* Fields marked "now" are current values, the others counters since open. They are read one by one,
@@ -225,7 +225,7 @@ struct varve_stats {
     enum varve_status writes_failure;
     uint64_t writes_wait_ms;
 
-    uint64_t revision; /* the newest visible one */
+    uint64_t revision; /* the newest visible revision */
     /* A random id of this sequence of revisions. New stores get one, and so do copies from a backup
      * or checkpoint, whose revisions differ from the original's from then on. */
     uint64_t history;
@@ -245,9 +245,9 @@ struct varve_stats {
     struct varve_level_stats levels[VARVE_LEVELS_MAX]; /* now */
     uint64_t table_bytes, tables, tables_open;         /* now */
     uint64_t tables_damaged; /* now; reads of some keys return VARVE_CORRUPT */
-    /* Now. Counts the largest run, and of other runs only tables outside its key range, because
-     * entries within it probably replace older ones; so it is rather too low. Deleted and expired
-     * entries do not count. */
+    /* Now. Counts the largest run, plus the tables of other runs that lie outside its key range.
+     * Entries inside that range probably replace older ones. The estimate tends to be low. Deleted
+     * and expired entries do not count. */
     uint64_t live_bytes_estimate;
 
     uint64_t flushes, flush_bytes;
@@ -296,7 +296,7 @@ struct varve_stats {
     uint64_t recovery_frames, recovery_entries, recovery_segments;
     uint64_t recovery_truncated_frames; /* valid frames after the damage in a truncated tail */
     uint64_t recovery_truncated_bytes;
-    uint64_t recovery_damaged_places; /* of the log, left out (VARVE_RECOVERY_SALVAGE) */
+    uint64_t recovery_damaged_places; /* damaged parts of the log that recovery skipped */
 };
 VARVE_API void varve_stats_read(struct varve_db *db, struct varve_stats *ret_stats);
 
@@ -306,7 +306,7 @@ VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 /* An `expires_at` for varve_batch_put_expiring, at least `seconds` from now. It stays right even if
  * the wall clock is set before the batch is written. Seconds may be added to it. */
 VARVE_API uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds);
-/* Converts it to the Unix seconds that reads of the key return. */
+/* Converts a result of varve_expiry_after to the Unix seconds that reads of the key return. */
 VARVE_API uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at);
 
 /* Latencies since open. */
@@ -347,7 +347,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_checkpoint(struct varve_db *d
 struct varve_backup_info {
     uint64_t revision, store_time_ms; /* the state that it contains */
     uint64_t files, bytes;
-    uint64_t tables_damaged; /* only of varve_backup_salvage */
+    uint64_t tables_damaged; /* only set by varve_backup_salvage */
 };
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums. Fails
@@ -373,15 +373,14 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_verify(const char *pat
                                                                  struct varve_backup_info *ret_info,
                                                                  struct varve_error *ret_error);
 
-/* Returns what a backup says of itself, without reading its files. Fails like
- * varve_backup_verify. */
+/* Returns a backup's metadata, without reading its data files. Fails like varve_backup_verify. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_read(const char *path,
                                                                struct varve_backup_info *ret_info,
                                                                struct varve_error *ret_error);
 
-/* Removes a backup. What a crash leaves of it is never taken for a backup. Fails like
- * varve_backup_verify, and with VARVE_EXISTS if there are foreign files, which are kept in
- * `path`.partial. */
+/* Removes a backup. If a crash interrupts this, the remaining files are never mistaken for a
+ * backup. Fails like varve_backup_verify, and with VARVE_EXISTS if there are foreign files, which
+ * are kept in `path`.partial. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_remove(const char *path,
                                                                  struct varve_error *ret_error);
 
@@ -403,7 +402,7 @@ struct varve_verify_report {
     uint64_t revision; /* the newest commit */
     uint64_t tables, blocks, entries, table_bytes;
     uint64_t segments, frames;
-    uint64_t problems;   /* damage */
+    uint64_t problems;   /* number of damaged places found */
     uint64_t unfinished; /* torn tails of manifest and log, which the next open truncates */
 };
 /* Called for each finding, which is borrowed until the call returns. */

@@ -44,7 +44,7 @@ struct varve_iterator_options {
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *options,
                    struct varve_iterator **ret_iterator);
-VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* takes NULL */
+VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* accepts NULL */
 
 /* Each returns VARVE_OK if the iterator is now on a key, and VARVE_END if there is no further key
  * within the bounds. Any other status is a failure, which all moves return until the next seek, so
@@ -77,7 +77,7 @@ VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
 VARVE_API uint64_t varve_iterator_expires_at(const struct varve_iterator *it); /* 0: never */
 
 /* How many blocks, table files and keys an iterator with `skip_damaged` has found unreadable so
- * far. 0: all that it showed is complete. */
+ * far. 0: nothing was skipped. */
 VARVE_API uint64_t varve_iterator_skipped(const struct varve_iterator *it);
 
 /* The revision of the state that the iterator shows. */

@@ -1,9 +1,7 @@
-/*
- * varve/options.h: what a store is opened with.
+/* varve/options.h: the options for opening a store.
  *
  * Fill a struct with varve_options_init and change what should differ. varve_open copies it; the
- * caller keeps ownership and may drop it at once.
- */
+ * caller keeps ownership and may drop it at once. */
 #ifndef VARVE_OPTIONS_H
 #define VARVE_OPTIONS_H
 
@@ -24,7 +22,7 @@ extern "C" {
 #define VARVE_COMPACTION_WORKERS_MAX 63u
 
 enum varve_recovery_mode {
-    VARVE_RECOVERY_TAIL,   /* cut a tail that was not shown to be synced (default) */
+    VARVE_RECOVERY_TAIL,   /* truncate a torn tail unless it is known to be synced (default) */
     VARVE_RECOVERY_STRICT, /* refuse any anomaly */
     /* Like TAIL, and also opens a store with missing or unreadable tables. Reads of keys that these
      * may contain fail with VARVE_CORRUPT; nothing is removed. Needed once, since the store
@@ -34,14 +32,14 @@ enum varve_recovery_mode {
      * parts, which a report in lost/ lists. With accept_data_loss it is writable. The damaged parts
      * are copied to lost/. */
     VARVE_RECOVERY_SALVAGE,
-    /* The same for a damaged log, but without everything after the first damage, so that what is
-     * left is the state at an earlier time. Tables must not be missing. */
+    /* Also opens a store with a damaged log, but drops everything after the first damage. The
+     * result is the store's state at an earlier time. Tables must not be missing. */
     VARVE_RECOVERY_POINT_IN_TIME,
 };
 
 enum varve_compaction {
-    VARVE_COMPACTION_TIERED,  /* runs of like size above a last level that is one run (default) */
-    VARVE_COMPACTION_LEVELED, /* one run a level, each level_multiplier times the one above */
+    VARVE_COMPACTION_TIERED,  /* tiers of similar runs; the last level is one run (default) */
+    VARVE_COMPACTION_LEVELED, /* one run per level; levels grow by level_multiplier */
 };
 
 enum varve_compression {
@@ -77,7 +75,7 @@ struct varve_options {
 
     size_t block_bytes;            /* data block target, 1 KiB to 1 MiB; default 4 KiB */
     size_t block_restart_interval; /* keys per restart point, 1 to 256; default 16 */
-    size_t bloom_bits_per_key;     /* at least, 0 (none) to 32; default 10 */
+    size_t bloom_bits_per_key;     /* a minimum; 0 (no filters) to 32; default 10 */
     size_t table_bytes;            /* output table target, 64 KiB to 4 GiB; default 64 MiB */
     /* For data blocks and the indexes and filters of open tables; default 256 MiB. Indexes and
      * filters may use up to 64 MiB beyond it, if memory_budget_bytes has room for that beside full

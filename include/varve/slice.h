@@ -1,6 +1,5 @@
-/*
- * varve/slice.h: a borrowed run of bytes, passed by value and never freed through.
- */
+/* varve/slice.h: a pointer to bytes and their length. A slice is passed by value and does not own
+ * the bytes. */
 #ifndef VARVE_SLICE_H
 #define VARVE_SLICE_H
 
@@ -34,7 +33,8 @@ static inline struct varve_slice varve_slice_str(const char *text)
     return varve_slice_of(text, strlen(text));
 }
 
-/* memcmp order, a prefix before what it begins: the order of keys in a store. */
+/* Compares in the store's key order: bytewise like memcmp, and a prefix sorts before longer
+ * keys. */
 static inline int varve_slice_compare(struct varve_slice a, struct varve_slice b)
 {
     size_t shorter = a.size < b.size ? a.size : b.size;

@@ -1,10 +1,8 @@
-/*
- * varve/status.h: how every call of the library says what happened.
+/* varve/status.h: the status codes that the library returns.
  *
  * 0 is success. A positive status is an expected outcome that the caller handles (there is no such
  * key, the iterator is at its end, try again later). A negative status is a failure that a caller
- * forwards unless it can mend it. All functions here are thread safe and never fail.
- */
+ * forwards unless it can recover from it. All functions here are thread safe and never fail. */
 #ifndef VARVE_STATUS_H
 #define VARVE_STATUS_H
 
@@ -51,8 +49,8 @@ VARVE_API const char *varve_status_name(enum varve_status status);
 VARVE_API const char *varve_status_text(enum varve_status status);
 VARVE_API int varve_status_http(enum varve_status status);
 
-/* What a person needs to know where a bare status says too little: open, recovery, options.
- * Filled only on failure. `path` is empty and `offset` is UINT64_MAX where they do not apply. */
+/* A human-readable description of a failure, for opening, recovery and options. Filled only on
+ * failure. `path` is empty and `offset` is UINT64_MAX where they do not apply. */
 struct varve_error {
     enum varve_status status;
     uint64_t offset;

@@ -1,4 +1,5 @@
-/* varve/varve.h: everything. An ordered, durable key-value store; start at varve/db.h. */
+/* varve/varve.h: includes the whole API of varve, an ordered, durable key-value store; start at
+ * varve/db.h. */
 #ifndef VARVE_VARVE_H
 #define VARVE_VARVE_H
 
