@@ -108,7 +108,7 @@ static void carry_table_fill(carry_table table, size_t zeros)
     for (int i = 0; i < 4; i++) {
         for (uint32_t byte = 0; byte < 256; byte++) {
             uint32_t low =
-                byte & (byte - 1); /* all but the lowest bit set, which is known by now */
+                byte & (byte - 1); /* clears the lowest set bit; that entry is already computed */
             table[i][byte] = low != 0 ? table[i][low] ^ table[i][byte ^ low]
                                       : raw_software(byte << (8 * i), zero, zeros);
         }

@@ -54,7 +54,7 @@ size_t escape_plain_size(struct varve_slice text)
     return size;
 }
 
-/* The first character of `text`, of `size` bytes, or one byte that is no character. */
+/* Escapes the first character of `text`, which has `size` bytes, or one invalid byte. */
 static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slice text, size_t size,
                          enum escape_form form)
 {

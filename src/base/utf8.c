@@ -18,16 +18,16 @@ static size_t sequence_size(uint8_t first, uint8_t *ret_low, uint8_t *ret_high)
         return 2;
     if (first >= 0xe0 && first <= 0xef) {
         if (first == 0xe0)
-            *ret_low = 0xa0; /* shorter forms exist below */
+            *ret_low = 0xa0; /* lower values are overlong forms */
         if (first == 0xed)
-            *ret_high = 0x9f; /* surrogates above */
+            *ret_high = 0x9f; /* higher values are surrogates */
         return 3;
     }
     if (first >= 0xf0 && first <= 0xf4) {
         if (first == 0xf0)
             *ret_low = 0x90;
         if (first == 0xf4)
-            *ret_high = 0x8f; /* beyond U+10FFFF above */
+            *ret_high = 0x8f; /* higher values exceed U+10FFFF */
         return 4;
     }
     return 0;
