@@ -16,11 +16,11 @@
 #include "engine/core.h"
 
 #define RETRY_US ((uint64_t)500000)
-/* After damage, which usually stays. */
+/* The retry delay after damage was found. It is long because damage rarely goes away. */
 #define DAMAGE_RETRY_US ((uint64_t)5000000)
 
-/* Leaves compactions a quarter of a processor that callers also want; see "Priority" in DESIGN.md.
- */
+/* At this nice value, compactions get a quarter of a processor when they compete with callers; see
+ * "Priority" in DESIGN.md. */
 #define COMPACTION_NICE 5
 
 struct thread_pool_options background_workers(size_t flushes, size_t compactions)

@@ -22,7 +22,7 @@ struct sweep;
 struct write_room;
 
 struct background_job_state {
-    bool queued; /* or running */
+    bool queued; /* the job is queued or running */
     bool again;  /* scheduled again meanwhile */
 };
 
@@ -34,10 +34,10 @@ struct manual_compaction {
     struct buf start, end; /* user keys, the end excluded; empty: no bound */
     /* Later writes are left out, because otherwise it might never end. */
     uint64_t sequence, time_ms;
-    uint64_t segment_id; /* of the log; everything up to it has to be flushed first */
+    uint64_t segment_id; /* the log must be flushed up to this segment first */
     bool for_reads;      /* not requested by a caller, but by housekeeping */
     bool begun, done;
-    enum varve_status status; /* once done */
+    enum varve_status status; /* the result, valid once it is done */
 };
 
 /* A job that searches for a compaction and executes it. */
@@ -62,10 +62,11 @@ struct background {
         /* A search for due work, or for manual compactions, is requested. Cleared when such a
          * search begins or has failed. */
         bool due_pending, manual_pending;
-        bool due_deferred; /* the last search for due work left some to running ones */
+        bool due_deferred; /* running compactions blocked some work in the last search */
         bool closing;      /* no new jobs start, and running compactions stop */
-        enum varve_status flush_failure; /* of the last flush; OK if it succeeded */
-        /* Of the last due compaction that failed; OK after a later compaction of level 0. */
+        enum varve_status flush_failure; /* result of the last flush */
+        /* The status of the last due compaction that failed; OK after a later compaction of level
+         * 0. */
         enum varve_status compaction_failure;
         uint64_t retry_at_us;             /* monotonic; 0: nothing has to be retried */
         struct manual_compaction *manual; /* a queue, oldest first */
@@ -74,12 +75,13 @@ struct background {
         bool idle_compactions; /* searches for due work include idle compactions */
     } mu;
     struct thread_job flush_job, log_job;
-    struct table_watcher watcher; /* has tables verified in which reads found damage */
-    size_t slot_count;            /* of mu.compactions */
+    struct table_watcher watcher; /* schedules a check of tables in which reads found damage */
+    size_t slot_count;            /* number of slots in mu.compactions */
 };
 void background_deinit(struct background *background);
 
-/* The options of a pool with so many workers for flushes and short jobs, and for compactions. */
+/* The options of a pool with the given numbers of workers for flushes and short jobs, and for
+ * compactions. */
 struct thread_pool_options background_workers(size_t flushes, size_t compactions);
 
 /* For any thread; wal.lock may be held. */
@@ -90,12 +92,12 @@ void background_schedule_compaction(struct background *background);
  * is busy again. */
 void background_request_idle_compactions(struct background *background);
 
-/* Retries what has failed if it is time. True if something still waits for that. wal.lock may be
+/* Retries failed jobs whose delay has passed. True if a retry is still pending. wal.lock may be
  * held. */
 bool background_retry_due(struct background *background);
 
 /* Asserts that what a stalled writer waits for is in progress. Hold wal.lock: between a rotation
- * and the request for its flush this does not hold. */
+ * and the request for its flush the assertion would fail. */
 void background_assert_progress(struct background *background);
 
 /* Waits, for at most `timeout_ms`, until something has progressed since `*seen`, which the previous
@@ -133,7 +135,7 @@ bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
 /* Asserts that a writer that waits for level 0 does not wait in vain. */
 void background_assert_level0_locked(const struct background *background);
-/* Has failures retried, soon or after a longer time. */
+/* Schedules a retry of failed jobs, after a short or a long delay. */
 void background_retry_later_locked(struct background *background, bool soon);
 
 #endif

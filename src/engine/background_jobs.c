@@ -149,7 +149,7 @@ static struct compaction_task task_begin_locked(struct background *background,
 /* A search for a compaction, and its result. */
 struct search {
     struct compaction_task task;
-    struct manual_compaction *manual; /* for which it is, referenced; NULL: for due work */
+    struct manual_compaction *manual; /* the request served, referenced; NULL: due work */
     bool found;
     bool alone;  /* no running compaction may be part of the task */
     bool level0; /* the compaction includes tables of level 0 */
@@ -177,7 +177,7 @@ static void manual_account_locked(struct background *background, const struct se
         status = VARVE_READ_ONLY; /* there was no search */
     if (nothing_left || status != VARVE_OK) {
         manual_end_locked(background, search->manual, status);
-        background->mu.manual_pending = true; /* for the next one */
+        background->mu.manual_pending = true; /* search again for the next request */
     }
     manual_drop_locked(search->manual);
 }

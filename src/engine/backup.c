@@ -60,7 +60,7 @@ static enum varve_status list_add(struct env *env, const char *dir, struct backu
     return status == VARVE_OK ? backup_list_add(list, &file) : status;
 }
 
-/* The list leaves out what cannot be read of a table in quarantine. */
+/* Files of quarantined tables that cannot be read are left out of the list. */
 static bool may_be_left_out(const struct checkpoint *checkpoint, const struct table *table,
                             enum varve_status status)
 {
@@ -122,7 +122,8 @@ static enum varve_status list_write(struct env *env, const char *dir,
     return VARVE_OK;
 }
 
-/* A linked file is that of the store, which stays when the unfinished backup is removed. */
+/* Makes the error name the store's file instead of its hard link, which is removed with the
+ * unfinished backup. */
 static void place_in_store(const struct core *core, const char *dir, struct varve_error *error)
 {
     char name[64];

@@ -15,7 +15,7 @@ struct varve_batch {
     size_t user_bytes;       /* keys and values as they were added */
     bool distinct;           /* no key occurs twice */
     bool puts;               /* a put was added */
-    bool has_given_expiries; /* from `given_offset` on; earlier ones are in store time */
+    bool has_given_expiries; /* expiries from `given_offset` on are not in store time yet */
     size_t given_offset;
     struct {
         struct buf bytes;  /* revisions and keys, in the order of the conditions */
@@ -23,7 +23,7 @@ struct varve_batch {
         size_t count;
         uint64_t sequence;        /* the visible sequence when the keys were last read */
         unsigned reads;           /* how often the keys were read */
-        varve_check_fn may_go_on; /* NULL: always */
+        varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
     struct buf scratch; /* for batch_seal, kept for reuse */

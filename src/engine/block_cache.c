@@ -53,13 +53,13 @@ struct cached_block {
     size_t size;
     _Atomic uint32_t references;
     enum memory_kind charged; /* the kind of memory; changes under the shard's lock */
-    bool asked;               /* since it was last at the front; under the shard's lock */
+    bool asked;               /* used since it was last at the front; under the shard's lock */
 };
 
 struct block_slot {
     uint64_t hash;              /* of the block's key */
     struct cached_block *block; /* NULL: free, ends a probe */
-    const uint8_t *data_end;    /* its last byte */
+    const uint8_t *data_end;    /* the block's last byte */
 };
 
 struct block_shard {
@@ -76,7 +76,7 @@ struct block_shard {
 struct cache_fetcher {
     struct block_fetcher base; /* must be first */
     struct block_cache *cache;
-    bool may_wait; /* for the disk */
+    bool may_wait; /* reads may block on the disk */
 };
 
 struct block_cache {
@@ -118,13 +118,13 @@ static size_t left_of(size_t bytes, size_t taken)
     return bytes > taken ? bytes - taken : 0;
 }
 
-/* What is available for the cache if others use what they have now and `more_bytes`. */
+/* The memory that is left for the cache if all other users grow by `more_bytes`. */
 static size_t room_now(const struct block_cache *cache, size_t more_bytes)
 {
     return memory_budget_cache_room(cache->memory, more_bytes);
 }
 
-/* The budget, as far as memory is available. */
+/* The cache's budget, or the available memory if that is less. */
 static size_t own_bytes_max(const struct block_cache *cache, size_t room)
 {
     return larger(smaller(room, cache->budget_bytes), cache->budget_bytes / FLOOR_FRACTION);
@@ -161,8 +161,8 @@ void block_cache_reserve(struct block_cache *cache, int64_t bytes)
     atomic_fetch_add_explicit(&cache->reserved_bytes, bytes, memory_order_relaxed);
 }
 
-/* What blocks may use in one shard if others need `more_bytes`: the rest of the budget after open
- * tables, or an eighth of the budget and what is reserved for partitions if that is more. */
+/* The limit for blocks in one shard if other users need `more_bytes`. Blocks get the budget minus
+ * open tables, but at least an eighth of the budget plus the reserve for partitions. */
 static size_t shard_share(struct block_cache *cache, size_t more_bytes)
 {
     const int64_t charged = atomic_load_explicit(&cache->charged_bytes, memory_order_relaxed) +

@@ -15,8 +15,8 @@ struct block_cache;
 struct block_cache_stats {
     uint64_t lookups, hits, evictions;
     uint64_t bytes, charged_bytes;          /* current size: blocks, charges */
-    uint64_t bytes_max;                     /* what both may use now, given what others use */
-    uint64_t block_reads, block_read_bytes; /* from files */
+    uint64_t bytes_max;                     /* current limit for the sum of both */
+    uint64_t block_reads, block_read_bytes; /* blocks read from files */
 };
 
 /* `together_bytes` >= `budget_bytes`: the limit for blocks and open tables together. All of it is
@@ -27,8 +27,8 @@ MUST_CHECK enum varve_status block_cache_new(size_t budget_bytes, size_t togethe
                                              struct block_cache **ret_cache);
 void block_cache_free(struct block_cache *cache); /* no block may be pinned; NULL is allowed */
 
-/* What table readers fetch blocks with. Borrowed until the cache is freed. A block that does not
- * fit into the budget is still returned, and freed on release. */
+/* Returns the fetcher through which table readers get blocks. Borrowed until the cache is freed. A
+ * block that does not fit into the budget is still returned, and freed on release. */
 struct block_fetcher *block_cache_fetcher(struct block_cache *cache);
 
 /* The same without blocking: VARVE_WOULD_BLOCK instead of a read from disk. Blocks of one fetcher
@@ -42,7 +42,7 @@ void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offs
  * `more_bytes`. */
 void block_cache_trim(struct block_cache *cache, size_t more_bytes);
 
-/* True if open tables use more than they may, if others need `more_bytes`. */
+/* True if open tables would exceed their memory limit once other users take `more_bytes`. */
 bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes);
 
 /* How much more memory resident tables may take if others need `more_bytes`; negative if they have

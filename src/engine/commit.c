@@ -25,7 +25,7 @@
 /* The interval of housekeeping in an idle store in which keys expire. */
 #define EXPIRY_HOUSEKEEPING_MS 1000u
 
-/* The same in any idle store: somebody may remove its files. */
+/* The interval of housekeeping in any other idle store, to notice if its files are removed. */
 #define SLEEP_MS_MAX 10000u
 
 static void reread_job_run(struct thread_job *job);
@@ -55,9 +55,9 @@ static void held_bytes_update_locked(struct commit *commit)
                           commit->queue.bytes + commit->queue.leading_bytes, memory_order_relaxed);
 }
 
-/* Records since when writes wait in the queue, so that a slow disk also shows if each single commit
- * group is fast. It measures one time at once: until everything that was queued then is committed.
- * A group is committed when the next one is taken. */
+/* Tracks how long writes have been queued, so that a backlog is visible even if each commit group
+ * is fast. One measurement runs at a time, and ends when all requests that were queued at its start
+ * are committed. A group counts as committed when the next one is taken. */
 static void queue_time_update_locked(struct commit *commit, uint64_t committed)
 {
     uint64_t since_us =

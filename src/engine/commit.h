@@ -25,21 +25,21 @@ struct commit {
      * it has to be called again although nothing is written. NULL: there is nothing to do. */
     bool (*housekeeping)(struct commit *commit);
     size_t queue_bytes_max;
-    unsigned sleep_ms_max; /* of the commit thread, while nothing is to be done */
+    unsigned sleep_ms_max; /* longest sleep of the idle commit thread */
     struct {
         struct mutex lock;
         struct cond wake; /* wakes the commit thread, and commit_stop */
         struct request_list requests;
         struct request_list unread;  /* taken out of a group; a worker reads their keys again */
-        size_t rereads;              /* their number, and the one whose keys are being read */
+        size_t rereads;              /* requests in `unread`, plus the one being read */
         bool reread_queued;          /* the job for that is queued or running */
-        size_t bytes, leading_bytes; /* queued; of the group that is being committed */
-        _Atomic size_t held_bytes;   /* both, for the memory budget */
+        size_t bytes, leading_bytes; /* size of the queue; size of the group being committed */
+        _Atomic size_t held_bytes;   /* their sum, for the memory budget */
         uint64_t pushed, taken;      /* requests so far */
         uint64_t watched;            /* `pushed` at stall.queued_since_us, while that is set */
         bool led;                    /* there is a leader; always true while requests are queued */
         bool thread_turn;            /* the commit thread is the leader */
-        bool thread_sleeps;          /* without a timeout: wake it for idle work */
+        bool thread_sleeps;          /* the thread sleeps and must be woken for idle work */
         bool nudged;                 /* idle work may have come up since the thread last checked */
         bool closed;                 /* new requests are refused */
         bool stop;                   /* the thread ends */
@@ -51,7 +51,7 @@ struct commit {
     /* If set before commit_start, `task` does the work of the commit thread. */
     struct scheduler *scheduler;
     struct scheduler_task task;
-    uint64_t housekeeping_us; /* monotonic: when the thread or task last did it between groups */
+    uint64_t housekeeping_us; /* monotonic time of the last housekeeping between groups */
 };
 void commit_init(struct commit *commit, struct commit_env *env, size_t queue_bytes_max);
 void commit_deinit(struct commit *commit);

@@ -116,7 +116,7 @@ static void results_set(struct commit_group *group, enum varve_status status)
 {
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         enum commit_verdict verdict = pending_of(r)->verdict;
-        /* A conflict with an earlier member is only one if that member was committed. */
+        /* A conflict with an earlier member only counts if that member was committed. */
         if (verdict == COMMIT_ACCEPTED || (verdict == COMMIT_CONFLICT && status != VARVE_OK))
             r->status = status;
         else if (verdict == COMMIT_CONFLICT)

@@ -40,7 +40,8 @@ struct commit_env {
     enum varve_status (*write)(struct commit_env *env, const struct commit_group *group);
     /* Then sets their revisions, inserts them into the memtable and makes them visible. */
     void (*publish)(struct commit_env *env, const struct commit_group *group);
-    /* Whether something has to be done once no writes arrive; and does it. */
+    /* The first returns whether there is work to do once writes pause; the second does that
+     * work. */
     bool (*has_idle_work)(struct commit_env *env);
     void (*do_idle_work)(struct commit_env *env);
 };

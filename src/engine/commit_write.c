@@ -46,7 +46,7 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
         if (!wal->writer.damaged)
             return VARVE_NO_SPACE;
         wal->must_rotate = true;
-        (void)reserve_free_space(write->room->reserve); /* for the seal */
+        (void)reserve_free_space(write->room->reserve); /* sealing needs space */
         enum varve_status status = wal_rotate_locked(wal);
         if (status == VARVE_OK)
             status = wal_seal_locked(wal);

@@ -7,8 +7,8 @@
 
 #include "engine/compaction_plan.h"
 
-/* A table is compacted with the newer ones above it if these have this percentage of its entries.
- */
+/* A table is compacted with the newer tables above it once their entry count reaches this
+ * percentage of its own. */
 #define COMPACTION_COVERED_PERCENT 20u
 
 /* Returns the newest table above such a table, which has to be compacted further down; NULL if

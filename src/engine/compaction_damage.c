@@ -13,7 +13,8 @@
 
 #define DAMAGE_UNREADABLE_US ((uint64_t)10000000)
 
-/* True if reads of the table, including this one, have failed for long enough. Logs the first. */
+/* True if reads of the table, including this one, have failed for long enough. Logs the first
+ * failure. */
 static bool table_stays_unreadable(struct core *core, struct table *table,
                                    const struct varve_error *error)
 {
@@ -76,7 +77,7 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
     read_state_unref(read_state);
 }
 
-/* The content of a removed file is there while it is open, so it can be written again. */
+/* A deleted file can still be read while it is open, so the table can be restored from it. */
 static void table_rescue(void *context, const struct table *table)
 {
     const struct compactions *compactions = context;

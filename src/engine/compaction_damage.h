@@ -15,7 +15,7 @@ MUST_CHECK enum varve_status compaction_damage_find(struct compactions *compacti
                                                     const struct compaction_plan *plan,
                                                     enum varve_status failure);
 
-/* Writes tables again whose files somebody has removed, if they are open. */
+/* Restores table files that were deleted from outside, if the store still has them open. */
 void compaction_damage_rescue(struct compactions *compactions);
 
 /* Verifies the plan's quarantined tables again, and takes undamaged ones out of quarantine.

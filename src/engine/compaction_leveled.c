@@ -81,8 +81,8 @@ static enum varve_status plan_next_table(const struct version *version,
     return status;
 }
 
-/* While writes wait for level 0, its score counts this many times: it is compacted before a few
- * small excesses of deeper levels, but not for ever into a level 1 that only grows. */
+/* While writes wait for level 0, its score is multiplied by this. Level 0 then goes before deeper
+ * levels that are slightly too large, but level 1 cannot grow without limit. */
 #define LEVEL0_STOP_WEIGHT 2.0
 
 static double level_score(const struct version *version, const struct compaction_policy *policy,

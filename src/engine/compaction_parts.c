@@ -82,7 +82,7 @@ struct cursor {
     struct table_list left;
     struct varve_slice smallest; /* the first one's user key */
     bool upper;
-    bool takes_part; /* in the unit that is being found */
+    bool takes_part; /* the run has tables in the current unit */
 };
 
 static void cursor_set(struct cursor *cursor)
@@ -207,7 +207,7 @@ enum varve_status plan_end_at_level(struct compaction_plan *plan, const struct v
         return status_raise(VARVE_NO_MEMORY);
     for (size_t t = 0; t < inside.count; t++)
         plan->boundaries[plan->boundary_count++] = entry_user_key(table_largest(inside.tables[t]));
-    /* Only a few, because each one may leave a small table before it. */
+    /* Keep shared boundaries few, because each one may leave a small table before it. */
     while (inside.count / (plan->boundary_mask + 1) * bytes * SHARED_BOUNDARY_TABLES >
            plan_bytes(plan))
         plan->boundary_mask = 2 * plan->boundary_mask + 1;
@@ -265,8 +265,8 @@ bool run_shares_keys(const struct run *run, const struct table *table)
     return false;
 }
 
-/* True if the plan moves entries that are newer than the table's below it. Entries that would pass
- * above the table are handled during the compaction. */
+/* True if the plan would move newer entries below the table. Entries that would pass above the
+ * table are handled during the compaction. */
 static bool plan_passes_below(const struct compaction_plan *plan, const struct table *table)
 {
     if (plan->output_level <= table->meta.level)

@@ -1,4 +1,4 @@
-/* The way into planning: damaged tables are planned around, a version without them is not. */
+/* The entry point of planning. Chooses the planner by whether the version has damaged tables. */
 #include "engine/compaction_pick.h"
 
 #include <assert.h>

@@ -167,8 +167,8 @@ struct compaction_debt compaction_debt_of(const struct version *version,
                                           const struct compaction_policy *policy,
                                           size_t level0_stop)
 {
-    /* Writes are slowed down from here on. If the stop is near the trigger, half of the way between
-     * them is left for that. */
+    /* Writes are slowed down from this number of runs on. If level0_stop is close to the trigger,
+     * the slowdown begins halfway between the two. */
     size_t slope = 2 * policy->level0_trigger;
     if (slope > (policy->level0_trigger + level0_stop) / 2)
         slope = (policy->level0_trigger + level0_stop) / 2;

@@ -69,7 +69,7 @@ struct compaction_policy {
      * `manual_time_ms`, so that a manual compaction ends although writers continue. 0: no bound. */
     uint64_t manual_sequence, manual_time_ms;
     const struct table *only; /* this table, and what has to be compacted with it; NULL: any */
-    struct compaction_quarantine *quarantine; /* the planner's own, else NULL */
+    struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
 };
 

@@ -6,7 +6,7 @@
 
 #include "engine/compaction_parts.h"
 
-/* A table is compacted this time after enough of it has expired. */
+/* The delay before a table is compacted, once enough of its entries have expired. */
 #define GARBAGE_WAIT_S 20u
 
 /* How many of `count` values, spread evenly from `min` to `max`, are at or below `now`; at least

@@ -93,7 +93,7 @@ static void times_gather(const struct compaction_plan *plan, struct merge_job *j
 static enum varve_status input_merge(struct compaction *compaction, const struct merge_job *job)
 {
     enum varve_status status = merge_run(job, &compaction->edit);
-    bool damaged = status == VARVE_CORRUPT; /* what was read: a merge reads nothing else */
+    bool damaged = status == VARVE_CORRUPT; /* corruption can only come from the inputs */
     compaction->unreadable = damaged || (status != VARVE_OK && status == job->input->status &&
                                          (status == VARVE_IO || status == VARVE_UNSUPPORTED));
     entry_iterator_free(job->input);

@@ -6,7 +6,7 @@
 #include "engine/compaction_rewrite.h"
 #include "engine/compaction_tiered.h"
 
-/* A table that covers much of older ones goes further down. */
+/* Plans to move a table down if it hides many entries of older tables. */
 static enum varve_status plan_covered(const struct version *version,
                                       const struct compaction_policy *policy,
                                       struct compaction_plan *plan)

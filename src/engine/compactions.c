@@ -1,4 +1,4 @@
-/* There are few of them, so a list is enough. */
+/* Few compactions run at a time, so a list is enough. */
 #include "engine/compactions.h"
 
 void compactions_init(struct compactions *compactions, struct core *core,

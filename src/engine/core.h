@@ -36,26 +36,27 @@ struct counters {
     _Atomic uint64_t stalls, stall_us, slowdowns, slowdown_us;
     _Atomic uint64_t early_flushes, memory_stalls;
     _Atomic uint64_t bloom_checks, bloom_useful, bloom_false_positives;
-    _Atomic uint64_t snapshots, iterators; /* those that exist */
-    _Atomic uint64_t copies, copied_bytes; /* checkpoints and backups being made; read or written */
+    _Atomic uint64_t snapshots, iterators; /* currently open */
+    _Atomic uint64_t copies, copied_bytes; /* running checkpoints and backups; their bytes of I/O */
 };
 #define COUNT(counter, n) atomic_fetch_add_explicit(&(counter), (n), memory_order_relaxed)
 
 /* Published by the parts, so that others need neither the parts nor their locks, under which files
  * are synced. */
 struct figures {
-    /* Of the current read state. */
+    /* Figures of the current read state. */
     _Atomic size_t waiting_memtables, level0_runs;
     _Atomic uint64_t tables_bytes;
-    _Atomic uint64_t garbage_due_s; /* store time when its next table is garbage; 0: none will be */
+    _Atomic uint64_t garbage_due_s; /* store time when the next table becomes garbage; 0: never */
     atomic_bool idle_compaction_pays;
-    atomic_bool garbage_changed; /* without a commit: an idle compaction may pay again */
-    /* Of the log. */
+    atomic_bool garbage_changed; /* garbage appeared without a commit; retry idle compactions */
+    /* Figures of the write-ahead log. */
     _Atomic uint64_t first_live_segment, active_segment;
     _Atomic uint64_t sealed_bytes, full_bytes, active_bytes;
     _Atomic uint64_t active_allocated_bytes, next_allocated_bytes;
     _Atomic uint64_t last_commit_us; /* monotonic */
-    /* Commits are a trickle until the store has written so many bytes; 0: they are not. */
+    /* The write rate counts as low (a trickle) until the total of written bytes reaches this value;
+     * 0: the rate is not low. */
     _Atomic uint64_t trickle_until_bytes;
 };
 
@@ -65,14 +66,14 @@ struct recovery_stats {
     uint64_t replay_us;  /* reading the log */
     uint64_t rewrite_us; /* writing its entries to tables */
     uint64_t frames, entries, segments, truncated_frames, truncated_bytes;
-    uint64_t damaged_places; /* of the log, in recovery modes salvage and point-in-time */
+    uint64_t damaged_places; /* damaged parts of the log that were skipped */
     uint64_t history;        /* see lineage.h */
 };
 
 struct core {
     struct store_dir home;
-    struct env *env; /* home's */
-    const char *dir; /* home's path */
+    struct env *env; /* the environment of `home` */
+    const char *dir; /* the path of `home` */
     unsigned process;
     struct varve_options options;
     struct log log;
@@ -120,7 +121,7 @@ static inline bool core_is_closing(const struct core *core)
     return atomic_load_explicit(&core->closing, memory_order_relaxed);
 }
 
-/* For what there is no disk space (LOG: segments and manifest). The store's state is NO_SPACE while
+/* What has run out of disk space (LOG: segments and manifest). The store's state is NO_SPACE while
  * there is any cause. */
 enum core_no_space_cause {
     CORE_NO_SPACE_LOG = 1 << 0,
@@ -150,7 +151,7 @@ MUST_CHECK enum varve_status core_check_interrupted(struct core *core);
 
 /* The time that decides about expiry; see store_clock.h. Hold no leaf lock. */
 uint64_t core_store_time_ms(struct core *core);
-/* By how much it is ahead of the wall clock now. */
+/* How many seconds store time is ahead of the wall clock now. */
 int64_t core_time_lead_s(struct core *core);
 
 #endif

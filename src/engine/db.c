@@ -44,7 +44,7 @@ static bool commit_thread_housekeeping(struct commit *commit)
     return housekeeping_run(&db->housekeeping);
 }
 
-/* Lets the parts know each other. Those on the heap follow in parts_new. */
+/* Connects the embedded parts to each other. parts_new creates those on the heap later. */
 static void parts_connect(struct varve_db *db)
 {
     db->sweep = (struct sweep){.core = &db->core,
@@ -94,7 +94,8 @@ static enum varve_status resources_new(struct varve_db *db)
     return status;
 }
 
-/* The same from an environment. Free chunks are not kept, since other stores need the memory. */
+/* Takes these resources from a shared environment. Free chunks are not kept, since other stores
+ * need the memory. */
 static enum varve_status resources_share(struct varve_db *db, struct varve_shared *shared)
 {
     const struct varve_options *options = &db->core.options;
@@ -216,7 +217,7 @@ enum varve_status db_open(const char *path, const struct varve_options *options,
         goto out;
     reserve_open(&db->reserve);
     table_cache_watch(db->tables, &db->background.watcher);
-    /* Before writes are possible, because waiting writers rely on scheduled jobs. */
+    /* Schedule the flush before writes begin, because stalled writers rely on scheduled jobs. */
     if (atomic_load(&db->core.figures.waiting_memtables) > 0) /* recovery had no space for tables */
         background_schedule_flush(&db->background);
     compaction_damage_tell(&db->versions);
@@ -250,17 +251,17 @@ enum varve_status varve_close(struct varve_db *db)
     if (core_is_forked(&db->core)) /* freeing it would wait for threads that do not exist here */
         return status_raise(VARVE_CLOSED);
     commit_stop(&db->commit);
-    db->housekeeping.home_watch.checked_us = 0; /* now, because this is the last check */
+    db->housekeeping.home_watch.checked_us = 0; /* force a final check */
     home_watch_check(&db->housekeeping.home_watch);
     atomic_store_explicit(&db->core.interrupted, false,
                           memory_order_relaxed); /* not for this wait */
     enum varve_status status = manual_flush(&db->room, true);
     background_stop(&db->background);
     if (core_state(&db->core) != VARVE_STATE_READ_ONLY)
-        compaction_damage_rescue(&db->compactions); /* no job does it any more */
+        compaction_damage_rescue(&db->compactions); /* background jobs have stopped */
     enum varve_status sealed = wal_finish(&db->wal);
     if (status == VARVE_OK ||
-        status == VARVE_NO_SPACE) /* the log still has what tables had no space for */
+        status == VARVE_NO_SPACE) /* the unflushed entries are still in the log */
         status = sealed;
     if (status != VARVE_OK)
         log_write(&db->core.log, VARVE_LOG_WARNING, "closing %s: %s", db->core.dir,

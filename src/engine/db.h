@@ -16,7 +16,7 @@ MUST_CHECK enum varve_status db_open(const char *path, const struct varve_option
 /* Runs one background job of a stepped store; false when there is none. */
 bool db_step(struct varve_db *db);
 
-/* What the commit thread does when the queue has been idle: appends the idle mark. For stepped
+/* What the commit thread does when the queue has been idle: appends the sync marker. For stepped
  * stores. */
 void db_idle(struct varve_db *db);
 

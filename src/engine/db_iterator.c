@@ -35,7 +35,7 @@
 
 #define HIDDEN_STEPS_MAX 8u
 
-/* Passing so many entries takes about 0.1 ms. */
+/* Skipping this many entries takes about 0.1 ms. */
 #define GARBAGE_MIN 1000u
 
 /* Targets that sort before and after all entries of a user key. */
@@ -44,7 +44,7 @@
 
 struct varve_iterator {
     struct entry_source *entries;
-    struct entry_iterator *merged; /* that of `entries`; not to be used while it is parked */
+    struct entry_iterator *merged; /* entries->merged; do not use it while parked */
     uint64_t sequence;
     uint64_t horizon;
     uint64_t now_seconds;
@@ -60,8 +60,8 @@ struct varve_iterator {
     bool is_copied;           /* paused on a key whose copy is in `current` and `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
-    uint64_t garbage;         /* see above */
-    struct buf garbage_first; /* the key at which it began to grow */
+    uint64_t garbage;         /* see the comment at the top of this file */
+    struct buf garbage_first; /* the key at which `garbage` began to grow */
     enum varve_status status; /* a failure remains until the next seek */
     struct varve_slice key, value;
     uint64_t revision;
@@ -164,7 +164,7 @@ static inline void garbage_report(struct varve_iterator *it)
     it->garbage = 0;
 }
 
-/* Stands on a key whose newest visible entry has this tag. */
+/* Positions the iterator on a key whose newest visible entry has this tag. */
 static enum varve_status show(struct varve_iterator *it, struct varve_slice key,
                               struct varve_slice value, uint64_t tag)
 {
@@ -219,8 +219,8 @@ static inline bool is_outdated(const struct varve_iterator *it)
     return atomic_load_explicit(it->entries->outdated, memory_order_acquire);
 }
 
-/* Before a seek, since new entries have no position. If there is no memory for them, the old ones
- * are as good. */
+/* Switches to a newer read state. Call it before a seek, because the position is lost. If memory is
+ * short, the old state stays in use. */
 static inline void renew_if_outdated(struct varve_iterator *it)
 {
     if (is_outdated(it))
@@ -235,7 +235,7 @@ static enum varve_status target_set(struct varve_iterator *it, struct varve_slic
     return status == VARVE_OK ? buf_append_fixed64(&it->target, tag) : status;
 }
 
-/* May renew the entries, so a slice of theirs is no longer valid, except for `user_key` itself. */
+/* May renew the entries, which invalidates all slices into them except `user_key`. */
 static enum varve_status merged_seek(struct varve_iterator *it, struct varve_slice user_key,
                                      uint64_t tag)
 {
@@ -247,7 +247,7 @@ static enum varve_status merged_seek(struct varve_iterator *it, struct varve_sli
     return VARVE_OK;
 }
 
-/* From the first entry at or after a target to the last one before it. */
+/* Moves from the first entry at or after a target to the last one before it. */
 static void merged_step_before(struct varve_iterator *it)
 {
     if (it->merged->valid)

@@ -48,7 +48,7 @@ struct db_iterator_source {
     int64_t lead_seconds;          /* store time minus the unix seconds that are shown */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t hidden_max;           /* see struct varve_iterator_options */
-    bool skips_damage;             /* `merged` does, too */
+    bool skips_damage;             /* `merged` skips damaged data */
 };
 
 /* Takes ownership of source->entries, even if it fails. */

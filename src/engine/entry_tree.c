@@ -1,39 +1,35 @@
-/*
- * The list alone says what is there; the tree only says from where to look. A slot of a leaf names
- * an entry; a slot of an inner node names the first entry that a child names, and the child. In
- * front of each entry's address stands a number that orders as its key does: eight bytes of it.
- * Invariants, at every moment and for every thread:
+/* The linked list holds the entries; the tree is only an index that says where to start searching
+ * the list. A leaf slot points to an entry. An inner slot points to a child and to that child's
+ * first entry. Each slot also has a prefix: eight bytes of the key, as a number that sorts like the
+ * key.
  *
- *  1. The list is strictly ordered by internal key. An entry that can be reached is complete: all
- *     but its link was written before the release store that linked it in, and is never written
- *     again. A link once set changes only to an entry that stands nearer.
- *  2. All that a node names is in the list. The slots in use are ordered. (A reader who takes some
- *     of them older than others may see them otherwise, and then begins further in front.)
- *  3. A slot once set changes only to what stands before what it held, and its parts in the order
- *     child, entry, number. (Inserting moves slots up from the last one; a split leaves the upper
- *     half behind where it was and only counts it no longer.)
- *  4. A node's first slot never changes. It is what the node's parent names it by; down the left
- *     edge of the tree it is the head of the list, which stands before all. So whoever comes to a
- *     node seeks what stands behind its first slot.
+ * These invariants always hold for every thread:
+ * 1. The list is strictly ordered by internal key. A reachable entry is complete: everything but
+ *    its link was written before the release store that linked it in, and never changes. A link
+ *    only changes to point to a nearer entry.
+ * 2. Every entry that a node points to is in the list. The slots in use are ordered. (A reader may
+ *    see a mix of old and new slots; it then starts earlier in the list.)
+ * 3. A slot only changes to a smaller key, and its fields are written in the order child, entry,
+ *    prefix. (An insert shifts slots up, starting with the last. A split leaves the upper half in
+ *    place and only reduces the count.)
+ * 4. A node's first slot never changes, and is the node's key in its parent. On the left edge of
+ *    the tree it is the list head, which sorts before all entries. So a search that reaches a node
+ *    has a target after the node's first slot.
  *
- * A reader takes a slot whose number it saw to be less than what it seeks, or whose entry it saw to
- * be before that. By 3, what it reads from the slot then, however late, stands before as well; by 4
- * so does what it finds in the child. So whatever the writer does meanwhile, the search ends at an
- * entry of the list before the one sought, and goes on along the list from there: past what was
- * inserted since it looked, and past what a split moved between its look at a node and at the child
- * (mostly half a leaf; at worst, from the root, half of all). It waits for nobody and begins
- * nothing anew.
+ * A reader picks a slot whose prefix or entry it saw to be less than its target. By 3, anything
+ * that it later reads from that slot is also less; by 4, so is what it finds in the child. So
+ * whatever the writer does, the descent ends at a list entry before the target. From there the
+ * reader follows the list, past entries that were inserted or moved by a split meanwhile (usually
+ * half a leaf; half of all entries if the root was split). Readers never wait and never restart.
  *
- * The eight bytes are taken from behind what the keys are expected to begin with, for the first
- * eight of all keys are often the same: what those of the tree before had in common, or those of
- * the store's tables; or, if that tells nothing of the entries in the first leaf, what these have.
- * A wrong guess costs comparisons of whole keys and nothing else.
+ * Keys often share their first eight bytes, so the prefix is taken after the bytes that they are
+ * expected to share. That guess comes from the previous tree or the store's tables, and is replaced
+ * if it does not fit the keys of the first leaf. A wrong guess only costs comparisons of whole
+ * keys.
  *
- * A node is split on the way down to an insert, when it is full. At the right edge of the tree,
- * where keys in order arrive (loads, time series), only the last slot moves, so that nodes stay
- * full behind it. The writer remembers where the last entry went: the next one in order is put
- * behind it without a search.
- */
+ * An insert splits full nodes on its way down. At the right edge of the tree, where ordered keys
+ * arrive (loads, time series), only the last slot moves, so that nodes stay full. The writer
+ * remembers the position of the last insert, so the next key in order needs no search. */
 #include "engine/entry_tree.h"
 
 #include <assert.h>
@@ -46,7 +42,7 @@
 struct slot {
     _Atomic uint64_t prefix; /* of the key, after the bytes that all keys are expected to share */
     union {
-        _Atomic(struct tree_entry *) entry; /* of a leaf */
+        _Atomic(struct tree_entry *) entry; /* used in leaves only */
         _Atomic(struct tree_node *) child;
     };
 };
@@ -55,10 +51,10 @@ struct tree_node {
     _Atomic uint32_t count;
     bool is_leaf;
     struct slot slots[FANOUT];
-    _Atomic(struct tree_entry *) names[]; /* of an inner node: each child's first entry */
+    _Atomic(struct tree_entry *) names[]; /* inner nodes only: each child's first entry */
 };
 
-/* What is sought, taken apart once. */
+/* The target of a search, decoded once. */
 struct probe {
     uint64_t prefix;
     struct varve_slice user_key;
@@ -146,12 +142,12 @@ static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *nod
     return rank;
 }
 
-/* How many of the node's slots stand before the probe. The first one does. */
+/* The number of slots that sort before the probe; at least 1. */
 static inline size_t node_rank(const struct tree_node *node, const struct probe *probe)
 {
     const size_t count = node_count(node);
     size_t rank = 1;
-    for (size_t left = count - 1; left > 0;) { /* without a branch: each would be a guess */
+    for (size_t left = count - 1; left > 0;) { /* branchless, to avoid mispredictions */
         size_t half = (left + 1) / 2;
         rank += node_prefix(node, rank + half - 1) < probe->prefix ? half : 0;
         left -= half;
@@ -161,9 +157,9 @@ static inline size_t node_rank(const struct tree_node *node, const struct probe 
     return rank;
 }
 
-/* The last entry before the probe (the head if none), and the one that stood behind it then: it
- * must not be read from there again, for the writer may have put an entry before the probe in
- * between. */
+/* Returns the last entry before the probe (the head if none), and its successor at that time.
+ * Callers must not load the link again, because the writer may since have inserted another entry
+ * before the probe. */
 static struct tree_entry *find_before(const struct tree_base *base, const struct probe *probe,
                                       const struct tree_entry **ret_behind)
 {
@@ -187,7 +183,8 @@ static size_t node_bytes(bool is_leaf)
     return sizeof(struct tree_node) + (is_leaf ? 0 : FANOUT * sizeof(struct tree_entry *));
 }
 
-/* One that was reserved, or one beside all that is promised. NULL: out of memory. */
+/* Allocates a node from the memory reserved for nodes, or else from unreserved memory. NULL: out of
+ * memory. */
 static struct tree_node *node_new(struct entry_tree *tree, bool is_leaf)
 {
     const size_t bytes = node_bytes(is_leaf);
@@ -202,8 +199,8 @@ static struct tree_node *node_new(struct entry_tree *tree, bool is_leaf)
     return node;
 }
 
-/* Writes a slot that no reader has looked into, or that moves down in the order. `child`: NULL in a
- * leaf. */
+/* Writes a slot. Either no reader has seen it yet, or its new key is smaller than the old one.
+ * `child` is NULL in a leaf. */
 static inline void slot_set(struct tree_node *node, size_t at, uint64_t prefix,
                             struct tree_entry *entry, struct tree_node *child)
 {
@@ -255,7 +252,7 @@ static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_
     return true;
 }
 
-/* A root with room, over the full one if there is memory for that. */
+/* Returns the root. If it is full and memory is available, adds a new root above it first. */
 static struct tree_node *root_with_room(struct entry_tree *tree)
 {
     struct tree_node *root = base_root(tree_base(tree));
@@ -268,11 +265,11 @@ static struct tree_node *root_with_room(struct entry_tree *tree)
     return higher;
 }
 
-/* The leaf for the probe; with room, but where memory was lacking. */
+/* Returns the leaf for the probe. It has a free slot unless a split ran out of memory. */
 static struct tree_node *find_leaf(struct entry_tree *tree, const struct probe *probe)
 {
     struct tree_node *node = root_with_room(tree);
-    bool is_last = true; /* of its level */
+    bool is_last = true; /* the node is the rightmost of its level */
     while (!node->is_leaf) {
         size_t at = node_rank(node, probe) - 1;
         struct tree_node *child = node_child(node, at);
@@ -313,8 +310,8 @@ enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
     return VARVE_OK;
 }
 
-/* Of nodes. One insert can split one of each level, and the first leaf of all is made anew; many
- * inserts split, by halves, one leaf each FANOUT / 2, and few others. */
+/* The memory to reserve for nodes. One insert may split a node on each level and rebuild the first
+ * leaf. Many inserts split one leaf per FANOUT / 2 entries, and a few inner nodes. */
 static size_t reserve_bytes(const struct entry_tree *tree, size_t entries)
 {
     return (tree->levels + 2 + entries / (FANOUT / 2)) * node_bytes(false);
@@ -339,7 +336,7 @@ static struct tree_entry *entry_new(struct arena *arena, const struct probe *pro
     const size_t key_bytes = probe->user_key.size + ENTRY_TAG_BYTES;
     struct tree_entry *entry =
         arena_alloc(arena, offsetof(struct tree_entry, data) + key_bytes + value.size);
-    assert(entry != NULL); /* reserved */
+    assert(entry != NULL); /* the memory was reserved */
     entry->value_bytes = (uint32_t)value.size;
     entry->user_key_bytes = (uint16_t)probe->user_key.size;
     memcpy(entry->data, probe->user_key.data, probe->user_key.size);
@@ -349,7 +346,7 @@ static struct tree_entry *entry_new(struct arena *arena, const struct probe *pro
     return entry;
 }
 
-/* True when the probe's slot is seen to be the one behind the last insert's. */
+/* True if the probe is known to belong in the slot after that of the last insert. */
 static bool follows_last(const struct entry_tree *tree, const struct probe *probe)
 {
     const struct tree_node *leaf = tree->last_leaf;
@@ -362,7 +359,8 @@ static bool follows_last(const struct entry_tree *tree, const struct probe *prob
     return tree_entry_next(last) == NULL && entry_is_before(last, probe);
 }
 
-/* The last entry before the probe, from one that a leaf names on, or from the last one inserted. */
+/* Follows the list to the last entry before the probe, starting at a leaf's entry or at the last
+ * inserted one. */
 static struct tree_entry *skip_gap(const struct entry_tree *tree, struct tree_entry *entry,
                                    const struct probe *probe)
 {
@@ -396,7 +394,8 @@ struct varve_slice entry_tree_expected(const struct entry_tree *tree)
     return key_prefix_expect(tree->common, tree->shortest_bytes);
 }
 
-/* Whether the first leaf's keys are of another kind than was expected, or all have one number. */
+/* True if the keys of the first leaf do not begin with the expected bytes, or all have the same
+ * prefix. */
 static bool is_misled(const struct entry_tree *tree, const struct tree_node *leaf)
 {
     const size_t expected = tree->first.expected.size;
@@ -404,8 +403,8 @@ static bool is_misled(const struct entry_tree *tree, const struct tree_node *lea
            node_prefix(leaf, 1) == node_prefix(leaf, FANOUT - 1);
 }
 
-/* When the first leaf is full and what was expected proves to be of no use, makes another leaf by
- * what its keys have in common. Who still searches the old one finds the same. */
+/* If the first leaf is full and the expected common bytes do not fit its keys, rebuilds the leaf
+ * with the bytes that they do share. Readers of the old leaf still get correct results. */
 static void learn(struct entry_tree *tree)
 {
     const struct tree_node *old = base_root(&tree->first);

@@ -1,8 +1,6 @@
-/*
- * engine/entry_tree.h: entries in internal-key order in memory: a linked list, and over it a B+
+/* engine/entry_tree.h: entries in internal-key order in memory: a linked list, and over it a B+
  * tree (Bayer and McCreight, 1972) to find a place in it. One writer at a time; readers need no
- * lock and may run beside it. Nothing is removed. All memory is of one arena.
- */
+ * lock and may run beside it. Nothing is removed. All memory comes from one arena. */
 #ifndef ENGINE_ENTRY_TREE_H
 #define ENGINE_ENTRY_TREE_H
 
@@ -14,11 +12,11 @@
 #include "format/entry.h"
 #include "os/arena.h"
 
-#define ENTRY_TREE_LINE_BYTES 64u /* of the processor's cache */
+#define ENTRY_TREE_LINE_BYTES 64u /* size of a cache line */
 
 struct tree_node;
 
-/* Immutable once linked, but for the link. The internal key and the value stand behind it. */
+/* Immutable once linked, except for the link. The internal key and the value follow in memory. */
 struct tree_entry {
     _Atomic(struct tree_entry *) next;
     uint32_t value_bytes;
@@ -26,7 +24,8 @@ struct tree_entry {
     uint8_t data[];
 };
 
-/* A tree over the list, and what it expects most user keys to begin with; in the arena. */
+/* The tree's root, and the bytes that most user keys are expected to begin with. Allocated in the
+ * arena. */
 struct tree_base {
     struct varve_slice expected;
     _Atomic(struct tree_node *) root;
@@ -34,42 +33,42 @@ struct tree_base {
 
 struct entry_tree {
     struct arena *arena;
-    struct tree_entry *head; /* no entry: links to the first */
+    struct tree_entry *head; /* a sentinel that links to the first entry */
     struct tree_base first, learned;
-    _Atomic(struct tree_base *) base; /* one of these */
-    /* the writer's own */
-    struct varve_slice common;   /* what all user keys so far begin with; of the first one */
-    size_t shortest_bytes;       /* of user keys */
+    _Atomic(struct tree_base *) base; /* the base in use */
+    /* Only the writer uses the following fields. */
+    struct varve_slice common;   /* common prefix of all user keys; points into the first */
+    size_t shortest_bytes;       /* length of the shortest user key */
     struct tree_node *last_leaf; /* where the last insert put its entry */
     size_t last_at;
     size_t levels;
-    size_t reserved_bytes;   /* of the last reservation: for nodes */
-    struct tree_entry *last; /* inserted */
-    bool has_gaps;           /* entries that no leaf names, for there was no memory */
+    size_t reserved_bytes;   /* the part of the last reservation that is for nodes */
+    struct tree_entry *last; /* the last inserted entry */
+    bool has_gaps;           /* some entries are in no leaf, because memory ran out */
 };
 
-/* The arena is borrowed, and the tree goes with it. `expected`: what most user keys will begin
+/* The arena is borrowed, and freeing it frees the tree. `expected`: what most user keys will begin
  * with, as far as that is known; it only makes comparisons cheaper. Copied. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
                                              struct varve_slice expected);
 
-/* What to expect of the next tree's user keys by those in this one. Writer only. Borrowed. */
+/* Returns `expected` for the next tree, based on the keys in this one. Writer only. Borrowed. */
 struct varve_slice entry_tree_expected(const struct entry_tree *tree);
 
 /* Makes sure that the next `entries` inserts, of `bytes` of user keys and values in all, cannot
  * fail. Only the last reservation counts. Writer only. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t entries,
                                                 size_t bytes);
-/* What that reserves in the arena. Writer only. */
+/* The number of bytes that entry_tree_reserve would reserve in the arena. Writer only. */
 size_t entry_tree_room(const struct entry_tree *tree, size_t entries, size_t bytes);
 
-/* Copies key and value, for which room is reserved; (user key, tag) is new. If keys come in so bad
- * an order that the tree outgrows that room, it asks the arena for more; what it does not get then
- * costs searches time and nothing else. Writer only. */
+/* Copies key and value into reserved memory; (user key, tag) must be new. If the key order causes
+ * more splits than were reserved for, it allocates more. If that fails, searches only get slower.
+ * Writer only. */
 void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uint64_t tag,
                        struct varve_slice value);
 
-/* NULL where there is none. */
+/* These return NULL if there is no such entry. */
 const struct tree_entry *entry_tree_first(const struct entry_tree *tree);
 const struct tree_entry *entry_tree_last(const struct entry_tree *tree);
 /* The first entry >= the internal key. */
@@ -83,8 +82,7 @@ static inline const struct tree_entry *tree_entry_next(const struct tree_entry *
     return atomic_load_explicit(&entry->next, memory_order_acquire);
 }
 
-/* Has an entry's first lines fetched from memory: link, key and the beginning of the value. Takes
- * NULL. */
+/* Prefetches an entry's link, key and the beginning of its value. Accepts NULL. */
 static inline void tree_entry_prefetch(const struct tree_entry *entry)
 {
     __builtin_prefetch(entry);

@@ -12,7 +12,7 @@
 #include "engine/table_cache.h"
 
 #define CHECK_INTERVAL_US ((uint64_t)1000000)
-#define CHECK_TABLES 100u /* at a time */
+#define CHECK_TABLES 100u /* tables per check */
 
 static bool is_lost(enum varve_status status)
 {

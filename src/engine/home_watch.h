@@ -11,14 +11,14 @@ struct core;
 struct manifest;
 struct table_cache;
 
-/* The commit thread's. */
+/* Only the commit thread uses it. */
 struct home_watch {
     struct core *core;
     struct manifest *manifest;
     struct table_cache *tables;
-    size_t next_table; /* to check, counted over all */
+    size_t next_table; /* index of the next table to check, among all tables */
     uint64_t checked_us;
-    unsigned reported; /* of enum store_dir_change */
+    unsigned reported; /* bits of enum store_dir_change that were logged */
 };
 
 /* Call it often; it checks about once a second. Logs once if the directory was moved or LOCK was

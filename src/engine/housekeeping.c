@@ -24,7 +24,7 @@
 /* The interval between searches for idle compactions during a trickle. */
 #define TRICKLE_COMPACTION_US ((uint64_t)10000000)
 
-/* An iterator needs 1 us to pass so many entries. */
+/* An iterator skips about this many entries per microsecond. */
 #define ENTRIES_PER_US 10u
 /* The longest duration that is assumed for a compaction for reads. */
 #define TOOK_US_MAX ((uint64_t)10000000)
@@ -36,8 +36,8 @@
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
 
-/* Measures whether commits are a trickle. If so, they are one until the next measurement, or until
- * they have written more than a trickle may. So the beginning of a load is noticed at once. */
+/* Measures whether the write rate is low (a trickle). The result holds until the next measurement,
+ * or until commits exceed the byte limit of a trickle, so a new load is noticed at once. */
 static void trickle_measure(struct housekeeping *own)
 {
     uint64_t now_us = env_mono_us(own->core->env), passed_us = now_us - own->measured_us;
@@ -98,7 +98,7 @@ static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
     mutex_lock(&wal->lock);
     if (wal->writer.segment_id == segment_id &&
         atomic_load(&own->core->figures.waiting_memtables) == 0)
-        status = wal_rotate_locked(wal); /* which schedules the flush */
+        status = wal_rotate_locked(wal); /* also schedules the flush */
     mutex_unlock(&wal->lock);
     if (status != VARVE_OK)
         log_write(&own->core->log, VARVE_LOG_DEBUG, "the memtable is not flushed yet: %s",
@@ -142,9 +142,9 @@ static void range_compact(struct housekeeping *own, struct varve_slice first, st
                   status_reason(status));
 }
 
-/* Has ranges compacted in which iterators pass much garbage, one after the other. Each begins when
- * reads have lost as much time to garbage as the last one took. So these compactions never cost
- * more than they are worth. True if one is running or still to come. */
+/* Requests compactions, one at a time, of ranges in which iterators skip much garbage. Each begins
+ * when reads have lost as much time to garbage as the last one took. So these compactions never
+ * cost more than they are worth. True if one is running or still to come. */
 static bool compact_for_reads(struct housekeeping *own)
 {
     struct core *core = own->core;

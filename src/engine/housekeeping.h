@@ -16,15 +16,15 @@ struct iterators;
 struct version_set;
 struct write_room;
 
-/* The commit thread's. Times are monotonic. */
+/* Only the commit thread uses it. Times are monotonic. */
 struct housekeeping {
     struct core *core;
     struct home_watch home_watch;
     struct version_set *versions;
     struct iterators *iterators;
     struct write_room *room;
-    uint64_t measured_us, measured_bytes; /* when writes were last measured, and all until then */
-    uint64_t busy_us;                     /* when they last were more than a trickle */
+    uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
+    uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
     uint64_t deletes_segment, deletes_us; /* a memtable with deletions, and since when */
     /* The state for which idle compactions were last requested, and when that was. */
     struct {

@@ -53,7 +53,7 @@ static void snapshot_add(struct version_set *versions, struct varve_snapshot *sn
                   core_store_time_ms(versions->core), snapshot);
 }
 
-/* What only this snapshot held back is garbage now, and planning looks at it again. */
+/* Entries that only this snapshot needed become garbage, so compactions are planned again. */
 static void snapshot_remove(struct version_set *versions, struct varve_snapshot *snapshot)
 {
     struct core *core = versions->core;
@@ -192,7 +192,8 @@ static void source_pause(struct entry_source *base)
     struct state_source *source = (struct state_source *)base;
     struct iterators *iterators = source->iterators;
     mutex_lock(&iterators->mu.lock);
-    /* Under the lock, so that either this thread sees the flag or iterators_reclaim the source. */
+    /* Under the lock, so that either this thread sees the flag or iterators_reclaim sees the
+     * source. */
     const bool outdated = atomic_load(base->outdated);
     if (!outdated) {
         source->before = NULL;
@@ -263,8 +264,8 @@ static void source_found_garbage(struct entry_source *base, struct varve_slice f
         buf_assign(&iterators->mu.garbage_last, last) == VARVE_OK)
         before = atomic_fetch_add(&iterators->garbage, count);
     mutex_unlock(&iterators->mu.lock);
-    /* Loaded last, so that either this thread sees a change of it or the commit thread `garbage`.
-     */
+    /* Loaded last, so that either this thread sees a change of it or the commit thread sees
+     * `garbage`. */
     const uint64_t tolerated = atomic_load(&iterators->garbage_tolerated);
     if (before <= tolerated && before + count > tolerated)
         core->nudge(core);

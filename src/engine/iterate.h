@@ -26,7 +26,7 @@ struct iterators {
         struct buf garbage_first, garbage_last;
     } mu;
     _Atomic uint64_t garbage; /* entries that iterators have passed, see iterators_take_garbage */
-    _Atomic uint64_t garbage_tolerated; /* the commit thread is woken up when there is more */
+    _Atomic uint64_t garbage_tolerated; /* more garbage than this wakes the commit thread */
 };
 /* Borrows all three until deinit. */
 void iterators_init(struct iterators *iterators, struct version_set *versions,
@@ -46,8 +46,9 @@ MUST_CHECK enum varve_status iterators_open(struct iterators *iterators,
 bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,
                             struct buf *ret_last);
 
-/* Frees what paused iterators hold; they acquire it again when they continue. Without `all`, only
- * of those that keep a flushed memtable in memory. Any thread, also under a lock. */
+/* Frees what paused iterators hold; they acquire it again when they continue. Without `all`, it
+ * only affects iterators that keep a flushed memtable in memory. Any thread may call it, even under
+ * a lock. */
 void iterators_reclaim(struct iterators *iterators, bool all);
 
 #endif

@@ -1,7 +1,5 @@
-/*
- * engine/key_index.h: an index of keys with their revisions. A commit group has one of what its
- * earlier members will write (the pending-write index).
- */
+/* engine/key_index.h: an index of keys with their revisions. A commit group uses one to track the
+ * keys that its earlier members will write (the pending-write index). */
 #ifndef ENGINE_KEY_INDEX_H
 #define ENGINE_KEY_INDEX_H
 

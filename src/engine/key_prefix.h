@@ -44,7 +44,8 @@ static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve
 }
 
 /* Chooses `common` for keys that begin with the same bytes: shortened so that the shortest key
- * still fills a whole number. That decides as much and fits more keys. */
+ * still fills a whole number. The shorter `common` distinguishes keys equally well and matches more
+ * of them. */
 static inline struct varve_slice key_prefix_expect(struct varve_slice common, size_t shortest_bytes)
 {
     size_t most = shortest_bytes > KEY_PREFIX_BYTES ? shortest_bytes - KEY_PREFIX_BYTES : 0;

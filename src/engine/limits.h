@@ -20,20 +20,21 @@ void limits_fit_memtables(struct varve_options *options, size_t shared_bytes);
  * tables and write queue. */
 size_t limits_memory_bytes(const struct varve_options *options);
 
-/* Batches in the write queue. */
+/* The memory limit for batches in the write queue. */
 size_t limits_queue_bytes(const struct varve_options *options);
 
 /* The size of a memtable's chunks. */
 size_t limits_chunk_bytes(const struct varve_options *options);
 
-/* Free chunks that are kept for the next memtables: as many as all memtables use, as far as that
- * leaves the block cache its budget beside a full memtable, but at least enough for one memtable.
- * `unused`: the memory budget before anything is charged to it. */
+/* The limit for free chunks that are kept for reuse. It is the size of all memtables, reduced so
+ * that the block cache and one full memtable still fit the budget, but at least the size of one
+ * memtable. `unused`: the memory budget before anything is charged to it. */
 size_t limits_resting_bytes(const struct varve_options *options,
                             const struct memory_budget *unused);
 
-/* Cached blocks, and index and filter of open tables, together: the cache's budget plus 64 MiB, or
- * what a configured memory budget leaves of these beside all memtables and a full queue. */
+/* The limit for cached blocks plus the indexes and filters of open tables: the cache's budget plus
+ * 64 MiB. It is lower if a configured memory budget would not also hold all memtables and a full
+ * queue. */
 size_t limits_cache_bytes(const struct varve_options *options, const struct memory_budget *unused);
 
 #endif

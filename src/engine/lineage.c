@@ -25,7 +25,8 @@ uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random)
     uint64_t leap = left_after(last_sequence) / CRASH_LEAP_FRACTION;
     if (leap > CRASH_LEAP)
         leap = CRASH_LEAP;
-    /* Up to twice as far, because the files may be a copy of a store that is still in use. */
+    /* Skip a random distance, up to twice the minimum, because the files may be a copy of a store
+     * that is still in use. */
     return last_sequence + leap + (leap > 0 ? random % leap : 0);
 }
 

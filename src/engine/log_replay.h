@@ -17,7 +17,7 @@ typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame 
 struct log_damage {
     const struct varve_error *what; /* describes it */
     uint64_t segment_id, offset, end_offset;
-    /* Sequences from the first to before the next one are missing. 0: unknown, or none follows. */
+    /* Sequences in [first_sequence, next_sequence) are missing. 0: unknown, or none follows. */
     uint64_t first_sequence, next_sequence;
 };
 /* VARVE_OK: the replay continues with the next valid frame. Else it ends with that status. */

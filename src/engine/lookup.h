@@ -37,11 +37,11 @@ struct lookup {
     uint64_t hash;
     struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned, newest first */
     size_t gathered_count;
-    bool must_not_wait; /* for the disk */
+    bool must_not_wait; /* never block on the disk */
     /* Runs searched, those with a filter, those that the filter excluded, blocks read, and false
      * positives of filters. */
     unsigned runs, filters, filtered_out, blocks, false_positives;
-    /* found */
+    /* The entry that was found. */
     uint64_t tag;
     struct varve_slice value;
     uint64_t expires_at;

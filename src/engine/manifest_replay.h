@@ -18,7 +18,7 @@ struct manifest_replay {
     struct replay_step *steps;
     size_t step_count, step_capacity;
 };
-void manifest_replay_deinit(struct manifest_replay *replay); /* takes a zeroed one */
+void manifest_replay_deinit(struct manifest_replay *replay); /* accepts a zeroed struct */
 
 /* Applies the edit except for its table changes, which are copied. `replay` is a struct
  * manifest_replay, so that manifest_read can call this. VARVE_NO_MEMORY. */

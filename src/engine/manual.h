@@ -14,7 +14,8 @@
 
 /* Flushes the active memtable; with `wait`, returns when that is done. Errors as of varve_flush. */
 MUST_CHECK enum varve_status manual_flush(struct write_room *room, bool wait);
-/* The two halves. *ret_segment_id is the last segment whose content has to be flushed. */
+/* The two steps of manual_flush. *ret_segment_id is the last segment whose content has to be
+ * flushed. */
 MUST_CHECK enum varve_status manual_flush_begin(struct write_room *room, uint64_t *ret_segment_id);
 MUST_CHECK enum varve_status manual_flush_wait(struct write_room *room, uint64_t segment_id);
 

@@ -29,7 +29,8 @@
 #define FILTER_WORD_BITS_LOG2 6u
 /* A smaller memtable is searched quickly without its filter, whose pages it then does not touch. */
 #define FILTER_ENTRIES_MIN 1000u
-/* With shared memory, the entries also have to take this multiple of the filter's size. */
+/* With shared memory, a memtable only gets its filter once the entries take this multiple of the
+ * filter's size. */
 #define FILTER_SHARED_MULTIPLE 4u
 
 struct memtable_pool {
@@ -62,7 +63,7 @@ struct memtable {
     struct entry_tree tree; /* also read by others, like the filter */
     _Atomic uint64_t *filter;
     atomic_bool has_filter;  /* it contains all keys */
-    _Atomic bool is_flushed; /* read by iterators at each move, so apart from the counters */
+    _Atomic bool is_flushed; /* iterators poll it, so it is kept away from the counters */
 };
 
 struct memtable_iterator {
@@ -224,7 +225,7 @@ static enum varve_status filter_init(struct memtable *memtable, size_t words)
     if (status != VARVE_OK)
         return status;
     memtable->filter = arena_alloc(&memtable->arena, bytes);
-    assert(memtable->filter != NULL); /* reserved */
+    assert(memtable->filter != NULL); /* the memory was reserved */
     memtable->filter_bytes = bytes;
     return VARVE_OK;
 }

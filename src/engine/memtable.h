@@ -51,7 +51,7 @@ void memtable_unref(struct memtable *memtable); /* NULL is allowed */
 
 /* All its entries are in tables that readers can find. Not for the active memtable. */
 void memtable_set_flushed(struct memtable *memtable);
-/* The flag that this sets; valid as long as the memtable. */
+/* Returns the flag that memtable_set_flushed sets; valid as long as the memtable. */
 const _Atomic bool *memtable_is_flushed(const struct memtable *memtable);
 
 /* Reserves memory so that memtable_add cannot fail for `entries` more entries with `bytes` of keys
@@ -77,10 +77,10 @@ MUST_CHECK enum varve_status memtable_get(struct memtable *memtable, struct varv
 MUST_CHECK enum varve_status memtable_iterator_new(struct memtable *memtable,
                                                    struct entry_iterator **ret_iterator);
 
-/* Any thread. */
+/* Any thread may call these. */
 size_t memtable_bytes(const struct memtable *memtable); /* used by entries, without free chunks */
 size_t memtable_entries(const struct memtable *memtable);
-size_t memtable_deletes(const struct memtable *memtable); /* of these entries, deletions */
+size_t memtable_deletes(const struct memtable *memtable); /* number of tombstones */
 uint64_t memtable_segment_id(const struct memtable *memtable);
 /* Both are 0 while it is empty. */
 void memtable_sequences(const struct memtable *memtable, uint64_t *ret_first, uint64_t *ret_last);

@@ -28,7 +28,7 @@ struct merge_output {
     uint64_t file_id;
     enum compression compression;
     size_t next_boundary; /* the first boundary at or above the last key */
-    /* Of the open table: the number of entries that a newer one of their key hides, and the range
+    /* How many entries of the open table are hidden by a newer entry of the same key, and the range
      * of the newer ones' sequences. */
     uint64_t superseded_count, superseded_min, superseded_max;
 };
@@ -258,7 +258,7 @@ static enum varve_status merge_step(struct merge_output *output, struct merge_ke
     return status;
 }
 
-/* Checks this only from time to time. */
+/* Calls `cancelled` only from time to time. */
 static bool merge_is_cancelled(const struct merge_job *job, size_t *passed, size_t *passed_bytes)
 {
     *passed_bytes += job->input->key.size + job->input->value.size;

@@ -23,7 +23,7 @@
 /* The position of a child, next to those of the others. */
 struct merge_head {
     uint64_t prefix;
-    struct varve_slice key; /* internal */
+    struct varve_slice key; /* an internal key */
     bool valid;
 };
 
@@ -31,7 +31,7 @@ struct merge_iterator {
     struct entry_iterator base;
     size_t count;
     bool backward;
-    struct entry_iterator **children; /* behind the heads, like `tree` */
+    struct entry_iterator **children; /* allocated after the heads, like `tree` */
     size_t *tree;
     struct merge_head heads[];
 };

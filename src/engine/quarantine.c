@@ -92,7 +92,7 @@ struct split_iterator {
     const struct quarantine *quarantine;
     const struct compaction_source *source;
     struct entry_iterator *child;
-    bool stays; /* which entries are returned */
+    bool stays; /* true: returns the entries that stay; false: the others */
 };
 
 /* True if the child's current entry may be older than an entry of the same key in a table that its

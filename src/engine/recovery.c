@@ -26,7 +26,7 @@ struct recovery {
     uint64_t manifest_id; /* 0: a new store */
     uint64_t torn_offset; /* of the manifest's torn record; UINT64_MAX: none */
     bool was_clean;
-    bool is_copy;              /* of another store, which may still be used */
+    bool is_copy;              /* copied from another store, which may still be in use */
     struct manifest_edit edit; /* adds the tables with the log's entries, and the new segment */
     uint64_t first_segment, last_segment; /* to be replayed; last_segment 0: none */
     uint64_t last_sequence;               /* of the manifest and the replayed log */
@@ -208,7 +208,7 @@ static enum varve_status segments_replay(struct recovery *recovery, struct recov
         next = id + 1;
         status = recovery_replay_segment(replay, id);
     }
-    /* What was readable for the report must not be left out now. */
+    /* Replay must find the same frames as the pass that wrote the loss report. */
     if (status == VARVE_OK && recovery_may_lose(recovery->wal->core) &&
         recovery->manifest_id != 0 && replay->log.frames != recovery->loss.frames)
         status = error_set(recovery->error, VARVE_IO, recovery->wal->core->dir, STATUS_NO_OFFSET,
@@ -258,7 +258,7 @@ static enum varve_status lineage_begin(struct recovery *recovery)
     /* Backups of versions without a history are not marked as copies. */
     recovery->is_copy =
         recovery->is_copy || state->copy || (state->history == 0 && recovery->was_clean);
-    /* Neither is a store comparable with what it was before it lost data. */
+    /* A store that has lost data also gets a new history, like a copy. */
     recovery->is_copy =
         recovery->is_copy || (recovery->loss.count > 0 && wal->core->options.accept_data_loss);
     if (state->history == 0 || recovery->is_copy)

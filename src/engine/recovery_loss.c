@@ -109,7 +109,8 @@ static enum varve_status batch_account(void *context, const struct wal_frame *fr
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* A name for each manifest, so that repeated opens replace their report, and no older one. */
+/* The report is named after the manifest, so repeated opens overwrite their own report but not
+ * older ones. */
 static enum varve_status report_write(struct recovery_loss *loss, uint64_t manifest_id)
 {
     char dir[FILENAME_BYTES_MAX];

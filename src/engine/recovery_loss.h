@@ -11,7 +11,7 @@
 struct recovery_loss {
     struct core *core;
     uint64_t count;  /* damaged places of the log; 0: nothing is lost */
-    uint64_t frames; /* of the log that are left */
+    uint64_t frames; /* number of log frames that survive */
     struct log_replay log;
     struct buf report;
     char report_path[FILENAME_BYTES_MAX]; /* empty: it could not be written */

@@ -32,7 +32,7 @@ enum commit_verdict {
     COMMIT_ACCEPTED,
     COMMIT_CONFLICT, /* a condition does not hold: not in the frame */
     COMMIT_REFUSED,  /* its conditions could not be validated, see the request's status */
-    COMMIT_AGAIN,    /* its keys were read too long ago: they are read, and it is queued, again */
+    COMMIT_AGAIN,    /* its conditions were read too long ago: reread and requeue it */
 };
 
 enum request_place {

@@ -26,8 +26,7 @@
 
 #define CHUNK_BYTES ((size_t)64 << 10)
 #define RESTORE_RETRY_US ((uint64_t)500000)
-/* After this time jobs of a kind may use the reserve again, if it was not enough for the last one.
- */
+/* If a job failed even with the reserve, jobs of its kind must wait this long to use it again. */
 #define JOB_RETRY_US ((uint64_t)10000000)
 
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares)

@@ -27,7 +27,7 @@ struct reserve {
     } mu;
     _Atomic uint64_t bytes;     /* its current size */
     _Atomic bool released;      /* it was released, or is missing on a full disk */
-    _Atomic uint64_t log_bytes; /* then a memtable is flushed when its log has this size */
+    _Atomic uint64_t log_bytes; /* while released: log size at which a memtable is flushed */
 };
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares);
 void reserve_deinit(struct reserve *reserve);

@@ -36,8 +36,8 @@ void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left *
  * entries that expired before it. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
-/* True if compactions can now drop what it held back: it was the oldest, and there are newer
- * commits than those it saw that no other snapshot holds back. */
+/* True if compactions can now drop more: the snapshot was the oldest, and removing it advances the
+ * GC horizon. */
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot);
 
@@ -47,8 +47,8 @@ bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visib
 struct snapshots_keep {
     uint64_t sequence;
     uint64_t time_ms;
-    /* What readers above the horizon may see: later snapshots see `visible` or more, existing ones
-     * their own sequences. The oldest of these are listed, growing; all others are somewhere up to
+    /* The sequences that readers above the horizon may use. Future snapshots use `visible` or
+     * higher. The oldest existing snapshots are listed in ascending order; the others are at most
      * `newest`. */
     uint64_t visible, newest;
     size_t count;

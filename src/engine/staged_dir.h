@@ -9,13 +9,13 @@
 #include "format/filename.h"
 #include "os/env.h"
 
-/* An empty file in each incomplete directory, from when it is locked until it is renamed. It tells
- * them from a store that somebody named NAME.partial. */
+/* An empty file in each incomplete directory, from when it is locked until it is renamed. It
+ * distinguishes such a directory from a store that somebody named NAME.partial. */
 #define STAGED_DIR_MARK "STAGED"
 
 struct staged_dir {
     struct env *outer; /* for the parent directory, where it is renamed */
-    struct env *env;   /* in which `partial` is this directory, and no links are followed */
+    struct env *env;   /* resolves `partial` to this directory, and follows no links */
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX];    /* its final name */
     char partial[FILENAME_BYTES_MAX]; /* its name until then */

@@ -46,7 +46,8 @@ enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause caus
     return background_failure(stall->background, cause == VARVE_STALL_BY_LEVEL0);
 }
 
-/* Only the first of many refusals is logged. What has a cause of its own was logged with that. */
+/* Only the first of many refusals is logged. A refusal with a known cause was already logged
+ * together with that cause. */
 static void refusal_log(struct stall *stall, enum varve_status status, uint64_t now_us)
 {
     uint64_t last_us = atomic_load_explicit(&stall->refused_us, memory_order_relaxed);

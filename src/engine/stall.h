@@ -24,7 +24,7 @@ struct stall {
     _Atomic int stop_cause;         /* why the commit leader waits now, or VARVE_STALL_BY_NOTHING */
     _Atomic bool must_rotate;       /* the last group that stalled needed a new memtable */
     _Atomic uint64_t busy_since_us; /* start of the commit group in progress; 0: there is none */
-    _Atomic uint64_t queued_since_us; /* a write has been queued for as long, at least; 0: none */
+    _Atomic uint64_t queued_since_us; /* a write has been queued at least since then; 0: none */
     _Atomic int refusal;              /* enum varve_status of the last group, if it was refused */
     _Atomic uint64_t refused_us;      /* when that was */
     struct {
@@ -48,7 +48,7 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);
 /* The same for a rotation without a write, which does not wait for level 0. */
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate);
-/* The failure because of which waiting would not help, so that the write is refused; or OK. */
+/* Returns the failure that makes waiting pointless, with which the write is refused; or OK. */
 enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
 
 /* Records the result of a commit group. */

@@ -10,8 +10,8 @@
 
 /* Zeroed: closed. Must not be moved in memory while it is open. */
 struct store_dir {
-    struct env *outer; /* in which `path` may come to name another directory */
-    struct env *env;   /* in which `path` is always this directory */
+    struct env *outer; /* here `path` may name another directory after a rename */
+    struct env *env;   /* here `path` always names this directory */
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX]; /* as given, without trailing slashes */
 };

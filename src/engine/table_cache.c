@@ -33,7 +33,7 @@
 #define BUCKET_COUNT 256u /* per shard; 4,000 open tables fill about one each */
 
 #define CLOSE_POLL_US 100u
-#define CLOSED_MOST 64u /* by one call that opens or releases a table */
+#define CLOSED_MOST 64u /* maximum tables closed by one acquire or release */
 
 /* These stay open regardless of their memory. With fewer, each read would have to open the table
  * that the previous one has closed. */
@@ -42,7 +42,7 @@
 /* A partitioned table reserves this fraction of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
-/* Making a table resident again reads at most this much for each use that it has had. */
+/* A partitioned table becomes resident again only after one use per this many bytes to be read. */
 #define PROMOTION_BYTES_PER_USE 1024u
 
 struct table_handle {
@@ -69,13 +69,13 @@ struct table_shard {
 struct table_cache {
     struct process_fd_cache fd_cache;
     struct table_cache *host; /* itself, unless it is a guest */
-    uint64_t guest_id;        /* from 1 */
-    _Atomic uint64_t last_id; /* that a host has assigned */
+    uint64_t guest_id;        /* starts at 1 */
+    _Atomic uint64_t last_id; /* the last id that this host has assigned */
     struct env *env;
     char *dir;
     size_t open_max;
     struct block_cache *blocks;
-    struct table_watcher *watcher; /* NULL: none */
+    struct table_watcher *watcher; /* NULL: no watcher */
     _Atomic size_t open_count, can_shrink_count;
     _Atomic size_t hand;         /* the shard in which a table is closed next */
     _Atomic uint64_t suspect;    /* file id of a table that may be damaged, or 0 */
@@ -439,7 +439,7 @@ static void promote_if_due(struct table_cache *cache, struct table_handle *handl
     if (uses % (bytes / PROMOTION_BYTES_PER_USE) != 0)
         return;
     if (bytes > resident_room(cache)) {
-        close_some(cache->host, true); /* those that were pinned when the last one was opened */
+        close_some(cache->host, true); /* tables that were pinned during the last open */
         return;
     }
     const uint64_t hash = hash_mix(handle->file_id);
@@ -448,7 +448,8 @@ static void promote_if_due(struct table_cache *cache, struct table_handle *handl
     const bool is_cached = *find_locked(shard, hash, cache, handle->file_id) == handle;
     if (is_cached) {
         remove_locked(shard, handle);
-        atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel); /* not the last */
+        /* Not the last reference. */
+        atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel);
     }
     mutex_unlock(&shard->lock);
 }
@@ -458,7 +459,7 @@ void table_cache_release(struct table_cache *cache, struct table_handle *handle)
     if (handle->if_resident.max != 0)
         promote_if_due(cache, handle);
     handle_unref(cache, handle);
-    if (are_too_many(cache->host)) /* because of this pin */
+    if (are_too_many(cache->host)) /* this pin kept the table open */
         close_some(cache->host, false);
 }
 

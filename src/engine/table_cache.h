@@ -50,8 +50,8 @@ void table_cache_trim(struct table_cache *cache, size_t more_bytes);
  * evicted as usual.) Table ids are never reused. */
 void table_cache_drop(struct table_cache *cache, uint64_t file_id);
 
-/* Is told when a read finds damage in a table. Called on the reading thread, whatever locks it has.
- * Set before there are readers; borrowed. */
+/* Notified when a read finds damage in a table. Called on the reading thread, whatever locks it
+ * has. Set before there are readers; borrowed. */
 struct table_watcher {
     void (*suspected)(struct table_watcher *watcher);
 };
@@ -66,7 +66,7 @@ uint64_t table_cache_suspected(struct table_cache *cache, bool take);
 
 size_t table_cache_open_count(struct table_cache *cache);
 
-/* What blocks of its tables are fetched with: the block cache's fetcher. */
+/* Returns the block cache's fetcher, through which these tables read their blocks. */
 struct block_fetcher *table_cache_fetcher(struct table_cache *cache);
 
 /* Iterates over the tables of a run, opens each when it is reached, and keeps one pinned. `run` and

@@ -91,7 +91,7 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
         return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
                          "the block behind entry %llu of the table: %s",
                          (unsigned long long)pass->entries, varve_status_text(it->status));
-    bool counted = pass->meta->entry_count != 0; /* not of a table in quarantine */
+    bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||
                     pass->expiring != pass->meta->expiring_count))

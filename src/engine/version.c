@@ -139,7 +139,7 @@ void version_unref(struct version *version)
     free(version);
 }
 
-/* How two tables stand to each other in a list; 0 if they cannot both be in it. */
+/* Compares two tables for a sorted list; returns 0 if they cannot both be in it. */
 typedef int (*table_order_fn)(const struct table *a, const struct table *b);
 
 static int order_by_id(const struct table *a, const struct table *b)
@@ -174,7 +174,7 @@ static int compare_places(const void *a, const void *b)
     return entry_key_compare(buf_slice(&meta_a->smallest), buf_slice(&meta_b->smallest));
 }
 
-/* The place of the first table of `list` that does not stand before `table`. */
+/* The index of the first table of `list` that does not sort before `table`. */
 static size_t list_place(const struct table_list *list, const struct table *table,
                          table_order_fn order)
 {
@@ -232,7 +232,7 @@ static bool lists_merge(struct table_list *merged, const struct table_list *base
 
 /* What an edit changes, both lists in the same order. */
 struct changes {
-    struct table_list removed; /* the base's */
+    struct table_list removed; /* tables of the base version */
     struct table_list added;   /* referenced */
 };
 
@@ -277,7 +277,7 @@ static enum varve_status changes_add(struct changes *changes, const struct versi
     enum varve_status status = table_new(meta, owner, &table);
     if (status != VARVE_OK)
         return status;
-    table->before = version_find(base, meta->file_id); /* moved, else the edit is refused */
+    table->before = version_find(base, meta->file_id); /* set if the table is being moved */
     if (table->before != NULL)
         table_ref(table->before);
     changes->added.tables[changes->added.count++] = table;

@@ -63,7 +63,7 @@ struct run_totals {
     uint64_t expiring;     /* entries with an expiry */
     uint64_t garbage;      /* entries that can be dropped at some time: tombstones, superseded ones,
                             * and those with an expiry */
-    size_t quarantined;    /* tables */
+    size_t quarantined;    /* number of tables in quarantine */
     unsigned compressions; /* a bit for each enum compression of a readable table */
 };
 
@@ -77,7 +77,7 @@ struct run {
 /* Describes tables that the caller keeps. */
 struct run run_of(uint64_t id, struct table **tables, size_t count);
 
-/* Borrowed. */
+/* A list that does not own its tables. */
 struct table_list {
     struct table **tables;
     size_t count;

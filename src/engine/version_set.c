@@ -128,7 +128,7 @@ static struct read_state *publish_locked(struct version_set *versions,
     read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
     struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
     if (version != NULL)
-        log_figures_update(versions); /* who sees there that a flush is done finds its table */
+        log_figures_update(versions); /* last, so that a flush shown as done has a visible table */
     figures_update(versions, read_state);
     return before;
 }

@@ -15,13 +15,13 @@
 #define ZERO_STEP_BYTES_MAX ((uint64_t)1 << 20)
 #define ZERO_STEP_FREE_FRACTION 16u
 
-/* A segment is long when it has more than the writes of this time, this fraction of the tables, and
- * this size. See "Size of the log" in DESIGN.md. */
+/* A segment counts as long when it exceeds all three limits below: an age, a fraction of the
+ * tables' size, and a minimum size. See "Size of the log" in DESIGN.md. */
 #define LONG_US ((uint64_t)4000000)
 #define LONG_TABLES_FRACTION 4u
 #define LONG_BYTES_MIN ((uint64_t)4 << 20)
 
-/* Segments that were active for longer are only recycled at this rate and above. */
+/* Segments that were active for more than LONG_US are only recycled at this write rate or above. */
 #define RECYCLE_BYTES_PER_US 4u
 
 void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,

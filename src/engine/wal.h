@@ -93,7 +93,7 @@ void wal_maintain(struct wal_set *wal);
 
 /* Frees the disk space that is kept for later writes. */
 void wal_trim(struct wal_set *wal);
-/* True if that is more than the next writes would preallocate again. */
+/* True if the log keeps more disk space than the next writes would preallocate again. */
 bool wal_can_trim(const struct wal_set *wal);
 
 /* Recycles or removes obsolete segment `id`; if it is pinned, once its last pin is removed. */

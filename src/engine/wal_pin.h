@@ -19,7 +19,7 @@ struct wal_pin {
 
 struct wal_pins {
     struct {
-        struct mutex lock; /* a leaf */
+        struct mutex lock; /* a leaf lock */
         struct wal_pin *first;
         uint64_t retired_end; /* the last segment that was retired while pinned, plus 1 */
     } mu;

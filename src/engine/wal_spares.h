@@ -19,7 +19,7 @@ struct core;
 struct wal_spares {
     struct core *core;
     struct {
-        struct mutex lock; /* a leaf */
+        struct mutex lock; /* a leaf lock */
         uint64_t ids[WAL_SPARES_MAX];
         uint64_t segment_bytes[WAL_SPARES_MAX];
         size_t count;

@@ -27,8 +27,8 @@
  * its segment has this fraction of a full memtable. */
 #define SEGMENT_FRACTION_MIN 16u
 
-/* How often a write on a full disk waits for background jobs in all, and for compactions, which may
- * take long. */
+/* How often a write on a full disk may wait for background jobs: in total, and for compactions,
+ * which may take long. */
 #define FULL_WAITS_MAX 50u
 #define FULL_COMPACTION_WAITS_MAX 5u
 
