@@ -29,7 +29,7 @@ void block_builder_clear(struct block_builder *builder);
  * 4 GiB; VARVE_NO_MEMORY. After a failure the builder can only be cleared. */
 MUST_CHECK enum varve_status block_builder_add(struct block_builder *builder,
                                                struct varve_slice key, struct varve_slice value);
-size_t block_builder_bytes(const struct block_builder *builder); /* as finished */
+size_t block_builder_bytes(const struct block_builder *builder); /* size once finished */
 /* Needs at least one entry. The block is valid until the builder changes; clear the builder before
  * the next block. */
 MUST_CHECK enum varve_status block_builder_finish(struct block_builder *builder,
