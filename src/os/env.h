@@ -90,7 +90,8 @@ struct env_ops {
     enum varve_status (*make_dir)(struct env *env, const char *path);   /* VARVE_EXISTS */
     enum varve_status (*remove_dir)(struct env *env, const char *path); /* must be empty */
     enum varve_status (*sync_dir)(struct env *env, const char *path);
-    enum varve_status (*rename)(struct env *env, const char *from, const char *to); /* replaces */
+    /* Replaces `to`. */
+    enum varve_status (*rename)(struct env *env, const char *from, const char *to);
     enum varve_status (*remove)(struct env *env, const char *path);
     enum varve_status (*link)(struct env *env, const char *from, const char *to);
     enum varve_status (*info)(struct env *env, const char *path, struct env_file_info *ret_info);

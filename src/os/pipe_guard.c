@@ -1,4 +1,5 @@
-/* The signal is sent to the thread that writes: there it is blocked, and taken away if it came. */
+/* SIGPIPE goes to the thread that writes. The guard blocks it in that thread, and consumes it if it
+ * was raised. */
 #include "os/pipe_guard.h"
 
 #include <time.h>

@@ -8,7 +8,7 @@
 #include <signal.h>
 
 struct pipe_guard {
-    sigset_t mask; /* before */
+    sigset_t mask; /* the signal mask to restore */
     int was_pending;
 };
 void pipe_guard_begin(struct pipe_guard *ret_guard);

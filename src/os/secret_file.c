@@ -1,7 +1,5 @@
-/*
- * What is checked is the file that was opened, not its name, so that nobody can exchange it in
- * between. It is opened without blocking, for it might be a pipe.
- */
+/* The checks use the open descriptor, not the path, so that nobody can swap the file in between.
+ * The file is opened without blocking, because it might be a pipe. */
 #include "os/secret_file.h"
 
 #include <errno.h>
@@ -45,7 +43,7 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
     return VARVE_OK;
 }
 
-/* It may grow meanwhile, but not over the limit. */
+/* Enforces the size limit even if the file grows while it is read. */
 static enum varve_status read_all(int fd, const char *path, size_t bytes_max, struct buf *out,
                                   struct varve_error *ret_error)
 {

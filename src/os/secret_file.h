@@ -1,7 +1,5 @@
-/*
- * os/secret_file.h: reads small files that hold keys or tokens, and refuses those that other
- * users have access to where the caller asks for that. It does not know their form. Thread safe.
- */
+/* os/secret_file.h: reads small files that hold keys or tokens, without parsing them. On request it
+ * refuses files that other users can access. Thread safe. */
 #ifndef OS_SECRET_FILE_H
 #define OS_SECRET_FILE_H
 
@@ -15,7 +13,7 @@ enum secret_file_rule {
     SECRET_FILE_ANY,
 };
 
-/* Appends the whole file. VARVE_INVALID where it is no regular file, breaks the rule or is larger
+/* Appends the whole file. VARVE_INVALID if it is not a regular file, breaks the rule or is larger
  * than `bytes_max`, VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY, each with `ret_error`. */
 MUST_CHECK enum varve_status secret_file_read(const char *path, enum secret_file_rule rule,
                                               size_t bytes_max, struct buf *out,

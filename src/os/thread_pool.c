@@ -29,13 +29,13 @@
 #include "os/sync.h"
 
 #define THREAD_NAME_BYTES 16 /* the kernel's limit, with the NUL */
-#define WORKER_IDLE_MS 5000u /* then a worker that was started on demand ends */
+#define WORKER_IDLE_MS 5000u /* an on-demand worker exits after this idle time */
 
 struct job_queue {
     struct thread_job *first;
     struct thread_job **end;
     struct cond wake;
-    size_t count, waiting; /* jobs; workers without one */
+    size_t count, waiting; /* queued jobs; idle workers */
 };
 
 struct worker {
@@ -254,8 +254,8 @@ static enum varve_status worker_start_locked(struct worker *worker)
     return VARVE_OK;
 }
 
-/* Starts a worker if a job has none, and one is allowed. If that fails, the job waits for the next
- * one, or for the first worker of all. */
+/* Starts a worker if a job has none and the limit allows it. If that fails, the job waits for a
+ * later worker, or for the pool's permanent one. */
 static void worker_add_locked(struct thread_pool *pool, enum thread_job_priority priority)
 {
     const struct job_queue *queue = &pool->mu.queues[priority];

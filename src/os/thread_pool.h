@@ -28,16 +28,16 @@ struct thread_job {
     struct thread_job *next;
 };
 
-/* `on_demand`: all threads but one, of high priority, start when there are jobs for them, and end
- * after some seconds without any. If the system has no more threads, that one runs all jobs.
+/* `on_demand`: one high-priority thread is permanent. The others start when there are jobs for
+ * them, and end after some seconds without any. If the system has no more threads, the permanent
+ * one runs all jobs.
  *
  * Without any workers the pool is stepped by hand. Otherwise jobs may only be submitted for
  * priorities that have workers. `name` (up to 15 bytes) names the threads.
  *
  * With a `host`, which must outlive it, the pool is a guest without threads. It uses up to the
  * given numbers of the host's workers at a time, but at most half of them. Guests take turns, job
- * by job.
- */
+ * by job. */
 struct thread_pool_options {
     const char *name;
     size_t high_priority_workers, low_priority_workers;
@@ -57,7 +57,7 @@ void thread_pool_free(struct thread_pool *pool);
 /* Never fails and allocates nothing. */
 void thread_pool_submit(struct thread_pool *pool, struct thread_job *job);
 
-/* How long the high-priority job that has run longest has run; 0: none runs. */
+/* The running time of the oldest high-priority job in progress; 0: there is none. */
 uint64_t thread_pool_busy_ms(struct thread_pool *pool);
 
 /* Runs one queued job on this thread, high priority first. False if there is none. Only for pools
