@@ -116,7 +116,7 @@ enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
         options.timeout_ms =
             NUMBER_OF(cli, timeout) < UINT32_MAX ? (uint32_t)NUMBER_OF(cli, timeout) : UINT32_MAX;
     bool is_server = strstr(options.url, "://") != NULL;
-    bool may_be_host = strchr(options.url, ':') != NULL; /* host:port is not made a directory */
+    bool may_be_host = strchr(options.url, ':') != NULL; /* never create a directory host:port */
     engine.create_if_missing = needs == NEEDS_WRITER && !may_be_host;
     enum varve_status status =
         is_server ? store_open_server(&options, &cli->store, &error)

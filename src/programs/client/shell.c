@@ -198,7 +198,7 @@ static void read_terminal(struct shell *shell)
     const char *home = getenv("HOME"), *line = NULL;
     int size = 0;
     HistEvent event;
-    /* libedit drops what is no character of the locale. Like the output, the input is UTF-8. */
+    /* libedit drops bytes that are invalid in the locale. Like the output, the input is UTF-8. */
     if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
         setlocale(LC_CTYPE, "");
     History *history_lines = history_init();

@@ -26,7 +26,7 @@ struct shared {
 struct directory {
     struct store store;
     struct shared *shared;
-    struct varve_db *db; /* that of `shared` */
+    struct varve_db *db; /* same as shared->db */
     struct varve_batch *batch;
     struct varve_value *pinned; /* values that the last get or batch returned */
     size_t pinned_count;

@@ -104,7 +104,8 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
     if (count == 2 && GIVEN(cli, file))
         return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
     if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
-        return cli_fail(CLI_USAGE, "the value is missing"); /* the input has commands */
+        /* Standard input has the shell's commands. */
+        return cli_fail(CLI_USAGE, "the value is missing");
     if (GIVEN(cli, if_revision) && how.if_revision == 0)
         how.if_absent = true;
     enum cli_exit result = cli_read_key(cli, operands[0], &key);

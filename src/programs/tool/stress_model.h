@@ -33,7 +33,7 @@ struct stress_model {
     atomic_bool stops;        /* asks the workers to end */
     atomic_bool kill_is_near; /* lifts the rate limit, so that the kill hits a busy process */
     _Atomic uint64_t operations, checks;
-    _Atomic uint64_t increments; /* of the counter, acknowledged */
+    _Atomic uint64_t increments; /* acknowledged increments of the counter */
     atomic_bool has_failed;
     char failure[512]; /* set by the thread that set has_failed first */
     struct {
