@@ -185,3 +185,11 @@ void crc32c_use_software(void)
 {
     raw_extend = raw_software;
 }
+
+uint32_t crc32c_trace_back(uint32_t difference, size_t size)
+{
+    for (size_t bit = 0; bit < 8 * size; bit++)
+        difference =
+            difference >> 31 ? (difference ^ POLYNOMIAL_REVERSED) << 1 | 1 : difference << 1;
+    return difference;
+}

@@ -106,6 +106,9 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     enum varve_status status = wal_reader_classify_tail(reader, &tail);
     if (status != VARVE_OK)
         return status;
+    if (reader->unreadable_end > tail.offset)
+        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+                         "sectors of the segment are unreadable");
     if (is_behind_unsealed(replay, reader->segment_id) &&
         tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
@@ -155,8 +158,9 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     replay->has_gap = true;
     if (replay->damaged == NULL)
         return VARVE_CORRUPT;
-    if (reader->file != NULL) { /* the header is valid */
-        damage.end_offset = reader->sealed ? reader->limit : reader->offset;
+    if (reader->file != NULL) {
+        if (damage.offset >= WAL_HEADER_BLOCK_BYTES)
+            damage.end_offset = reader->sealed ? reader->limit : reader->offset;
         status = wal_reader_skip_damage(reader, &damage.next_sequence);
         if (status != VARVE_OK && status != VARVE_END)
             return status;
@@ -180,8 +184,8 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
     replay->segments++;
     enum varve_status status = filename_path(path, replay->dir, FILE_WAL, id);
     if (status == VARVE_OK)
-        status = wal_reader_open(&reader, replay->env, path, id,
-                                 manifest_state_sealed_length(replay->state, id), &what);
+        status = (replay->salvages ? wal_reader_open_damaged : wal_reader_open)(
+            &reader, replay->env, path, id, manifest_state_sealed_length(replay->state, id), &what);
     while (more) {
         if (status == VARVE_OK)
             status = segment_read(replay, &reader, &continues, ret_end, &what);
@@ -203,6 +207,8 @@ static enum varve_status segment_visit(struct log_replay *replay, const struct s
     struct varve_error what = {0};
     bool in_log = id_list_has(&files->scan.segments, id);
     enum varve_status status = store_check_segment(files, replay->state, id, &in_log, &what);
+    if (status == VARVE_IO && replay->salvages) /* reading it reports that */
+        status = VARVE_OK;
     if (status == VARVE_CORRUPT && replay->damaged != NULL) {
         const struct log_damage damage = {.what = &what,
                                           .segment_id = id,

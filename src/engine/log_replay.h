@@ -29,6 +29,7 @@ struct log_replay {
     const struct manifest_state *state;
     log_batch_fn each;     /* NULL: batches are only checked */
     log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
+    bool salvages;         /* reads segments as wal_reader_open_damaged does */
     void *context;
     /* The rest starts zeroed. */
     uint64_t next_sequence; /* of the next frame; 0: unknown */

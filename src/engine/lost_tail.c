@@ -11,13 +11,12 @@ static enum varve_status range_copy(struct env_file *from, uint64_t offset, uint
                                     struct env_file *to)
 {
     uint8_t data[LOST_COPY_BYTES];
-    uint64_t start = offset;
-    enum varve_status status = VARVE_OK;
+    uint64_t start = offset, file_bytes = 0, unreadable_end = 0;
+    enum varve_status status = env_file_size(from, &file_bytes);
+    end = end < file_bytes ? end : file_bytes;
     while (status == VARVE_OK && offset < end) {
         size_t size = end - offset < sizeof data ? (size_t)(end - offset) : sizeof data;
-        status = env_file_read(from, offset, data, size, &size);
-        if (status == VARVE_OK && size == 0)
-            break;
+        status = env_file_salvage(from, offset, data, size, &unreadable_end);
         if (status == VARVE_OK)
             status = env_file_write(to, offset - start, varve_slice_of(data, size));
         offset += size;

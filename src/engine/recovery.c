@@ -134,7 +134,8 @@ static enum varve_status segments_check(struct recovery *recovery)
             continue;
         status = store_check_segment(&recovery->files, state, segments->ids[i], &in_log,
                                      may_lose ? NULL : recovery->error);
-        if (status == VARVE_CORRUPT && may_lose)
+        in_log = in_log || status == VARVE_IO; /* the replay reads what it can of it */
+        if ((status == VARVE_CORRUPT || status == VARVE_IO) && may_lose)
             status = VARVE_OK;
         if (status == VARVE_OK && in_log)
             recovery->last_segment = segments->ids[i];
@@ -404,7 +405,8 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
 {
     struct wal_set *wal = recovery->wal;
     const struct store_scan *scan = &recovery->files.scan;
-    bool aside = recovery->torn_offset != UINT64_MAX;
+    /* Files may also seem to be missing because the manifest has lost whole records. */
+    bool aside = recovery->torn_offset != UINT64_MAX || recovery->loss.report.size > 0;
 
     for (size_t i = 0; i < scan->tables.count; i++)
         if (version_find(state_of(recovery)->version, scan->tables.ids[i]) == NULL) {

@@ -70,13 +70,17 @@ static enum varve_status log_damaged(void *context, const struct log_damage *dam
     struct recovery_loss *loss = context;
     char revisions[80] = "it is unknown which revisions were there";
     unsigned long long first = damage->first_sequence, next = damage->next_sequence;
-    if (first != 0 && next == first + 1)
+    if (first != 0 && next == first)
+        snprintf(revisions, sizeof revisions, "no revision is missing");
+    else if (first != 0 && next == first + 1)
         snprintf(revisions, sizeof revisions, "revision %llu is missing", first);
     else if (first != 0 && next > first)
         snprintf(revisions, sizeof revisions, "revisions %llu to %llu are missing", first,
                  next - 1);
     else if (first != 0)
         snprintf(revisions, sizeof revisions, "revisions from %llu on may be missing", first);
+    else if (next != 0)
+        snprintf(revisions, sizeof revisions, "revisions before %llu may be missing", next);
     if (loss->count++ == 0)
         loss->frames = loss->log.frames;
     if (damage->offset == damage->end_offset)
@@ -138,6 +142,7 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
                                     .state = state,
                                     .each = stops ? batch_account : NULL,
                                     .damaged = log_damaged,
+                                    .salvages = true,
                                     .context = loss};
     enum varve_status status = log_replay_all(&loss->log, files, NULL, ret_error);
     if (loss->count == 0 || !stops)

@@ -118,6 +118,7 @@ void recovery_replay_init(struct recovery_replay *replay, struct wal_set *wal,
                 .state = &wal->versions->manifest.mu.state,
                 .each = batch_replay,
                 .damaged = recovery_may_lose(wal->core) ? log_damaged : NULL,
+                .salvages = recovery_may_lose(wal->core),
                 .context = replay}};
 }
 

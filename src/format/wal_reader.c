@@ -59,11 +59,8 @@ static enum varve_status header_read(struct wal_reader *reader, struct varve_err
     if (size < sizeof block)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, size,
                          "the segment is shorter than its header");
-    status = header_check(reader, block, ret_error);
-    if (status != VARVE_OK)
-        return status;
     reader->salt = fixed64_decode(block + WAL_HEADER_SALT);
-    return VARVE_OK;
+    return header_check(reader, block, ret_error);
 }
 
 static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_length,
@@ -84,9 +81,8 @@ static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_le
     return VARVE_OK;
 }
 
-enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env, const char *path,
-                                  uint64_t segment_id, uint64_t sealed_length,
-                                  struct varve_error *ret_error)
+static enum varve_status file_open(struct wal_reader *reader, struct env *env, const char *path,
+                                   uint64_t segment_id, struct varve_error *ret_error)
 {
     *reader = (struct wal_reader){.segment_id = segment_id, .offset = WAL_HEADER_BLOCK_BYTES};
     if (strlen(path) >= sizeof reader->path)
@@ -99,16 +95,21 @@ enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env, co
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot open the segment: %s",
                          status_reason(status));
     status = env_file_size(reader->file, &reader->file_bytes);
-    if (status != VARVE_OK) {
-        status = error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                           "cannot read the size of the segment: %s", status_reason(status));
-        goto out;
-    }
-    status = header_read(reader, ret_error);
     if (status != VARVE_OK)
-        goto out;
-    status = limit_set(reader, sealed_length, ret_error);
-out:
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "cannot read the size of the segment: %s", status_reason(status));
+    return VARVE_OK;
+}
+
+enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env, const char *path,
+                                  uint64_t segment_id, uint64_t sealed_length,
+                                  struct varve_error *ret_error)
+{
+    enum varve_status status = file_open(reader, env, path, segment_id, ret_error);
+    if (status == VARVE_OK)
+        status = header_read(reader, ret_error);
+    if (status == VARVE_OK)
+        status = limit_set(reader, sealed_length, ret_error);
     if (status != VARVE_OK)
         wal_reader_close(reader);
     return status;
@@ -139,7 +140,12 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
     enum varve_status status = buf_reserve(window, want);
     if (status != VARVE_OK)
         return status;
-    status = env_file_read(reader->file, offset, window->data, want, &window->size);
+    window->size = want;
+    if (reader->salvages)
+        status =
+            env_file_salvage(reader->file, offset, window->data, want, &reader->unreadable_end);
+    else
+        status = env_file_read(reader->file, offset, window->data, want, &window->size);
     if (status != VARVE_OK) {
         buf_clear(window);
         return status;
@@ -160,6 +166,14 @@ struct frame_header {
     uint32_t crc_stored;
     uint32_t crc_so_far; /* over the salt and the header, up to the header's crc */
 };
+
+static uint32_t frame_header_crc(uint64_t salt, const uint8_t *at)
+{
+    uint8_t bytes[sizeof salt];
+    fixed64_encode(bytes, salt);
+    return crc32c_extend(crc32c_extend(0, bytes, sizeof bytes), at + WAL_FRAME_PAYLOAD_BYTES,
+                         WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES);
+}
 
 /* Decodes the header at `at`, WAL_FRAME_HEADER_BYTES long. False when it is not valid. */
 static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *at, uint64_t offset,
@@ -184,11 +198,7 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         frame.synced_offset > offset)
         return false;
 
-    uint8_t salt[8];
-    fixed64_encode(salt, reader->salt);
-    uint32_t crc = crc32c_extend(0, salt, sizeof salt);
-    crc = crc32c_extend(crc, at + WAL_FRAME_PAYLOAD_BYTES,
-                        WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES);
+    uint32_t crc = frame_header_crc(reader->salt, at);
     if (crc != crc32c_unmask(fixed32_decode(at + WAL_FRAME_HEADER_CRC)))
         return false;
     *ret = (struct frame_header){
@@ -205,14 +215,15 @@ static enum varve_status frame_load(struct wal_reader *reader, uint64_t offset, 
                                     struct wal_frame *ret_frame)
 {
     *ret_valid = false;
-    if (reader->limit < offset || reader->limit - offset < WAL_FRAME_HEADER_BYTES)
+    uint64_t limit = reader->limit < reader->file_bytes ? reader->limit : reader->file_bytes;
+    if (limit < offset || limit - offset < WAL_FRAME_HEADER_BYTES)
         return VARVE_OK;
     enum varve_status status = window_load(reader, offset, WAL_FRAME_HEADER_BYTES);
     if (status != VARVE_OK)
         return status;
     struct frame_header header = {0};
     if (!frame_header_decode(reader, window_at(reader, offset), offset, reader->next_sequence,
-                             reader->limit, &header))
+                             limit, &header))
         return VARVE_OK;
     size_t frame_bytes = (size_t)(header.frame.end_offset - offset);
     status = window_load(reader, offset, frame_bytes);
@@ -303,7 +314,7 @@ static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
 /* Checks whether a frame of this segment was begun at the bad offset itself. */
 static enum varve_status bad_place_look(struct wal_reader *reader, struct wal_tail *tail)
 {
-    uint64_t left = reader->file_bytes - tail->offset;
+    uint64_t left = reader->file_bytes > tail->offset ? reader->file_bytes - tail->offset : 0;
     if (left < WAL_FRAME_SEGMENT + sizeof(uint64_t))
         return VARVE_OK;
     size_t size = left < WAL_FRAME_HEADER_BYTES ? (size_t)left : WAL_FRAME_HEADER_BYTES;
@@ -384,6 +395,55 @@ enum varve_status wal_reader_skip_damage(struct wal_reader *reader, uint64_t *re
     reader->offset = found ? at : reader->limit;
     *ret_sequence = header.frame.first_sequence;
     return found ? VARVE_OK : VARVE_END;
+}
+
+/* If no frame matches the salt of a damaged header, computes one that the first frame matches. That
+ * is the only place where no value can be. Any bytes there give some salt, so a second frame has to
+ * confirm it. */
+static enum varve_status salt_recover(struct wal_reader *reader)
+{
+    const size_t covered = sizeof reader->salt + WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES;
+    struct frame_header header = {0};
+    uint64_t at = reader->offset, stored = reader->salt;
+    bool found = false;
+    enum varve_status status = frame_search(reader, &at, 0, &found, &header);
+    at = reader->offset + WAL_FRAME_HEADER_BYTES;
+    if (status != VARVE_OK || found || reader->file_bytes < at)
+        return status;
+    status = window_load(reader, reader->offset, WAL_FRAME_HEADER_BYTES);
+    if (status != VARVE_OK)
+        return status;
+    const uint8_t *first = window_at(reader, reader->offset);
+    if (fixed64_decode(first + WAL_FRAME_SEGMENT) != reader->segment_id)
+        return VARVE_OK;
+    uint32_t crc = crc32c_unmask(fixed32_decode(first + WAL_FRAME_HEADER_CRC));
+    reader->salt = crc32c_trace_back(crc ^ frame_header_crc(0, first), covered);
+    status = frame_search(reader, &at, 0, &found, &header);
+    if (!found)
+        reader->salt = stored;
+    return status;
+}
+
+enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env *env,
+                                          const char *path, uint64_t segment_id,
+                                          uint64_t sealed_length, struct varve_error *ret_error)
+{
+    enum varve_status status = file_open(reader, env, path, segment_id, ret_error);
+    reader->salvages = true;
+    reader->sealed = sealed_length != 0;
+    reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
+    if (status == VARVE_OK && (status = header_read(reader, ret_error)) == VARVE_IO)
+        status = error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
+    /* Zeros in place of the header are no salt: a value may contain frames that match them. */
+    enum varve_status recovered = VARVE_OK;
+    if (status == VARVE_CORRUPT && (reader->salt == 0 || reader->salt == UINT64_MAX))
+        recovered = env_random(env, &reader->salt, sizeof reader->salt);
+    if (status == VARVE_CORRUPT && recovered == VARVE_OK)
+        recovered = salt_recover(reader);
+    status = recovered != VARVE_OK ? recovered : status;
+    if (status != VARVE_OK && status != VARVE_CORRUPT)
+        wal_reader_close(reader);
+    return status;
 }
 
 enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint64_t segment_id,

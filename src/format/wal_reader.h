@@ -32,6 +32,8 @@ struct wal_reader {
     uint64_t frames;
     struct buf window; /* read buffer */
     uint64_t window_offset;
+    bool salvages;           /* unreadable sectors count as zeros */
+    uint64_t unreadable_end; /* of the last one so far; 0: none */
 };
 
 /* Opens the file and checks its header. VARVE_NOT_FOUND (no such file), VARVE_CORRUPT (bad header,
@@ -40,6 +42,13 @@ struct wal_reader {
 MUST_CHECK enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env,
                                              const char *path, uint64_t segment_id,
                                              uint64_t sealed_length, struct varve_error *ret_error);
+/* The same for a segment of which every whole frame is wanted. A missing end and unreadable sectors
+ * are found like damaged frames. After VARVE_CORRUPT, for a bad header, the reader is open all the
+ * same. */
+MUST_CHECK enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env *env,
+                                                     const char *path, uint64_t segment_id,
+                                                     uint64_t sealed_length,
+                                                     struct varve_error *ret_error);
 void wal_reader_close(struct wal_reader *reader);
 
 /* A frame is valid if it has this segment's id, both crcs match with the salt, it ends within the

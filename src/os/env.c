@@ -6,6 +6,7 @@
 
 #include "base/buf.h"
 
+#define SECTOR_BYTES 4096u
 #define TEMPORARY_SUFFIX ".tmp"
 
 enum varve_status env_read_file(struct env *env, const char *path, size_t max_bytes,
@@ -78,4 +79,25 @@ enum varve_status env_replace_file(struct env *env, const char *dir, const char 
     }
     buf_deinit(&name);
     return status;
+}
+
+enum varve_status env_file_salvage(struct env_file *file, uint64_t offset, void *data, size_t size,
+                                   uint64_t *unreadable_end)
+{
+    size_t got = 0;
+    if (size == 0 || (env_file_read(file, offset, data, size, &got) == VARVE_OK && got == size))
+        return VARVE_OK;
+    for (size_t at = 0, piece = 0; at < size; at += piece) {
+        piece = SECTOR_BYTES - (size_t)((offset + at) % SECTOR_BYTES);
+        piece = piece < size - at ? piece : size - at;
+        enum varve_status status = env_file_read(file, offset + at, (char *)data + at, piece, &got);
+        if (status == VARVE_IO) {
+            memset((char *)data + at, 0, piece);
+            if (*unreadable_end < offset + at + piece)
+                *unreadable_end = offset + at + piece;
+        } else if (status != VARVE_OK || got < piece) {
+            return status != VARVE_OK ? status : status_raise(VARVE_IO);
+        }
+    }
+    return VARVE_OK;
 }

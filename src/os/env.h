@@ -279,4 +279,10 @@ MUST_CHECK enum varve_status env_read_file(struct env *env, const char *path, si
 MUST_CHECK enum varve_status env_replace_file(struct env *env, const char *dir, const char *path,
                                               struct varve_slice content);
 
+/* Reads `size` bytes of a file that may have bad sectors. Each 4 KiB that fail with VARVE_IO, also
+ * when they are read alone, become zeros, and *unreadable_end is raised to their end. VARVE_IO if
+ * the file is shorter. */
+MUST_CHECK enum varve_status env_file_salvage(struct env_file *file, uint64_t offset, void *data,
+                                              size_t size, uint64_t *unreadable_end);
+
 #endif

@@ -225,7 +225,7 @@ static void second_write_damage(struct fixture *f, enum damage damage)
             damage == HEADER_DAMAGED ? 9 : frame_find(f, first + 1, 0).offset + 50, 1));
 }
 
-static void expect_rest(struct fixture *f, enum varve_state state)
+static void expect_rest(struct fixture *f, enum damage damage, enum varve_state state)
 {
     struct varve_stats stats = {0};
     struct varve_value value = {0};
@@ -235,7 +235,9 @@ static void expect_rest(struct fixture *f, enum varve_state state)
     ck_assert_int_eq(stats.state, state);
     ck_assert_int_eq(varve_get(f->db, varve_slice_str("a"), NULL, &value), VARVE_OK);
     varve_value_release(&value);
-    rig_expect(f->db, "b", NULL);
+    ck_assert_int_eq(varve_get(f->db, varve_slice_str("b"), NULL, &value),
+                     has_c && damage == HEADER_DAMAGED ? VARVE_OK : VARVE_NOT_FOUND);
+    varve_value_release(&value);
     ck_assert_int_eq(varve_get(f->db, varve_slice_str("c"), NULL, &value),
                      has_c ? VARVE_OK : VARVE_NOT_FOUND);
     varve_value_release(&value);
@@ -264,7 +266,7 @@ START_TEST(damaged_log_can_be_salvaged)
     crash_env_each_file(f.crash, file_account, &before);
     for (int i = 0; i < 2; i++) {
         reopen(&f);
-        expect_rest(&f, VARVE_STATE_READ_ONLY);
+        expect_rest(&f, damage, VARVE_STATE_READ_ONLY);
         ck_assert_int_eq(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_ON, NULL),
                          VARVE_READ_ONLY);
         ck_assert_int_eq(varve_close(f.db), VARVE_READ_ONLY);
@@ -281,7 +283,7 @@ START_TEST(damaged_log_can_be_salvaged)
 
     f.options.accept_data_loss = true;
     reopen(&f);
-    expect_rest(&f, VARVE_STATE_OK);
+    expect_rest(&f, damage, VARVE_STATE_OK);
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL) > 0,
                       damage != SEGMENT_MISSING || _i >= DAMAGES);
     rig_put(f.db, "b", "new", VARVE_SYNC_ON);
