@@ -153,3 +153,46 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
     *ret_size = size;
     return VARVE_OK;
 }
+
+/* A length of 15 in an LZ4 token continues in bytes that are added, up to one below 255. */
+static bool lz4_length_take(struct varve_slice *rest, size_t *length)
+{
+    for (uint8_t more = *length == 15 ? 255 : 0; more == 255; *length += more)
+        if (*length > COMPRESS_BYTES_MAX || !slice_take_byte(rest, &more))
+            return false;
+    return true;
+}
+
+/* Passes over LZ4 sequences that produce exactly `size` bytes. The last one has only literals. */
+static bool lz4_skip(struct varve_slice *rest, size_t size)
+{
+    struct varve_slice taken = {0};
+    uint8_t token = 0;
+    for (size_t made = 0; made < size && slice_take_byte(rest, &token);) {
+        size_t literals = token >> 4, match = token & 15;
+        if (!lz4_length_take(rest, &literals) || !slice_take_bytes(rest, literals, &taken))
+            return false;
+        made += literals;
+        if (made == size)
+            return true;
+        if (!slice_take_bytes(rest, 2, &taken) || !lz4_length_take(rest, &match))
+            return false;
+        size_t distance = taken.data[0] | (size_t)taken.data[1] << 8;
+        if (distance == 0 || distance > made)
+            return false;
+        made += match + 4;
+    }
+    return false;
+}
+
+size_t compressed_bytes(enum compression kind, struct varve_slice bytes)
+{
+    struct varve_slice rest = bytes;
+    uint32_t size = 0;
+    if (!slice_take_fixed32(&rest, &size) || size == 0 || size > COMPRESS_BYTES_MAX)
+        return 0;
+    if (kind == COMPRESSION_LZ4)
+        return lz4_skip(&rest, size) ? bytes.size - rest.size : 0;
+    size_t frame_bytes = ZSTD_findFrameCompressedSize(rest.data, rest.size);
+    return ZSTD_isError(frame_bytes) ? 0 : SIZE_BYTES + frame_bytes;
+}

@@ -33,6 +33,10 @@ MUST_CHECK enum varve_status compress_block(struct compressor *compressor, enum 
 /* The uncompressed size as the block claims it, unverified; 0 for a block that is too short. */
 size_t uncompressed_bytes(struct varve_slice bytes);
 
+/* The size of the compressed block at the front of `bytes`, by its structure alone; 0: there is
+ * none. */
+size_t compressed_bytes(enum compression kind, struct varve_slice bytes);
+
 /* Uncompresses into a new buffer, which the caller frees with buffer_free. Treats all input as
  * untrusted, `kind` included. VARVE_CORRUPT, VARVE_UNSUPPORTED (COMPRESSION_NONE or an unknown
  * kind), VARVE_NO_MEMORY. Thread safe. */

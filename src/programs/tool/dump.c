@@ -13,10 +13,10 @@
 #include "format/filename.h"
 #include "format/manifest_log.h"
 #include "format/sstable_reader.h"
+#include "format/sstable_search.h"
 #include "format/wal_reader.h"
 #include "os/pages.h"
 #include "programs/print_line.h"
-#include "programs/tool/lost_index.h"
 #include "programs/tool/tool.h"
 #include "json/json_writer.h"
 
@@ -220,17 +220,21 @@ static void dump_block(struct dump *dump, struct sstable_reader *reader, struct 
     buffer_free(data);
 }
 
-static void show_found(void *context, uint64_t offset, struct varve_slice block)
+static enum varve_status dump_found(struct dump *dump, uint64_t file_id, struct varve_slice file)
 {
-    if (dump_entries(context, offset, block) != VARVE_OK)
-        show_damage(context, offset, "a block that cannot be decoded");
-}
-
-static void show_lost(void *context, uint64_t offset, uint64_t size)
-{
-    char text[64];
-    snprintf(text, sizeof text, "%llu bytes without a whole block", (unsigned long long)size);
-    show_damage(context, offset, text);
+    struct sstable_search search = {.file_id = file_id, .file = file};
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK) {
+        char text[64];
+        status = sstable_search_next(&search);
+        snprintf(text, sizeof text, "%zu bytes without a whole block", search.gap_bytes);
+        if (search.gap_bytes > 0)
+            show_damage(dump, search.offset - search.gap_bytes, text);
+        if (status == VARVE_OK)
+            status = dump_entries(dump, search.offset, search.block);
+    }
+    sstable_search_deinit(&search);
+    return status == VARVE_END ? VARVE_OK : status;
 }
 
 /* `why` is the error that prevents reading the index. */
@@ -238,7 +242,6 @@ static enum varve_status dump_without_index(struct dump *dump, const struct ssta
                                             const struct varve_error *why,
                                             struct varve_error *ret_error)
 {
-    const struct lost_index_found found = {.block = show_found, .gap = show_lost, .context = dump};
     const char *slash = strrchr(dump->path, '/');
     enum file_kind kind = FILE_TABLE;
     uint64_t file_id = footer->file_id, bytes = 0;
@@ -259,7 +262,7 @@ static enum varve_status dump_without_index(struct dump *dump, const struct ssta
         data.size = footer->file_id != 0 ? footer->filter.offset : bytes;
         show_damage(dump, why->offset != UINT64_MAX ? why->offset : data.size, why->text);
         show_head(dump);
-        lost_index_search(file_id, buf_slice(&data), &found);
+        status = dump_found(dump, file_id, buf_slice(&data));
     }
     buf_deinit(&data);
     return status;

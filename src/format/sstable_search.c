@@ -1,0 +1,137 @@
+/*
+ * After damage a block may begin at any offset. Trying the checksum for each beginning and end
+ * would take quadratic time. But each form of a data block shows where it ends when it is read from
+ * the front, and other bytes fail after a few steps. So few checksums are computed.
+ */
+#include "format/sstable_search.h"
+
+#include "base/crc32c.h"
+#include "format/block.h"
+#include "format/compress.h"
+#include "os/pages.h"
+
+/* No entry begins later in its block, whatever the option block_bytes was. */
+#define ENTRY_OFFSET_MAX ((size_t)1 << 20)
+
+void sstable_search_deinit(struct sstable_search *search)
+{
+    buffer_free(search->unpacked);
+    buf_deinit(&search->last_key);
+}
+
+static bool key_follows(struct varve_slice key, const struct buf *last)
+{
+    return entry_key_is_valid(key) &&
+           (last->size == 0 || entry_key_compare(buf_slice(last), key) < 0);
+}
+
+/* The size of the uncompressed data block at the front of `bytes`; 0: there is none. The first
+ * restart offset, 0, cannot be an entry. The number of restarts is the first number after it that
+ * equals the count of those before it, because entries are longer than one byte. */
+static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
+{
+    struct varve_slice rest = bytes, key = {0}, value = {0};
+    uint64_t key_size = 0, shared = 0, unshared = 0, value_size = 0;
+    uint32_t entries = 0, number = 0;
+    for (; rest.size >= sizeof number && fixed32_decode(rest.data) != 0; entries++) {
+        if (bytes.size - rest.size > ENTRY_OFFSET_MAX || !slice_take_varint(&rest, &shared) ||
+            shared > key_size || !slice_take_varint(&rest, &unshared) ||
+            unshared > ENTRY_KEY_BYTES_MAX || !slice_take_varint(&rest, &value_size) ||
+            value_size > rest.size || !slice_take_bytes(&rest, (size_t)unshared, &key) ||
+            !slice_take_bytes(&rest, (size_t)value_size, &value) ||
+            (entries == 0 && !key_follows(key, last_key)))
+            return 0;
+        key_size = shared + unshared;
+    }
+    for (uint32_t count = 0; count <= entries && slice_take_fixed32(&rest, &number); count++)
+        if (count > 0 && number == count)
+            return bytes.size - rest.size;
+    return 0;
+}
+
+/* VARVE_CORRUPT unless the block is a data block. An index is told by its keys, which do not follow
+ * the last one. After a gap they may; then by its values, the handles of consecutive blocks. */
+static enum varve_status entries_check(struct sstable_search *search)
+{
+    struct block_iterator it = {0};
+    struct block_handle handle = {0};
+    struct buf last = {0};
+    uint64_t next = 0;
+    bool is_index = search->offset > search->end_offset;
+    enum varve_status status = block_iterator_init(&it, search->block);
+    if (status == VARVE_OK)
+        block_iterator_seek_first(&it);
+    for (; status == VARVE_OK && it.base.valid; block_iterator_next(&it)) {
+        is_index = is_index && block_handle_decode(it.base.value, &handle) &&
+                   (last.size == 0 || handle.offset == next);
+        next = handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
+        bool is_valid = key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
+                        (entry_tag_kind(entry_key_tag(it.base.key)) != ENTRY_PUT_EXPIRING ||
+                         it.base.value.size >= ENTRY_EXPIRY_BYTES);
+        status = is_valid ? buf_assign(&last, it.base.key) : VARVE_CORRUPT;
+    }
+    is_index = is_index && next > search->end_offset && next <= search->offset;
+    if (status == VARVE_OK)
+        status = is_index || last.size == 0 ? VARVE_CORRUPT : it.base.status;
+    if (status == VARVE_OK)
+        status = buf_assign(&search->last_key, buf_slice(&last));
+    block_iterator_deinit(&it);
+    buf_deinit(&last);
+    return status;
+}
+
+/* Takes the data block of this form at search->offset. VARVE_CORRUPT: there is none. */
+static enum varve_status block_take(struct sstable_search *search, enum compression kind)
+{
+    struct varve_slice rest =
+        varve_slice_of(search->file.data + search->offset, search->file.size - search->offset);
+    size_t size = kind == COMPRESSION_NONE ? plain_size(rest, &search->last_key)
+                                           : compressed_bytes(kind, rest);
+    if (size == 0 || rest.size - size < SSTABLE_BLOCK_TRAILER_BYTES || rest.data[size] != kind ||
+        crc32c_unmask(fixed32_decode(rest.data + size + 1)) !=
+            sstable_block_crc(search->file_id, search->offset, rest.data, size + 1))
+        return VARVE_CORRUPT;
+    enum varve_status status = VARVE_OK;
+    search->block = varve_slice_of(rest.data, size);
+    if (kind != COMPRESSION_NONE) {
+        buffer_free(search->unpacked);
+        search->unpacked = NULL;
+        status =
+            uncompress_block((uint8_t)kind, search->block, &search->unpacked, &search->block.size);
+        search->block.data = search->unpacked;
+    }
+    if (status == VARVE_OK)
+        status = entries_check(search);
+    if (status == VARVE_OK)
+        search->end_offset = search->offset + size + SSTABLE_BLOCK_TRAILER_BYTES;
+    return status;
+}
+
+/* True if an uncompressed block of any kind begins at `offset`. */
+static bool has_block(const struct sstable_search *search, size_t offset)
+{
+    const uint8_t *data = search->file.data;
+    uint32_t crc = sstable_block_crc(search->file_id, offset, NULL, 0);
+    for (size_t at = offset; at + SSTABLE_BLOCK_TRAILER_BYTES <= search->file.size; at++) {
+        crc = crc32c_extend(crc, data + at, 1);
+        if (data[at] == COMPRESSION_NONE && crc == crc32c_unmask(fixed32_decode(data + at + 1)))
+            return true;
+    }
+    return false;
+}
+
+enum varve_status sstable_search_next(struct sstable_search *search)
+{
+    size_t from = search->end_offset;
+    for (search->offset = from; search->offset < search->file.size; search->offset++) {
+        search->gap_bytes = search->offset - from;
+        for (unsigned kind = COMPRESSION_NONE; kind <= COMPRESSION_ZSTD; kind++) {
+            enum varve_status status = block_take(search, (enum compression)kind);
+            if (status != VARVE_CORRUPT)
+                return status;
+        }
+    }
+    search->is_complete = has_block(search, from);
+    search->gap_bytes = search->is_complete ? 0 : search->offset - from;
+    return VARVE_END;
+}

@@ -1,0 +1,28 @@
+/*
+ * format/sstable_search.h: finds the data blocks of a table without its index and footer. A block's
+ * checksum also covers the table's id and the block's offset, so a match identifies a block
+ * reliably. Treats all input as untrusted. Not thread safe.
+ */
+#ifndef FORMAT_SSTABLE_SEARCH_H
+#define FORMAT_SSTABLE_SEARCH_H
+
+#include "format/sstable.h"
+
+struct sstable_search {
+    uint64_t file_id;
+    struct varve_slice file; /* borrowed: the table's bytes, from the first on */
+    /* The rest starts zeroed. Results are valid until the next call. */
+    size_t offset;            /* of the block that was found; at the end, the size of the file */
+    struct varve_slice block; /* uncompressed; its entries are valid, and follow all earlier ones */
+    size_t gap_bytes;         /* before `offset` that are damaged, and may have had entries */
+    bool is_complete;         /* at the end: a whole block of another kind follows the last one */
+    size_t end_offset;
+    uint8_t *unpacked;
+    struct buf last_key;
+};
+void sstable_search_deinit(struct sstable_search *search);
+
+/* Finds the next data block. VARVE_END, VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status sstable_search_next(struct sstable_search *search);
+
+#endif
