@@ -12,6 +12,7 @@
 
 #include "base/histogram.h"
 #include "engine/compaction_plan.h"
+#include "engine/live_files.h"
 #include "engine/memory_budget.h"
 #include "engine/store_clock.h"
 #include "engine/store_dir.h"
@@ -96,6 +97,7 @@ struct core {
     struct histogram latencies[VARVE_LATENCY_COUNT];
     struct figures figures;
     struct recovery_stats recovery;
+    struct live_files live;
 };
 /* Opens and locks the store's directory; `core` is zeroed. Errors as of store_dir_open. */
 MUST_CHECK enum varve_status core_init(struct core *core, const char *path,

@@ -36,6 +36,7 @@ struct merge_output {
 void merge_remove_table(struct core *core, uint64_t file_id)
 {
     char path[FILENAME_BYTES_MAX];
+    live_files_forget(&core->live, file_id);
     enum varve_status status = filename_path(path, core->dir, FILE_TABLE, file_id);
     if (status == VARVE_OK)
         status = env_remove(core->env, path);
@@ -68,7 +69,8 @@ static enum varve_status output_begin(struct merge_output *output)
     char path[FILENAME_BYTES_MAX];
     struct core *core = output->job->core;
     bool last_level = output->job->level + 1 >= core->options.max_levels;
-    output->file_id = manifest_new_file_id(output->job->manifest);
+    enum varve_status status =
+        live_files_new_table(&core->live, output->job->manifest, &output->file_id);
     output->superseded_count = output->superseded_min = output->superseded_max = 0;
     output->compression = options_compression(last_level ? core->options.compression_bottom
                                                          : core->options.compression);
@@ -82,9 +84,12 @@ static enum varve_status output_begin(struct merge_output *output)
         .time_max_ms = output->job->time_max_ms,
         .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
     };
-    enum varve_status status = filename_path(path, core->dir, FILE_TABLE, output->file_id);
+    if (status == VARVE_OK)
+        status = filename_path(path, core->dir, FILE_TABLE, output->file_id);
     if (status == VARVE_OK)
         status = sstable_writer_new(core->env, path, &options, &output->writer);
+    if (status != VARVE_OK)
+        live_files_forget(&core->live, output->file_id);
     return status;
 }
 

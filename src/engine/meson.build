@@ -15,7 +15,7 @@ engine_sources = files(
   'compaction_rewrite.c', 'compaction_covered.c', 'compaction_style.c', 'compaction_quarantine.c',
   'compaction_pick.c',
   # What all parts share; how tables and the manifest change.
-  'core.c', 'merge.c', 'removal.c', 'version_set.c', 'compactions.c',
+  'live_files.c', 'core.c', 'merge.c', 'removal.c', 'version_set.c', 'compactions.c',
   # When background jobs run; what stalls writes.
   'background.c', 'home_watch.c', 'stall.c',
   # What many stores use together.

@@ -518,6 +518,16 @@ static enum varve_status loss_preview(struct recovery *recovery)
     return status;
 }
 
+/* LIVE may be older than the manifest, or newer, if somebody has put old files back. */
+static void live_renew(struct recovery *recovery)
+{
+    struct wal_set *wal = recovery->wal;
+    recovery->edit.next_file_id = atomic_load(&wal->versions->manifest.next_file_id);
+    live_files_follow(&wal->core->live, state_of(recovery)->version, &recovery->edit);
+    atomic_store(&wal->core->live.due, recovery->files.scan.has_live);
+    version_set_write_live(wal->versions);
+}
+
 static enum varve_status log_recover(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -528,6 +538,7 @@ static enum varve_status log_recover(struct recovery *recovery)
         status = state_commit(recovery);
     if (status == VARVE_OK) {
         uint64_t active = wal->writer.segment_id;
+        live_renew(recovery);
         clean_up(recovery, wal->versions->manifest.mu.writer.manifest_id, active, active);
         return VARVE_OK;
     }

@@ -63,6 +63,10 @@ static enum varve_status scan_name(void *context, const char *name)
     case FILE_RESERVE:
         scan->has_reserve = true;
         return VARVE_OK;
+    case FILE_LIVE:
+    case FILE_LIVE_TEMPORARY:
+        scan->has_live = true;
+        return VARVE_OK;
     case FILE_LOCK:
     case FILE_LOST_DIR:
         break;

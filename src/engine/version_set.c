@@ -158,6 +158,14 @@ enum varve_status version_set_activate(struct version_set *versions, struct memt
     return status;
 }
 
+void version_set_write_live(struct version_set *versions)
+{
+    enum varve_status status = live_files_write(&versions->core->live, &versions->manifest);
+    if (status != VARVE_OK)
+        log_write(&versions->core->log, VARVE_LOG_WARNING,
+                  "cannot write LIVE, which only a repair needs: %s", status_reason(status));
+}
+
 enum varve_status version_set_install(struct version_set *versions, struct manifest_edit *edit,
                                       struct memtable *flushed)
 {
@@ -184,10 +192,13 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         mutex_lock(&versions->read_state.change);
         before = publish_locked(versions, read_state, version, NULL, flushed);
         mutex_unlock(&versions->read_state.change);
+        live_files_follow(&versions->core->live, before->version, edit);
         version = NULL; /* the manifest has taken it over */
         read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
+    if (status == VARVE_OK && edit->removed_count > 0) /* `before` still keeps their files */
+        version_set_write_live(versions);
     read_state_unref(read_state);
     version_unref(version);
     read_state_unref(before);

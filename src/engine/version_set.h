@@ -46,6 +46,9 @@ MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
                                                  struct manifest_edit *edit,
                                                  struct memtable *flushed);
 
+/* Writes LIVE if it is due. A failure is logged, and the next compaction tries again. */
+void version_set_write_live(struct version_set *versions);
+
 /* Publishes a new active memtable. The previous one becomes a waiting one. wal.lock is held.
  * VARVE_NO_MEMORY, VARVE_BUSY (too many are waiting): nothing has changed. */
 MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,

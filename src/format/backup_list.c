@@ -53,6 +53,8 @@ static int kind_rank(enum file_kind kind)
     case FILE_CURRENT_TEMPORARY:
     case FILE_LOST_DIR:
     case FILE_RESERVE:
+    case FILE_LIVE:
+    case FILE_LIVE_TEMPORARY:
         break;
     }
     return 0;

@@ -50,6 +50,12 @@ static void name_make(char ret_name[NAME_BYTES_MAX], enum file_kind kind, uint64
     case FILE_RESERVE:
         snprintf(ret_name, NAME_BYTES_MAX, "RESERVE");
         break;
+    case FILE_LIVE:
+        snprintf(ret_name, NAME_BYTES_MAX, "LIVE");
+        break;
+    case FILE_LIVE_TEMPORARY:
+        snprintf(ret_name, NAME_BYTES_MAX, "LIVE.tmp");
+        break;
     }
 }
 
@@ -91,9 +97,9 @@ static uint64_t first_number(const char *text)
 
 bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id)
 {
-    static const enum file_kind kinds[] = {FILE_CURRENT,  FILE_LOCK,   FILE_MANIFEST,
-                                           FILE_WAL,      FILE_TABLE,  FILE_CURRENT_TEMPORARY,
-                                           FILE_LOST_DIR, FILE_RESERVE};
+    static const enum file_kind kinds[] = {
+        FILE_CURRENT,           FILE_LOCK,     FILE_MANIFEST, FILE_WAL,  FILE_TABLE,
+        FILE_CURRENT_TEMPORARY, FILE_LOST_DIR, FILE_RESERVE,  FILE_LIVE, FILE_LIVE_TEMPORARY};
     uint64_t id = first_number(name);
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         if (kind_has_id(kinds[i]) != (id != 0))

@@ -6,6 +6,7 @@
  *   000002.wal         a WAL segment                   000003.sst   a table
  *   CURRENT.tmp        the next CURRENT, being written
  *   RESERVE            disk space that is released when the disk is full
+ *   LIVE, LIVE.tmp     tells a repair which files are obsolete; the next one
  *
  * Ids are decimal with at least six digits, zero-padded only up to six, from 1 to 2^63 - 1. WAL
  * segments are numbered from 1 without gaps; all other files share one counter.
@@ -27,7 +28,9 @@ enum file_kind {
     FILE_TABLE,
     FILE_CURRENT_TEMPORARY,
     FILE_LOST_DIR,
-    FILE_RESERVE
+    FILE_RESERVE,
+    FILE_LIVE,
+    FILE_LIVE_TEMPORARY
 };
 
 #define FILENAME_BYTES_MAX 4096 /* of a complete path, with its NUL */

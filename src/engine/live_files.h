@@ -1,0 +1,37 @@
+/*
+ * engine/live_files.h: writes the file LIVE, and knows the tables that are being written, which it
+ * has to list too. See "Repair" in DESIGN.md. Thread safe.
+ */
+#ifndef ENGINE_LIVE_FILES_H
+#define ENGINE_LIVE_FILES_H
+
+#include "engine/manifest.h"
+
+struct live_files {
+    atomic_bool due;         /* tombstones were dropped since LIVE was written */
+    uint64_t next_file_id;   /* of the last durable edit; under manifest.lock */
+    struct mutex write_lock; /* held while LIVE is written */
+    struct {
+        struct mutex lock;
+        struct buf pending; /* file ids (fixed64) of tables that an edit may still add */
+    } mu;
+};
+void live_files_init(struct live_files *live);
+void live_files_deinit(struct live_files *live);
+
+/* Returns the id for a new table, which is pending until an edit adds it or live_files_forget is
+ * called. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status live_files_new_table(struct live_files *live,
+                                                  struct manifest *manifest, uint64_t *ret_id);
+void live_files_forget(struct live_files *live, uint64_t file_id); /* any id is allowed */
+
+/* Takes note of a durable edit of the version `before`. manifest.lock is held, unless there is no
+ * other thread yet. */
+void live_files_follow(struct live_files *live, const struct version *before,
+                       const struct manifest_edit *edit);
+
+/* Replaces LIVE if it is due. The caller does not
+ * hold manifest.lock. After a failure it stays due. */
+MUST_CHECK enum varve_status live_files_write(struct live_files *live, struct manifest *manifest);
+
+#endif

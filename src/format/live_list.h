@@ -1,0 +1,26 @@
+/*
+ * format/live_list.h: the content of the file LIVE, which tells a repair without a manifest which
+ * files are obsolete. See FORMAT.md. Not thread safe.
+ */
+#ifndef FORMAT_LIVE_LIST_H
+#define FORMAT_LIVE_LIST_H
+
+#include "base/buf.h"
+
+#define LIVE_LIST_BYTES_MAX ((size_t)64 << 20)
+
+/* A zeroed list declares nothing obsolete. */
+struct live_list {
+    uint64_t next_file_id, first_live_segment, last_sequence;
+    struct varve_slice tables; /* borrowed: file ids, fixed64 each, in any order */
+};
+
+/* Replaces the content of `out`. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status live_list_encode(const struct live_list *list, struct buf *out);
+/* The list borrows from `bytes`. VARVE_CORRUPT leaves it unchanged. */
+MUST_CHECK enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *ret_list);
+
+/* True if the table was obsolete when the list was written. */
+bool live_list_excludes(const struct live_list *list, uint64_t file_id);
+
+#endif
