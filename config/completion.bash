@@ -1,3 +1,12 @@
 # bash completion of options and commands, from what --help says
 complete -F _longopt varved varve-bench
-complete -o default -W "$(varve-tool --help | awk '/^  [a-z]/ { print $1 }')" varve-tool
+_varve_tool() {
+    local words=
+    if [ "$COMP_CWORD" = 1 ]; then
+        words=$(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
+    elif [[ $2 = -* ]]; then
+        words=$(varve-tool --help | grep -F "  ${COMP_WORDS[1]} " | grep -o -e '--[a-z-]*')
+    fi
+    mapfile -t COMPREPLY < <(compgen -W "$words" -- "$2")
+}
+complete -o default -F _varve_tool varve-tool

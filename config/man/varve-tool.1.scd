@@ -2,7 +2,7 @@ varve-tool(1)
 
 # NAME
 
-varve-tool - back up, restore and verify closed stores of varve
+varve-tool - back up, restore, verify and repair closed stores of varve
 
 # DESCRIPTION
 
@@ -21,6 +21,20 @@ itself, by POST /admin/backup.
 
 *--start* _KEY_, *--end* _KEY_
 	Print entries from this key on, and those before that one.
+
+# OPTIONS OF REPAIR
+
+*repair* keeps every whole block of a table and every whole frame of the log, and rebuilds CURRENT
+and the manifest. Without an option it changes the store only if it finds no loss. It deletes
+nothing: the replaced files and its report are moved to lost/ in the store. Without a manifest it
+needs free space for a copy of the data. If it is interrupted, run it again.
+
+*--dry-run*
+	Print what is damaged, and what is lost by file, revisions and keys. Change nothing.
+
+*--accept-data-loss*
+	Repair even if data is lost. Keys in the printed ranges may then be missing, have an older
+	value, or be back after a delete.
 
 # OPTIONS OF STRESS
 

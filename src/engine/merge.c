@@ -99,27 +99,13 @@ static enum varve_status output_end(struct merge_output *output)
     uint64_t file_bytes = 0;
     enum varve_status status = sstable_writer_finish(output->writer, &properties, &file_bytes);
     if (status == VARVE_OK) {
-        const struct manifest_table table = {
-            .level = output->job->level,
-            .run_id = output->job->run_id,
-            .file_id = output->file_id,
-            .file_bytes = file_bytes,
-            .entry_count = properties.entry_count,
-            .tombstone_count = properties.tombstone_count,
-            .expiring_count = properties.expiring_count,
-            .expiry_min_s = properties.expiry_min_s,
-            .expiry_max_s = properties.expiry_max_s,
-            .superseded_count = output->superseded_count,
-            .superseded_min = output->superseded_min,
-            .superseded_max = output->superseded_max,
-            .sequence_min = properties.sequence_min,
-            .sequence_max = properties.sequence_max,
-            .time_min_ms = properties.time_min_ms,
-            .time_max_ms = properties.time_max_ms,
-            .compression = output->compression,
-            .smallest = properties.smallest, /* borrowed: the edit copies them */
-            .largest = properties.largest,
-        };
+        struct manifest_table table = table_describe(&properties, file_bytes);
+        table.level = output->job->level;
+        table.run_id = output->job->run_id;
+        table.superseded_count = output->superseded_count;
+        table.superseded_min = output->superseded_min;
+        table.superseded_max = output->superseded_max;
+        table.compression = output->compression;
         status = manifest_edit_add_table(output->edit, &table);
     }
     sstable_properties_deinit(&properties);

@@ -59,8 +59,7 @@ static enum varve_status damage_advise(struct recovery *recovery, enum varve_sta
         strncat(error->text, advice, sizeof error->text - strlen(error->text) - 1);
     return status;
 }
-#define MANIFEST_ADVICE "; restore a backup"
-#define LOG_ADVICE "; restore a backup, or see what recovery mode salvage can read"
+#define LOG_ADVICE REPAIR_ADVICE ", or what recovery mode salvage can read"
 
 /* Removes what an interrupted creation left, because a new store uses the same names. */
 static enum varve_status new_store_begin(struct recovery *recovery)
@@ -182,12 +181,17 @@ static enum varve_status store_load(struct recovery *recovery)
         status = salvages ? tables_salvage(recovery)
                           : store_check_tables(wal->core->env, wal->core->dir,
                                                state_of(recovery)->version, recovery->error);
-    status = damage_advise(recovery, status, MANIFEST_ADVICE);
+    status = damage_advise(recovery, status, REPAIR_ADVICE);
     if (status == VARVE_OK)
         status = segments_check(recovery);
     if (status == VARVE_OK && recovery_may_lose(wal->core))
         status = recovery_loss_find(&recovery->loss, &recovery->files, state_of(recovery),
                                     recovery->manifest_id, recovery->error);
+    /* What the log seems to lack may be in tables that the lost records named. */
+    if (status == VARVE_OK && recovery->loss.count > 0 && recovery->torn_offset != UINT64_MAX)
+        return error_set(
+            recovery->error, VARVE_CORRUPT, wal->core->dir, STATUS_NO_OFFSET,
+            "the manifest has lost its end, and the log does not match it" REPAIR_ADVICE);
     return damage_advise(recovery, status, LOG_ADVICE);
 }
 

@@ -1,8 +1,6 @@
 /* Only files that an interrupted creation of a store leaves may exist without CURRENT. */
 #include "engine/store_check.h"
 
-#include <stdio.h>
-
 #include "format/filename.h"
 #include "format/wal_reader.h"
 
@@ -39,22 +37,9 @@ static enum varve_status files_have_data(const struct store_files *files, bool *
     return VARVE_OK;
 }
 
-/* Says what to write into CURRENT if there is only one manifest that it can have named. */
-static const char *current_advise(const struct store_files *files, char advice[200])
-{
-    char line[CURRENT_BYTES_MAX];
-    if (files->scan.manifests.count != 1)
-        return "";
-    size_t size = current_encode(line, files->scan.manifests.ids[0]);
-    snprintf(advice, 200, "; if only CURRENT was lost, write this line into it: %.*s",
-             (int)size - 1, line);
-    return advice;
-}
-
 static enum varve_status current_miss(const struct store_files *files,
                                       struct varve_error *ret_error)
 {
-    char advice[200];
     bool has_data = false;
     enum varve_status status = files_have_data(files, &has_data, ret_error);
     if (status != VARVE_OK)
@@ -62,15 +47,13 @@ static enum varve_status current_miss(const struct store_files *files,
     if (!has_data)
         return VARVE_NOT_FOUND;
     return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "CURRENT is missing, but there are files of a store; restore CURRENT or a "
-                     "backup%s",
-                     current_advise(files, advice));
+                     "CURRENT is missing, but there are files of a store" REPAIR_ADVICE);
 }
 
 enum varve_status store_check_current(const struct store_files *files, uint64_t *ret_manifest_id,
                                       struct varve_error *ret_error)
 {
-    char path[FILENAME_BYTES_MAX], advice[200];
+    char path[FILENAME_BYTES_MAX];
     struct buf content = {0};
     const char *text = NULL;
 
@@ -85,13 +68,15 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
         status = current_stranger(content.data, content.size, &text);
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
+    if (status == VARVE_CORRUPT &&
+        varve_slice_compare(buf_slice(&content), varve_slice_str(CURRENT_IN_REPAIR)) == 0)
+        text = "a repair was interrupted; run varve-tool repair again";
     buf_deinit(&content);
     if (text != NULL)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", text);
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, 0, "%s; it should name the current manifest%s",
-                         status_reason(status),
-                         status == VARVE_CORRUPT ? current_advise(files, advice) : "");
+                         status_reason(status), status == VARVE_CORRUPT ? REPAIR_ADVICE : "");
     return VARVE_OK;
 }
 

@@ -11,6 +11,8 @@
 #include "engine/manifest_replay.h"
 #include "engine/store_scan.h"
 
+#define REPAIR_ADVICE "; restore a backup, or see what varve-tool repair --dry-run finds"
+
 struct store_files {
     struct env *env;
     const char *dir;

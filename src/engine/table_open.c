@@ -7,8 +7,7 @@
 #include "format/filename.h"
 
 /* The counts are 0 for a table in quarantine. */
-static bool properties_match(const struct sstable_properties *found,
-                             const struct manifest_table *meta)
+bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta)
 {
     return (meta->entry_count == 0 || meta->entry_count == found->entry_count) &&
            meta->sequence_min == found->sequence_min && meta->sequence_max == found->sequence_max &&
@@ -40,7 +39,7 @@ enum varve_status table_open_within(struct env *env, const char *dir,
                          "the manifest names this table, but it is missing");
     if (status != VARVE_OK)
         return status;
-    if (!properties_match(sstable_reader_properties(reader), meta)) {
+    if (!table_matches(sstable_reader_properties(reader), meta)) {
         sstable_reader_free(reader);
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "the manifest describes another table: the file comes from another store, "
@@ -48,4 +47,24 @@ enum varve_status table_open_within(struct env *env, const char *dir,
     }
     *ret_reader = reader;
     return VARVE_OK;
+}
+
+struct manifest_table table_describe(const struct sstable_properties *properties,
+                                     uint64_t file_bytes)
+{
+    return (struct manifest_table){
+        .file_bytes = file_bytes,
+        .file_id = properties->file_id,
+        .entry_count = properties->entry_count,
+        .tombstone_count = properties->tombstone_count,
+        .expiring_count = properties->expiring_count,
+        .expiry_min_s = properties->expiry_min_s,
+        .expiry_max_s = properties->expiry_max_s,
+        .sequence_min = properties->sequence_min,
+        .sequence_max = properties->sequence_max,
+        .time_min_ms = properties->time_min_ms,
+        .time_max_ms = properties->time_max_ms,
+        .smallest = properties->smallest,
+        .largest = properties->largest,
+    };
 }

@@ -7,12 +7,6 @@
 #include "engine/table_open.h"
 #include "os/pages.h"
 
-struct direct_fetcher {
-    struct block_fetcher base;
-    uint64_t blocks;
-    uint64_t failed_offset; /* of the block that could not be read */
-};
-
 static enum varve_status direct_fetch(struct block_fetcher *fetcher, struct sstable_reader *reader,
                                       struct block_handle handle, bool fill, struct block_ref *ret)
 {
@@ -35,6 +29,12 @@ static void direct_release(struct block_fetcher *fetcher, struct block_ref *ref)
     (void)fetcher;
     buffer_free(ref->pin);
     *ref = (struct block_ref){0};
+}
+
+struct direct_fetcher direct_fetcher_make(void)
+{
+    return (struct direct_fetcher){.base = {.fetch = direct_fetch, .release = direct_release},
+                                   .failed_offset = STATUS_NO_OFFSET};
 }
 
 struct table_pass {
@@ -108,8 +108,7 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
 enum varve_status table_verify(struct env *env, const char *dir, const struct manifest_table *meta,
                                uint64_t *ret_blocks, struct varve_error *ret_error)
 {
-    struct direct_fetcher direct = {.base = {.fetch = direct_fetch, .release = direct_release},
-                                    .failed_offset = STATUS_NO_OFFSET};
+    struct direct_fetcher direct = direct_fetcher_make();
     struct sstable_reader *reader = NULL;
     struct entry_iterator *it = NULL;
 

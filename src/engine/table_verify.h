@@ -6,7 +6,15 @@
 #define ENGINE_TABLE_VERIFY_H
 
 #include "format/manifest_edit.h"
-#include "os/env.h"
+#include "format/sstable_reader.h"
+
+/* Fetches each block from its file, for one thread. */
+struct direct_fetcher {
+    struct block_fetcher base;
+    uint64_t blocks;
+    uint64_t failed_offset; /* of the block that could not be read */
+};
+struct direct_fetcher direct_fetcher_make(void);
 
 /* Checks the checksum of each block; the order, kinds and number of entries; that the filter has no
  * false negatives; and the ranges of keys and sequences. Adds the number of data blocks read to

@@ -50,6 +50,8 @@ bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id
 #define CURRENT_BYTES_MAX 128
 /* The content of CURRENT while a restore is running, and after it was interrupted. */
 #define CURRENT_UNFINISHED "unfinished restore of a varve backup\n"
+/* The same while a repair exchanges the files of a store. */
+#define CURRENT_IN_REPAIR "unfinished repair of a varve store\n"
 size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
 /* What another CURRENT says of its directory: VARVE_UNSUPPORTED (a store of LevelDB or RocksDB),
  * VARVE_CORRUPT (CURRENT_UNFINISHED), each with a text for people; else VARVE_OK. */

@@ -8,7 +8,7 @@ varve_bench_exe = executable('varve-bench', 'varve_bench.c', dependencies: bench
 # Each subcommand of varve-tool has a file of its own. It reaches servers if the client is built.
 tool_deps = [service_dep]
 tool_sources = files('varve_tool.c', 'tool/backup.c', 'tool/check.c', 'tool/dump.c',
-  'tool/names.c', 'tool/restore.c', 'tool/stress.c', 'tool/stress_model.c',
+  'tool/names.c', 'tool/repair.c', 'tool/restore.c', 'tool/stress.c', 'tool/stress_model.c',
   'tool/verify.c', 'client/store_directory.c')
 tool_args = []
 if get_option('client')

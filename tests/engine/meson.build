@@ -50,6 +50,11 @@ test('engine-gaps',
       '-Wl,--wrap=fcntl64', '-Wl,--wrap=flock', '-Wl,--wrap=preadv64v2']),
   suite: 'engine', env: test_env, timeout: 300)
 
+test('engine-repair',
+  executable('test_engine_repair', 'test_repair.c', 'repair_rig.c', link_with: store_test_lib,
+    dependencies: [engine_dep, testlib_dep, check_dep, threads_dep]),
+  suite: 'engine', env: test_env, timeout: 300)
+
 # Copies of stores.
 copy_test_lib = static_library('copy-test', 'copy_rig.c', link_with: store_test_lib,
   dependencies: [engine_dep, testlib_dep])

@@ -234,6 +234,31 @@ START_TEST(test_reports_the_damaged_file)
 }
 END_TEST
 
+START_TEST(test_repair)
+{
+    struct fixture f;
+    fixture_init(&f);
+    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
+    expect_output(&f, "nothing to repair");
+    must_ok(env_remove(env_posix(), path_of(&f, "store/CURRENT")));
+    must_ok(env_remove(env_posix(), path_of(&f, "store/manifest-000001")));
+    ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", path_of(&f, "store")), 1);
+    ck_assert(!copy_exists(env_posix(), path_of(&f, "store/lost")));
+    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
+    expect_output(&f, "repaired, no loss");
+
+    flip_byte(&f, "store", ".sst");
+    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 1);
+    expect_output(&f, "damaged blocks; revisions from 1 to 600, keys from \"key-0");
+    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
+    ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", path_of(&f, "store")), 0);
+    ck_assert_int_eq(run_tool(&f, "check", "--deep", path_of(&f, "store")), 0);
+    ck_assert_int_eq(run_tool(&f, "repair", "--force", path_of(&f, "store")), 2);
+    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "nowhere"), NULL), 3);
+    fixture_deinit(&f);
+}
+END_TEST
+
 START_TEST(test_usage)
 {
     struct fixture f;
@@ -261,6 +286,7 @@ int main(void)
     tcase_add_test(tests, test_backup_and_restore);
     tcase_add_test(tests, test_verifying_changes_nothing);
     tcase_add_test(tests, test_reports_the_damaged_file);
+    tcase_add_test(tests, test_repair);
     tcase_add_test(tests, test_usage);
     suite_add_tcase(suite, tests);
     return run_suite(suite);

@@ -117,6 +117,8 @@ static enum varve_status file_read(struct env_file *file, uint64_t offset, void 
     struct fault_file *self = file_of(file);
     struct fault_rule rule = {0};
     enum varve_status status = fault_check_two(self->fault, FAULT_READ, self->path, NULL, &rule);
+    if (rule.end_offset != 0 && (offset >= rule.end_offset || offset + size <= rule.offset))
+        status = VARVE_OK;
     if (status == VARVE_OK)
         status = env_file_read(self->base, offset, data, size, ret_size);
     if (status == VARVE_OK)

@@ -54,6 +54,7 @@ struct fault_rule {
     enum varve_status status; /* what the call reports; VARVE_OK: it is made, only the hook runs */
     bool short_write;         /* a failing write still writes the first half of its data */
     enum fault_read read;     /* half of the bytes, or one byte changed */
+    uint64_t offset, end_offset; /* if the end is not 0, only reads of these bytes fail */
     /* Called before each selected call, without a lock; may be NULL. */
     void (*hook)(void *context);
     void *context;

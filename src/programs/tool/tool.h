@@ -27,8 +27,8 @@ struct tool_command {
     tool_run_fn *run_all;
 };
 
-extern const struct tool_command tool_backup, tool_check, tool_drill, tool_dump, tool_restore,
-    tool_stress, tool_verify;
+extern const struct tool_command tool_backup, tool_check, tool_drill, tool_dump, tool_repair,
+    tool_restore, tool_stress, tool_verify;
 
 /* Returns the function for another name of varve-tool; NULL if the name has no other meaning. */
 tool_run_fn *tool_name_find(const char *path);

@@ -1,0 +1,82 @@
+/*
+ * engine/repair_job.h: what the steps of a repair share: what is known of the old store, the
+ * report, and the tables of the new store. Not thread safe.
+ */
+#ifndef ENGINE_REPAIR_JOB_H
+#define ENGINE_REPAIR_JOB_H
+
+#include "engine/store_check.h"
+#include "format/filename.h"
+#include "format/live_list.h"
+#include "format/sstable_writer.h"
+
+enum repair_mode {
+    REPAIR_DRY_RUN,  /* only reports */
+    REPAIR_LOSSLESS, /* changes the store only if nothing is lost */
+    REPAIR_ACCEPT_LOSS,
+};
+
+struct repair_finding {
+    enum file_kind kind;
+    uint64_t id;
+    uint64_t offset, end_offset; /* the damaged bytes; equal: no certain place */
+    const char *text;
+    bool is_loss;
+    /* What is lost lies within these bounds, which are included. */
+    uint64_t first_revision, last_revision; /* UINT64_MAX: no upper bound */
+    struct varve_slice first_key, last_key; /* user keys; empty: no bound */
+};
+
+struct repair_options {
+    enum repair_mode mode;
+    /* `line` describes the finding for people. Both are borrowed until the call returns. */
+    void (*found)(void *context, const struct repair_finding *finding, const char *line);
+    void *context;
+};
+
+struct repair_result {
+    bool was_damaged;
+    bool was_resumed;               /* an interrupted repair, whose findings are in its report */
+    uint64_t losses;                /* findings with is_loss */
+    char aside[FILENAME_BYTES_MAX]; /* the directory with the originals; empty: nothing changed */
+};
+
+struct repair_job {
+    const struct repair_options *options;
+    struct store_files files;
+    struct varve_error *error;
+    struct buf report;
+    uint64_t losses;
+
+    struct manifest_state state;   /* empty, with last_segment 0, if no manifest can be used */
+    uint64_t manifest_id;          /* 0 in that case */
+    struct manifest_replay replay; /* of the manifest, as far as it could be read */
+    struct live_list live;
+    bool adopts;                     /* tables that `state` does not name may have data */
+    bool merges;                     /* the order of age of the tables is unknown */
+    uint64_t last_sequence, time_ms; /* the latest ones in the tables so far */
+
+    struct env *env;   /* for `stage` */
+    const char *stage; /* the directory for new files; NULL: nothing is written */
+    uint64_t first_new_id, next_file_id;
+    struct manifest_edit tables; /* adds those of the new store */
+
+    struct sstable_writer *writer; /* NULL between tables */
+    struct buf last_key;           /* the user key of its last entry */
+};
+
+/* Adds the finding to the report. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status repair_report(struct repair_job *job,
+                                           const struct repair_finding *finding);
+
+/* Raises last_sequence and time_ms. */
+void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms);
+
+/* Adds an entry to the open table, and begins one if needed. Entries come in order; only the newest
+ * one of each key is written. */
+MUST_CHECK enum varve_status repair_write(struct repair_job *job, const struct entry_iterator *at);
+/* Ends the open table, if there is one, and adds it to job->tables at this place. */
+MUST_CHECK enum varve_status repair_write_end(struct repair_job *job, uint32_t level,
+                                              uint64_t run_id);
+
+#endif

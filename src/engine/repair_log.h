@@ -1,0 +1,13 @@
+/*
+ * engine/repair_log.h: the step of a repair that reads the log.
+ */
+#ifndef ENGINE_REPAIR_LOG_H
+#define ENGINE_REPAIR_LOG_H
+
+#include "engine/repair_job.h"
+
+/* Writes all whole frames to tables of level 0, and reports the rest. Call it after repair_tables,
+ * because what the tables contain is not lost. */
+MUST_CHECK enum varve_status repair_log(struct repair_job *job);
+
+#endif

@@ -1,0 +1,12 @@
+/*
+ * engine/repair_merge.h: the step of a repair that restores the order of age.
+ */
+#ifndef ENGINE_REPAIR_MERGE_H
+#define ENGINE_REPAIR_MERGE_H
+
+#include "engine/repair_job.h"
+
+/* Replaces job->tables by one run in the last level, with the newest entry of each key. */
+MUST_CHECK enum varve_status repair_merge(struct repair_job *job);
+
+#endif

@@ -1,0 +1,39 @@
+/*
+ * engine/repair_stage.h: the directory in which a repair writes its files, and their exchange with
+ * the originals. Not thread safe. All calls return the errors of the environment.
+ */
+#ifndef ENGINE_REPAIR_STAGE_H
+#define ENGINE_REPAIR_STAGE_H
+
+#include "engine/store_dir.h"
+
+/* Must not be moved in memory while it is open. */
+struct repair_stage {
+    const struct store_dir *home;
+    struct env *lost_env;
+    struct env *env; /* for `path`, and for the store */
+    char lost[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
+};
+
+/* Creates the directory if needed. The caller calls repair_stage_close in any case. */
+MUST_CHECK enum varve_status repair_stage_open(struct repair_stage *stage,
+                                               const struct store_dir *home);
+/* Removes the directory if it is empty. A zeroed stage is allowed. */
+void repair_stage_close(struct repair_stage *stage);
+
+/* Removes all staged files. Not allowed between the next two calls. */
+MUST_CHECK enum varve_status repair_stage_clear(struct repair_stage *stage);
+
+/* Adds the report and a copy of the store's CURRENT to a stage that has its manifest and CURRENT,
+ * and marks the store. After a failure it may be marked too. */
+MUST_CHECK enum varve_status repair_stage_commit(struct repair_stage *stage,
+                                                 struct varve_slice report);
+/* Exchanges the files of a marked store, and returns where the originals are. Can be repeated until
+ * it has removed the mark. */
+MUST_CHECK enum varve_status repair_stage_install(struct repair_stage *stage,
+                                                  char ret_aside[FILENAME_BYTES_MAX],
+                                                  struct varve_error *ret_error);
+
+MUST_CHECK enum varve_status repair_stage_is_marked(const struct store_dir *home, bool *ret_marked);
+
+#endif

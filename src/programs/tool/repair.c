@@ -1,0 +1,78 @@
+/* varve-tool repair: makes a sound store of what is left of a damaged one. */
+#include <getopt.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "engine/repair.h"
+#include "programs/print_line.h"
+#include "programs/tool/tool.h"
+
+static void finding_print(void *context, const struct repair_finding *finding, const char *line)
+{
+    (void)context;
+    (void)finding;
+    puts(line); /* its keys are escaped */
+}
+
+static int dry_run_print(const char *path, const struct repair_result *result)
+{
+    if (result->was_resumed)
+        print_line(stdout, "%s: a repair was interrupted; the next one finishes it", path);
+    else if (result->losses == 0)
+        print_line(stdout, "%s: DAMAGED, no loss found; run it again without --dry-run", path);
+    else
+        print_line(stdout, "%s: DAMAGED, with loss; restore a backup, or use --accept-data-loss",
+                   path);
+    return TOOL_DAMAGED;
+}
+
+static int repaired_print(const char *path, const struct repair_result *result)
+{
+    struct stat info = {0};
+    const char *how = result->losses == 0 ? "no loss found"
+                                          : "with loss: keys in these ranges may be missing, have "
+                                            "an older value, or be back after a delete";
+    print_line(stdout, "%s: repaired, %s", path,
+               result->was_resumed ? "as an interrupted repair had prepared it" : how);
+    print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
+    if (stat(path, &info) == 0 && info.st_uid != geteuid())
+        print_line(stdout, "to give the new files to the store's owner, run: chown -R %u:%u %s",
+                   (unsigned)info.st_uid, (unsigned)info.st_gid, path);
+    return TOOL_OK;
+}
+
+static int run(int count, char **arguments)
+{
+    int dry = 0, accepts = 0, found = 0;
+    const struct option flags[] = {
+        {"dry-run", no_argument, &dry, 1}, {"accept-data-loss", no_argument, &accepts, 1}, {0}};
+    while (found == 0)
+        found = getopt_long(count, arguments, "", flags, NULL);
+    if (found != -1 || optind + 1 != count || (dry && accepts)) {
+        fprintf(stderr, "usage: varve-tool repair [--dry-run|--accept-data-loss] STORE\n");
+        return TOOL_USAGE;
+    }
+    const char *path = arguments[optind];
+    struct repair_options options = {.mode = REPAIR_DRY_RUN, .found = finding_print};
+    struct repair_result result = {0};
+    struct varve_error error = {0};
+    if (!dry)
+        options.mode = accepts ? REPAIR_ACCEPT_LOSS : REPAIR_LOSSLESS;
+    enum varve_status status = store_repair(env_posix(), path, &options, &result, &error);
+    if (status == VARVE_CORRUPT && result.losses > 0 && !accepts)
+        return dry_run_print(path, &result);
+    if (status != VARVE_OK)
+        return tool_fail("cannot repair the store", status, &error);
+    if (result.was_damaged)
+        return dry ? dry_run_print(path, &result) : repaired_print(path, &result);
+    print_line(stdout, "%s: sound, nothing to repair", path);
+    return TOOL_OK;
+}
+
+const struct tool_command tool_repair = {
+    .name = "repair",
+    .arguments = "[--dry-run] STORE",
+    .summary = "rebuild a damaged store; if data is lost, only with --accept-data-loss",
+    .run_all = run,
+};

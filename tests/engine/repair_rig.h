@@ -1,0 +1,63 @@
+/*
+ * tests/engine/repair_rig.h: random stores in memory, of which every write is known, and the bytes
+ * that each entry depends on; and random damage to them. Failures abort the program.
+ */
+#ifndef TESTS_ENGINE_REPAIR_RIG_H
+#define TESTS_ENGINE_REPAIR_RIG_H
+
+#include "crash_env.h"
+#include "engine/store_check.h"
+#include "store_rig.h"
+
+#define SCENE_KEYS 300u
+#define SCENE_WRITES 1200u
+#define SCENE_VALUE_BYTES 40000u
+
+struct scene_file {
+    enum file_kind kind;
+    uint64_t id;
+};
+
+struct scene_entry {
+    unsigned key;
+    uint64_t revision;
+    bool deletes;
+    struct scene_file file;
+    uint64_t offset, end_offset; /* of its block or frame */
+};
+
+/* A store that was closed or killed, with obsolete files, and perhaps with orphans. */
+struct scene {
+    struct crash_env *disk;
+    struct store_files files;
+    struct manifest_state state;
+    struct scene_entry writes[SCENE_WRITES];  /* in their order; without places */
+    struct scene_entry entries[SCENE_WRITES]; /* those in live files */
+    size_t write_count, entry_count;
+};
+struct scene *scene_new(uint64_t seed);
+void scene_free(struct scene *scene);
+
+/* All in static memory, valid until the next call. */
+struct varve_slice scene_key(unsigned key);
+struct varve_slice scene_value(unsigned key, uint64_t revision);
+const char *scene_path(struct scene_file file);
+
+enum harm {
+    HARM_FLIP,
+    HARM_ZEROS,
+    HARM_CUT,
+    HARM_REMOVE,
+    HARM_DOUBLE,    /* the file is copied to an unused name */
+    HARM_OVERWRITE, /* another file is copied over it */
+    HARM_COUNT
+};
+/* Damages a random file of this kind on a copy of the scene's disk, and returns which. */
+struct scene_file scene_harm(const struct scene *scene, struct env *env, enum file_kind kind,
+                             enum harm harm, struct prng *prng);
+
+/* True if these bytes of the file are as on the scene's disk. */
+bool scene_is_whole(const struct scene *scene, struct env *env, struct scene_file file,
+                    uint64_t offset, uint64_t end_offset);
+
+#endif
