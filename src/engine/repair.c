@@ -47,9 +47,8 @@ static bool lacks_files(const struct repair_job *job)
     return false;
 }
 
-/* A manifest whose files all exist describes all data, even if it has lost its end. If files are
- * missing, either they are lost or the manifest is too old. VARVE_CORRUPT: there is a sign of the
- * latter. */
+/* If files of a manifest are missing, either they are lost or the manifest is too old.
+ * VARVE_CORRUPT: there is a sign of the latter. */
 static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
 {
     const struct id_list *segments = &job->files.scan.segments;

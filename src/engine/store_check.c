@@ -1,6 +1,8 @@
 /* Only files that an interrupted creation of a store leaves may exist without CURRENT. */
 #include "engine/store_check.h"
 
+#include <stdio.h>
+
 #include "format/filename.h"
 #include "format/wal_reader.h"
 
@@ -37,9 +39,23 @@ static enum varve_status files_have_data(const struct store_files *files, bool *
     return VARVE_OK;
 }
 
+/* Says what to write into CURRENT if there is only one manifest that it can have named. */
+static const char *current_advise(const struct store_files *files, char advice[200])
+{
+    char line[CURRENT_BYTES_MAX];
+    if (files->scan.manifests.count != 1)
+        return REPAIR_ADVICE;
+    size_t size = current_encode(line, files->scan.manifests.ids[0]);
+    snprintf(advice, 200,
+             "; run varve-tool repair, or if only CURRENT was lost, write this line into it: %.*s",
+             (int)size - 1, line);
+    return advice;
+}
+
 static enum varve_status current_miss(const struct store_files *files,
                                       struct varve_error *ret_error)
 {
+    char advice[200];
     bool has_data = false;
     enum varve_status status = files_have_data(files, &has_data, ret_error);
     if (status != VARVE_OK)
@@ -47,13 +63,14 @@ static enum varve_status current_miss(const struct store_files *files,
     if (!has_data)
         return VARVE_NOT_FOUND;
     return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "CURRENT is missing, but there are files of a store" REPAIR_ADVICE);
+                     "CURRENT is missing, but there are files of a store%s",
+                     current_advise(files, advice));
 }
 
 enum varve_status store_check_current(const struct store_files *files, uint64_t *ret_manifest_id,
                                       struct varve_error *ret_error)
 {
-    char path[FILENAME_BYTES_MAX];
+    char path[FILENAME_BYTES_MAX], advice[200];
     struct buf content = {0};
     const char *text = NULL;
 
@@ -76,8 +93,19 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", text);
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, 0, "%s; it should name the current manifest%s",
-                         status_reason(status), status == VARVE_CORRUPT ? REPAIR_ADVICE : "");
+                         status_reason(status),
+                         status == VARVE_CORRUPT ? current_advise(files, advice) : "");
     return VARVE_OK;
+}
+
+/* A segment after the last one can only be gone because it was flushed. So the manifest has lost
+ * more than a torn record, even if all files that it names are still there, as obsolete ones. */
+static bool has_gap_after(const struct id_list *segments, uint64_t last)
+{
+    for (size_t i = 0; i < segments->count; i++)
+        if (segments->ids[i] > last && segments->ids[i] != ++last)
+            return true;
+    return false;
 }
 
 enum varve_status store_check_manifest(const struct store_files *files, uint64_t manifest_id,
@@ -103,6 +131,10 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
     if (replay->state->last_segment == 0)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "the manifest names no log segment");
+    if (*ret_torn_offset != UINT64_MAX &&
+        has_gap_after(&files->scan.segments, replay->state->last_segment))
+        return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
+                         "records at the end of the manifest are missing");
     return VARVE_OK;
 }
 

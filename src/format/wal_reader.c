@@ -454,6 +454,15 @@ enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint6
     struct wal_tail tail = {0};
 
     enum varve_status status = wal_reader_open(&reader, env, path, segment_id, 0, NULL);
+    if (status == VARVE_CORRUPT && thorough) { /* frames show that it had a header once */
+        uint64_t sequence = 0;
+        status = wal_reader_open_damaged(&reader, env, path, segment_id, 0, NULL);
+        if (status == VARVE_OK || status == VARVE_CORRUPT)
+            status = wal_reader_skip_damage(&reader, &sequence);
+        wal_reader_close(&reader);
+        *ret_has = status == VARVE_OK;
+        return status == VARVE_END ? VARVE_OK : status;
+    }
     if (status == VARVE_CORRUPT || status == VARVE_NOT_FOUND) {
         *ret_has = false; /* no header of this segment: it was never initialized */
         return VARVE_OK;

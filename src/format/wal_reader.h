@@ -111,8 +111,8 @@ static inline bool wal_sequence_follows(const struct wal_frame *frame, uint64_t 
 }
 
 /* Sets *ret_has if the segment's file begins with a valid frame, or with `thorough` also if it
- * contains the remains of one anywhere. False without a file or a header of this segment.
- * VARVE_UNSUPPORTED, VARVE_IO, ... */
+ * contains the remains of one anywhere. False without a file. Without a header of this segment,
+ * only `thorough` finds frames. VARVE_UNSUPPORTED, VARVE_IO, ... */
 MUST_CHECK enum varve_status wal_segment_has_frame(struct env *env, const char *path,
                                                    uint64_t segment_id, bool thorough,
                                                    bool *ret_has);

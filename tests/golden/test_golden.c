@@ -10,6 +10,7 @@
 
 #include "../engine/store_rig.h"
 #include "base/buf.h"
+#include "engine/repair.h"
 #include "must.h"
 #include "run_suite.h"
 #include "tmpdir.h"
@@ -135,6 +136,26 @@ START_TEST(stores_open)
 }
 END_TEST
 
+static void no_loss_expect(void *context, const struct repair_finding *finding, const char *line)
+{
+    (void)context;
+    ck_assert_msg(!finding->is_loss, "%s", line);
+}
+
+START_TEST(stores_can_be_repaired_without_their_manifest)
+{
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = no_loss_expect};
+    struct repair_result result;
+    struct copy copy;
+    copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
+    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
+    must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
+    ck_assert_int_eq(store_repair(env_posix(), copy.to.path, &options, &result, NULL), VARVE_OK);
+    store_expect(copy.to.path);
+    tmpdir_remove(&copy.to);
+}
+END_TEST
+
 START_TEST(backups_can_be_restored)
 {
     struct copy copy;
@@ -155,6 +176,7 @@ int main(int count, char **arguments)
     TCase *cases = tcase_create("golden");
     tcase_add_loop_test(cases, stores_open, 0, 2 * FORMAT_COUNT);
     tcase_add_loop_test(cases, backups_can_be_restored, 0, FORMAT_COUNT);
+    tcase_add_loop_test(cases, stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT);
     suite_add_tcase(suite, cases);
     return run_suite(suite);
 }
