@@ -107,7 +107,7 @@ struct entry_iterator {
     const struct entry_iterator_ops *ops;
     bool valid;
     enum varve_status status;
-    struct varve_slice key; /* internal */
+    struct varve_slice key; /* an internal key */
     struct varve_slice value;
 };
 

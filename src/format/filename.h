@@ -53,8 +53,8 @@ bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id
 /* The same while a repair exchanges the files of a store. */
 #define CURRENT_IN_REPAIR "unfinished repair of a varve store\n"
 size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
-/* What another CURRENT says of its directory: VARVE_UNSUPPORTED (a store of LevelDB or RocksDB),
- * VARVE_CORRUPT (CURRENT_UNFINISHED), each with a text for people; else VARVE_OK. */
+/* Recognizes a CURRENT that is not a usable store's: VARVE_UNSUPPORTED (a store of LevelDB or
+ * RocksDB), VARVE_CORRUPT (CURRENT_UNFINISHED), each with a message; else VARVE_OK. */
 MUST_CHECK enum varve_status current_stranger(const void *data, size_t size, const char **ret_text);
 MUST_CHECK enum varve_status current_decode(const void *data, size_t size,
                                             uint64_t *ret_manifest_id);

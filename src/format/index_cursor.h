@@ -12,8 +12,8 @@ struct index_cursor {
     struct sstable_reader *reader;
     struct block_fetcher *fetcher;
     bool fill;
-    const struct sstable_index *resident; /* NULL: in partitions */
-    size_t count;                         /* of the table's data blocks */
+    const struct sstable_index *resident; /* NULL: the index is read in partitions */
+    size_t count;                         /* number of data blocks in the table */
     struct block_ref partition;
     size_t first, end; /* the partition has the blocks first <= n < end */
 };
@@ -68,7 +68,7 @@ index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle 
     return VARVE_OK;
 }
 
-/* The separator of a block of the pinned partition; valid as long as that. */
+/* The separator of a block of the pinned partition; valid while it is pinned. */
 struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at);
 
 /* Block `at`, whose `handle` the cursor has returned last, and as many following blocks as fit into

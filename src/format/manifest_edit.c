@@ -19,11 +19,11 @@ enum edit_tag {
     TAG_FIRST_LIVE_SEGMENT = 5,
     TAG_LAST_SEGMENT = 6,
     TAG_CLEAN_SHUTDOWN = 7,
-    TAG_SEALED = 8, /* this and the next ones may be repeated */
+    TAG_SEALED = 8, /* tags from here on may be repeated */
     TAG_REMOVED = 9,
     TAG_ADDED = 10,
     TAG_COMPRESSION = 11,
-    TAG_HISTORY = 12, /* this and the next ones are single again */
+    TAG_HISTORY = 12, /* tags from here on occur at most once */
     TAG_COPY = 13,
     TAG_WALL_TIME = 14,
     TAG_BORN = 15,
@@ -279,13 +279,14 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
     return status;
 }
 
-/* The first added tables that a field of each kind may still name: the fields have the same order
- * as the tables. */
+/* For each kind of per-table field, the first added table that it may still refer to. These fields
+ * are in the same order as the tables. */
 struct next_tables {
     size_t compression, superseded;
 };
 
-/* The added table `file_id`, from `*next` on, which moves behind it; NULL if there is none. */
+/* Finds the added table `file_id` from index `*next` on, and advances `*next` past it; NULL if
+ * there is none. */
 static struct manifest_table *added_find(struct manifest_edit *edit, uint64_t file_id, size_t *next)
 {
     while (*next < edit->added_count && edit->added[*next].file_id != file_id)

@@ -1,7 +1,7 @@
 /*
- * format/manifest_edit.h: a change of the store's shape, as bytes.
+ * format/manifest_edit.h: the encoding of a manifest edit.
  *
- *   edit:   fields, each a tag (varint) and what the tag says, in growing order of tags; those
+ *   edit:   fields, each a tag (varint) and its payload, in ascending order of tags; those
  *           marked * may be repeated
  *     1 next file id       2 next run id          3 last sequence      4 store time ms
  *     5 first live segment 6 last segment         7 clean shutdown (1 byte, 0 or 1)
@@ -15,7 +15,7 @@
  *    12 to 15: see TAG_HISTORY and the next ones in manifest_edit.c
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
  *           the newer entries; tables without any have no such field, the others as for 11
- *   Numbers are varints. The fields' order does not say the order of effects: an edit is one step.
+ *   Numbers are varints. The fields' order has no effect: an edit is applied atomically.
  *   Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H
@@ -36,9 +36,9 @@ struct manifest_table {
     uint64_t tombstone_count;
     uint64_t expiring_count;
     uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries, unix seconds; else 0 and 0 */
-    /* Entries below a newer one of their key, written for a snapshot, and the smallest and greatest
-     * sequence of the newer ones: such an entry is garbage once the oldest snapshot sees its newer
-     * one. All 0 if there are none. */
+    /* The number of overwritten entries that were kept for a snapshot, and the smallest and
+     * greatest sequence of the newer ones: such an entry is garbage once the oldest snapshot sees
+     * its newer one. All 0 if there are none. */
     uint64_t superseded_count, superseded_min, superseded_max;
     uint64_t sequence_min, sequence_max;
     uint64_t time_min_ms, time_max_ms; /* store time of its oldest and newest entries' flushes */

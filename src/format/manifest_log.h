@@ -52,7 +52,7 @@ MUST_CHECK enum varve_status manifest_read(struct env *env, const char *path, ui
                                            uint64_t *ret_bad_offset, bool *ret_valid_follows,
                                            struct varve_error *ret_error);
 
-/* For showing a damaged manifest, never for using it: goes on behind bad records, and calls
+/* For showing a damaged manifest, never for using it: continues after bad records, and calls
  * `damaged` with the place of each gap. Otherwise as manifest_read. */
 typedef void (*manifest_damage_fn)(void *context, uint64_t offset, uint64_t size);
 MUST_CHECK enum varve_status manifest_read_around_damage(struct env *env, const char *path,

@@ -24,8 +24,8 @@ MUST_CHECK enum varve_status partition_map_build(struct varve_slice index,
                                                  struct varve_slice filter, struct buf *out);
 
 struct partition_map {
-    size_t index_count, count; /* partitions of the index, and of both */
-    unsigned probes;           /* of the filter; 0: it has no partitions */
+    size_t index_count, count; /* number of index partitions; number of all partitions */
+    unsigned probes;           /* filter probes per key; 0: the filter has no partitions */
     struct block_handle index, filter;
     const uint8_t *records, *crcs, *keys;
 };
@@ -50,7 +50,8 @@ size_t partition_map_find_block(const struct partition_map *map, size_t block);
 /* The number of data blocks before index partition `at` <= index_count. */
 size_t partition_map_first_block(const struct partition_map *map, size_t at);
 
-/* The size of a partition in memory, where the offsets of its entries follow an index partition. */
+/* The size of a partition in memory. For an index partition it includes the offsets of its
+ * entries. */
 size_t partition_bytes(const struct partition_map *map, size_t at);
 /* Verifies a partition that was read into `data`, of partition_bytes, and completes it.
  * VARVE_CORRUPT. */

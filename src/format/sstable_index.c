@@ -249,8 +249,8 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
            offset_bytes + index->common_bytes + index->tail_ends[index->count - 1];
 }
 
-/* Beyond its smallest size, an entry grows by its key only, and no faster than in the block. The
- * restart offset there makes up for an offset of 8 bytes here. */
+/* An entry's size only varies with its key, which takes no more room here than in the block. The
+ * block's restart offsets cover the extra cost of 8-byte offsets here. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes)
 {

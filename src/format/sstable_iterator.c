@@ -157,7 +157,7 @@ static inline bool entry_show(struct sstable_iterator *it)
     return true;
 }
 
-/* True if the iterator failed in a block that it is to pass over. */
+/* True if the iterator failed in a block that it should skip. */
 static inline bool is_to_skip(struct sstable_iterator *it)
 {
     const enum varve_status status = it->base.status;

@@ -485,7 +485,7 @@ const char *sstable_reader_path(const struct sstable_reader *reader)
     return reader->path;
 }
 
-/* Without index, filter and map. */
+/* The reader's memory without index, filter and map. */
 static size_t own_bytes(const struct sstable_reader *reader)
 {
     return sizeof *reader + strlen(reader->path) + 1 + reader->properties.smallest.capacity +

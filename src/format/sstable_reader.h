@@ -71,7 +71,7 @@ struct env_file *sstable_reader_file(const struct sstable_reader *reader);
 /* Memory of the index, the filter (loaded or not) and the reader itself. A partitioned reader
  * counts its map instead, and the filter only once it is loaded. */
 size_t sstable_reader_memory_bytes(const struct sstable_reader *reader);
-/* That memory if the table is resident. */
+/* The memory that the reader would use if the table were resident. */
 struct size_estimate sstable_reader_resident_bytes(const struct sstable_reader *reader);
 bool sstable_reader_can_partition(const struct sstable_reader *reader); /* false for small tables */
 bool sstable_reader_has_filter(const struct sstable_reader *reader);
@@ -153,8 +153,8 @@ MUST_CHECK enum varve_status sstable_reader_get(struct sstable_reader *reader,
 MUST_CHECK enum varve_status sstable_iterator_new(struct sstable_reader *reader,
                                                   struct block_fetcher *fetcher, bool fill,
                                                   struct entry_iterator **ret_iterator);
-/* Makes it pass over blocks that cannot be read instead of failing, and count them in `skipped`,
- * which must outlive it. */
+/* Makes the iterator skip blocks that cannot be read instead of failing, and count them in
+ * `skipped`, which must outlive it. */
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped);
 
 #endif

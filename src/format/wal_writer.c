@@ -211,7 +211,7 @@ static void frame_finish(struct wal_writer *writer)
     fixed32_encode(at + WAL_FRAME_CRC, crc32c_mask(crc));
 }
 
-/* A writer whose frames are synced one by one, or soon, does not store. */
+/* Uses the mmap append window only if frames are rarely synced, because it makes syncs slower. */
 static enum varve_status frame_write(struct wal_writer *writer)
 {
     struct varve_slice frame = buf_slice(&writer->frame);

@@ -46,9 +46,9 @@ MUST_CHECK enum varve_status wal_writer_take_up(struct wal_writer *writer, struc
  * then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite existing ones
  * (copy on write). */
 MUST_CHECK enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_bytes);
-/* Gives preallocated space from `until` on back; frames must end before it. */
+/* Frees the preallocated space from `until` on; frames must end before it. */
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until);
-/* The same for all that no frame uses, but for the least that a segment has. */
+/* Frees all preallocated space that no frame uses, down to a segment's minimum size. */
 void wal_writer_trim(struct wal_writer *writer);
 
 /* Begin a frame, add batches to it, write it. begin and add only fill memory. VARVE_NO_MEMORY from
