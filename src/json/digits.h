@@ -9,8 +9,8 @@
 #include <stdint.h>
 #include <string.h>
 
-#define DIGITS_MAX 20u     /* of 2^64 - 1 */
-#define HEX_DIGITS_ALL 16u /* of 64 bits */
+#define DIGITS_MAX 20u     /* decimal digits of 2^64 - 1 */
+#define HEX_DIGITS_ALL 16u /* hexadecimal digits of a 64-bit number */
 
 /* Writes the number in decimal, without a NUL. Returns the number of digits. */
 static inline size_t digits_write(uint64_t number, char ret_digits[DIGITS_MAX])
