@@ -21,7 +21,7 @@
 #include "service/service.h"
 #include "service/settings.h"
 
-#define OWN_NAME "auto-%Y%m%dT%H%M%SZ" /* of scheduled backups, in UTC */
+#define OWN_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
 #define RETRY_MS 600000u               /* time before the next attempt after a failure */
 
 static uint64_t wall_ms(void)

@@ -23,7 +23,7 @@
 struct call {
     struct session *session;
     struct transaction *transaction;
-    struct reply *reply; /* that of the session */
+    struct reply *reply; /* the session's reply buffer */
     struct varve_db *db;
     const struct varve_slice *arguments; /* the first is the command's name */
     size_t count;
@@ -37,7 +37,7 @@ enum command_flag {
     COMMAND_STORELESS = 1 << 4, /* works while the store is being opened */
     COMMAND_OPEN = 1 << 5,      /* works without a token */
     COMMAND_LINE = 1 << 6,      /* available in the line protocol */
-    COMMAND_HIDDEN = 1 << 7,    /* available only there */
+    COMMAND_HIDDEN = 1 << 7,    /* available only in the line protocol */
 };
 
 /* VARVE_OK: there is a reply, which may be an error. VARVE_WOULD_BLOCK: the command must run on a

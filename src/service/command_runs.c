@@ -15,7 +15,7 @@
 #include "service/commands.h"
 #include "service/limits.h"
 
-/* After so many consecutive conflicts each client gets its own transaction. */
+/* After this many consecutive conflicts each client gets its own transaction. */
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part with fewer conditions also takes the next run */
 

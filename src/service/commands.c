@@ -278,7 +278,7 @@ static enum varve_status run_unwatch(struct call *call)
     struct session_queue *queue = &call->session->queue;
     reply_ok(call->reply);
     if (queue->is_open)
-        return VARVE_OK; /* EXEC forgets them when it cannot be repeated any more */
+        return VARVE_OK; /* EXEC clears the watched keys once it is final */
     buf_clear(&queue->watched);
     buf_clear(&queue->watched_keys);
     return VARVE_OK;
@@ -339,8 +339,8 @@ static size_t take_size(const uint8_t **at)
     return size;
 }
 
-/* A failure of the store or of memory ends the whole EXEC, other than an error of the command
- * itself. */
+/* A failure of the store or a lack of memory ends the whole EXEC; an error of one command does
+ * not. */
 static enum varve_status run_queued(struct call *call, const struct command *command)
 {
     struct buf *out = &call->reply->out;

@@ -63,7 +63,7 @@ struct service_config {
     size_t responses_in_flight_bytes;
     size_t header_timeout_ms;
     size_t body_min_rate;     /* bytes per second; 0: none */
-    size_t response_min_rate; /* the same */
+    size_t response_min_rate; /* bytes per second; 0: none */
     size_t idle_timeout_ms;
     size_t request_timeout_ms;
     size_t drain_delay_ms;

@@ -163,8 +163,8 @@ MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
 /* Sets the problem for a field whose value is not a list of entity tags, and returns its status. */
 enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *name,
                                        struct varve_slice value);
-/* VARVE_CONFLICT: the client has this form of that revision, or page, already, according to
- * If-None-Match. On failure the problem is set. */
+/* VARVE_CONFLICT: If-None-Match shows that the client already has this revision or page in this
+ * form. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
                                                   enum entity_form form);
 /* Charges a large response of `size` bytes to the service's memory budget before it is made; the
@@ -215,7 +215,7 @@ enum exchange_step exchange_go_on(struct exchange *exchange);
 /* Lets a scanner free the iterator of an exchange whose connection has closed, because that may
  * wait for the disk. */
 void exchange_close_scan(struct exchange *exchange);
-/* Returns what the request's body uses of the service's memory budget. */
+/* Releases the request body's share of the service's memory budget. */
 void exchange_release_body(struct exchange *exchange);
 
 #endif

@@ -10,7 +10,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define QUIET_MS 5000u /* without data: the client waits for the server to close */
+#define QUIET_MS 5000u /* a client that is silent this long waits for the close */
 #define READ_BYTES (64u << 10)
 #define READS_A_TURN 16u /* of one socket per iteration */
 

@@ -11,7 +11,8 @@ void json_body_setup(void)
     json_object_seed(0);
 }
 
-/* Programs send the value itself without a media type, which means JSON. */
+/* Clients often send a raw value without a media type, so it is parsed as JSON. The error says how
+ * to send raw values. */
 static enum varve_status refuse_value(struct json_reader *reader)
 {
     return problem_set(reader->problem, PROBLEM_INVALID_JSON,

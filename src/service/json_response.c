@@ -230,7 +230,7 @@ enum varve_status json_page_end(struct json_page *page, struct varve_slice next_
     return json_writer_status(&w);
 }
 
-/* Escaping makes six bytes of one at most. */
+/* Escaping turns one byte into at most six. */
 static size_t text_bytes_max(size_t size)
 {
     return size * TEXT_BYTES_PER_BYTE_MAX;

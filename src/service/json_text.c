@@ -27,7 +27,8 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
     return true;
 }
 
-/* An item has one level and five values around a document, with which it may be sent back. */
+/* An item wraps a document in one level and five values. The document must leave room for them, so
+ * that it can be imported again. */
 #define LEVELS_AROUND 1u
 #define VALUES_AROUND 5u
 

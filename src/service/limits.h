@@ -17,7 +17,7 @@
 #define LIMIT_JSON_VALUES 200000u                 /* brackets and commas of a body; above: 413 */
 #define LIMIT_BATCH_OPS 10000u                    /* operations of a batch; above: 413 */
 #define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* workers parse and encode larger JSON */
-#define LIMIT_BATCH_ATTEMPTS 20u                  /* to read keys that keep changing; then 503 */
+#define LIMIT_BATCH_ATTEMPTS 20u                  /* attempts if keys keep changing; then 503 */
 #define LIMIT_TTL_S 315360000u                    /* ten years */
 #define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies are charged to their budget */
 #define LIMIT_BODY_STEP_BYTES (64u << 10)         /* size of the steps in which they are charged */

@@ -13,7 +13,8 @@
 
 #define LINE_BYTES (PATH_MAX + 256)
 
-/* Parts of the store's half of the memory. Four memtables use half of that. */
+/* Divisors of the store's share, which is half of the memory. Four memtables use half of that
+ * share. */
 #define MEMTABLE_PART 8u
 #define CACHE_PART 4u
 #define BUDGET_MIN ((uint64_t)8 << 20)

@@ -20,7 +20,7 @@ struct reply {
     struct buf out; /* owned */
     enum reply_form form;
     bool failed;   /* out of memory: a part is missing */
-    size_t errors; /* so far */
+    size_t errors; /* error replies so far */
 };
 
 void reply_ok(struct reply *reply);

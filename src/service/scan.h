@@ -48,7 +48,7 @@ struct scan {
     bool is_slotted;                 /* it occupies a slot */
     uint64_t revision;               /* of the snapshot; valid once the iterator was created */
     uint64_t count;                  /* items of a count or stream so far */
-    struct buf last_key;             /* owned: key of the last item, or of one that may be it */
+    struct buf last_key;             /* owned: key of the item that may be the last one */
     bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
     struct buf target;           /* owned: the key to seek to, behind these keys */
     uint64_t page_hash;          /* of a page's content, without the revision of the snapshot */

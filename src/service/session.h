@@ -107,7 +107,7 @@ struct session {
     enum varve_status refusal; /* status for all writes before refused_in; VARVE_OK: execute them */
     size_t refused_in;
     uint64_t conflicts_since_ms; /* 0: no conflict */
-    unsigned conflicts;          /* consecutive ones */
+    unsigned conflicts;          /* consecutive conflicts */
 
     struct session_queue queue;
     struct session_walk walk;

@@ -10,7 +10,8 @@
 #include "base/hash.h"
 
 #define WRITES_WITHOUT_INDEX 8u
-/* Short commands such as APPEND copy whole values, so the size of the input is no limit. */
+/* Short commands such as APPEND copy whole values, so the size of the input does not bound this
+ * memory. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to one value */
 
 struct transaction_condition {

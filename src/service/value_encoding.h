@@ -9,8 +9,8 @@
 
 #include <varve/slice.h>
 
-/* Encodings of a value. If a response cannot use an encoding for a value, it uses the one
- * before. */
+/* Encodings of a value. If a response cannot use an encoding for a value, it falls back to the
+ * previous one in this list. */
 enum value_encoding {
     VALUE_BASE64,
     VALUE_UTF8,      /* a string */

@@ -24,7 +24,8 @@ const char *wire_library_version(void);
 bool wire_library_is_strict(void);
 
 /* A parsed request header. All texts are in libmicrohttpd's memory, where their addresses are
- * compared. It has changed the target since, so only the address of that is used. */
+ * compared. The library has modified its copy of the target, so only the address of that copy is
+ * used. */
 struct wire_header {
     const char *method, *target_at, *version;
     struct varve_slice target; /* as sent */
