@@ -40,7 +40,7 @@ static void store_open(struct store *store, size_t cache_bytes, size_t open_tabl
     must_ok(db_open(store->dir, &options, fault_env_env(store->calls), true, &store->db, NULL));
 }
 
-/* The store has the even numbers. */
+/* The store contains only keys with even numbers. */
 static struct varve_slice key_of(uint64_t number, char key[32])
 {
     snprintf(key, 32, "%016" PRIu64, number);

@@ -307,7 +307,8 @@ START_TEST(a_full_queue_is_busy)
     world->during_write = queue_fill;
     members_submit(world, "a");
     members_submit(world, "c");
-    ck_assert_uint_eq(strspn(world->frames, "[a]b"), strlen(world->frames) - 2); /* and c */
+    /* All but the frame of c. */
+    ck_assert_uint_eq(strspn(world->frames, "[a]b"), strlen(world->frames) - 2);
     ck_assert_ptr_null(strstr(world->results, "BUSY")); /* a refused request is not delivered */
     commit_stop(&world->commit);
     request_init(&after, "a");

@@ -264,7 +264,8 @@ START_TEST(searches_during_inserts)
     }
     ck_assert_uint_ge(f->tree.levels, 3);
     const bool learns = f->key_bytes > sizeof(uint64_t) && f->keys[ENTRIES - 1] >> 56 == 0;
-    ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns); /* of the zeros */
+    /* The tree learned the zero prefix. */
+    ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns);
     arena_deinit(&f->arena, NULL, 0);
     free(f);
 }

@@ -194,7 +194,7 @@ START_TEST(deleted_keys_skipped_by_scans_are_compacted)
     }
     ck_assert(is_skipped_quickly(&world));
 
-    /* Less garbage than is worth another compaction is no reason to wake up again and again. */
+    /* Garbage that is too little for another compaction must not cause repeated wake-ups. */
     for (unsigned i = KEYS / 2; i < KEYS - 200; i++)
         must_ok(varve_delete(world.db, key_of(i), VARVE_SYNC_OFF, NULL));
     ck_assert(!is_skipped_quickly(&world));
@@ -284,7 +284,8 @@ static void reopen_with_large_memtables(struct world *world)
     world->db = rig_open(env, &world->options);
 }
 
-/* Neither a full memtable nor a quiet store flushes these deletes, but only the scan. */
+/* Only the scan can trigger the flush of these deletes: the memtable is not full and the store is
+ * not idle. */
 START_TEST(scans_have_deletes_flushed)
 {
     struct world world;

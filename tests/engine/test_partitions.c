@@ -16,7 +16,7 @@
 #define VALUE_BYTES 780u /* each entry fills a block */
 #define GETS 2000u
 
-/* A partition of the filter, one of the index, and a data block. */
+/* A get reads at most one filter partition, one index partition and one data block. */
 #define GET_BYTES_MAX (2048 + 4400 + 1100)
 
 /* All tests read the same store. */
@@ -24,7 +24,7 @@ static struct crash_env *crash;
 static struct fault_env *fault;
 static struct varve_db *db;
 
-/* The store has the even numbers. Most neighbours differ only in the last byte. */
+/* The store contains only keys with even numbers. Most neighbours differ only in the last byte. */
 static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
 {
     memset(key, 'k', KEY_BYTES);
@@ -118,7 +118,8 @@ START_TEST(bytes_per_get)
 }
 END_TEST
 
-/* Opening a table reads its map, a sixteenth of the index with such keys, even if there is room. */
+/* Opening a table reads only its partition map, even if the index would fit. With these keys the
+ * map is a sixteenth of the index. */
 START_TEST(more_tables_than_may_be_open)
 {
     store_open(MIB(16), 16);
@@ -187,7 +188,7 @@ START_TEST(non_blocking_gets)
 }
 END_TEST
 
-/* The same reads are damaged. A get can do without the filter only. */
+/* Each of these reads returns damaged data in turn. A get only survives damage to the filter. */
 START_TEST(damaged_reads)
 {
     open_by_a_scan();

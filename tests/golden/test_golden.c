@@ -1,10 +1,9 @@
-/*
- * Stores and backups that earlier versions wrote must open without a step by hand. The environment
- * variable VARVE_GOLDEN names the folder that has them, in one directory for each format.
+/* Stores and backups that earlier versions wrote must open without manual migration. The
+ * environment variable VARVE_GOLDEN names the folder that has them, in one directory for each
+ * format.
  *
  * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
- * write an existing one again, and never change what `round_write` writes.
- */
+ * write an existing one again, and never change what `round_write` writes. */
 #include <check.h>
 #include <stdio.h>
 

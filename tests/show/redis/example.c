@@ -1,4 +1,4 @@
-/* hiredis against the port in the first argument. */
+/* An example client that uses hiredis. The first argument is the server's port. */
 #undef NDEBUG
 #include <assert.h>
 #include <stdlib.h>

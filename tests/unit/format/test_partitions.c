@@ -1,5 +1,5 @@
-/* Tables that are read in partitions: what is read for it, tables without a map, damage, and forged
- * maps. test_sstable.c compares their scans, seeks and gets with an array. */
+/* Tables that are read in partitions: which bytes are read, tables without a map, damage, and
+ * forged maps. test_sstable.c compares their scans, seeks and gets with an array. */
 #include "base/hash.h"
 #include "small_files.h"
 #include "sstable_fixture.h"
