@@ -189,14 +189,15 @@ static enum varve_status list_read(struct env *env, const char *dir, struct back
     if (status == VARVE_OK)
         status = backup_list_decode(buf_slice(&text), ret_list);
     if (status == VARVE_NOT_FOUND)
-        status = error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
-                           "is missing: this is no backup, or one that was not finished");
+        status =
+            error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
+                      "is missing: the directory is not a backup, or the backup was not finished");
     else if (status == VARVE_UNSUPPORTED)
         status = error_set(ret_error, status, name, STATUS_NO_OFFSET,
-                           "is of another version, only " BACKUP_LIST_VERSION " is known");
+                           "has another version; only " BACKUP_LIST_VERSION " is supported");
     else if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE)
         status = error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
-                           "is damaged: not a list of files as a backup has it");
+                           "is damaged: it is not a valid list of backup files");
     else if (status != VARVE_OK)
         status = error_set(ret_error, status, name, STATUS_NO_OFFSET, "cannot be read: %s",
                            status_reason(status));
@@ -240,7 +241,7 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
                          to_dir != NULL ? to_dir : "", status_reason(status));
     if (crc != file->crc)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the file is damaged: its checksum is not the one in the list");
+                         "the file is damaged: its checksum does not match the backup's list");
     return VARVE_OK;
 }
 
@@ -252,7 +253,8 @@ static enum varve_status revision_check(const char *path, const struct backup_li
     if (report->revision == list->revision && report->unfinished == 0)
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                     "the files hold revision %llu, or are not closed, and the list says %llu",
+                     "the backup has a torn tail or the wrong revision: its files hold revision "
+                     "%llu, and its list says %llu",
                      (unsigned long long)report->revision, (unsigned long long)list->revision);
 }
 

@@ -176,7 +176,7 @@ static enum varve_status manifest_make(const char *dir, const struct checkpoint 
 enum varve_status checkpoint_fill(struct write_room *room, const struct staged_dir *staged,
                                   struct checkpoint *checkpoint, struct varve_error *ret_error)
 {
-    const char *dir = staged->partial, *what = "trying to link";
+    const char *dir = staged->partial, *what = "testing hard links";
     *checkpoint = (struct checkpoint){.env = staged->env, .salvages = checkpoint->salvages};
     enum varve_status status = links_try(room->core, dir, checkpoint);
     if (status == VARVE_OK && checkpoint->copies) {
@@ -184,7 +184,7 @@ enum varve_status checkpoint_fill(struct write_room *room, const struct staged_d
         status = manual_flush(room, true);
     }
     if (status == VARVE_OK) {
-        what = "taking the log's segments";
+        what = "collecting the log segments";
         status = cut_take(room, dir, checkpoint);
     }
     if (status == VARVE_OK) {

@@ -20,8 +20,9 @@ static bool table_stays_unreadable(struct core *core, struct table *table,
 {
     uint64_t now_us = env_mono_us(core->env), since_us = 0;
     if (atomic_compare_exchange_strong(&table->unreadable_since_us, &since_us, now_us)) {
-        log_write(&core->log, VARVE_LOG_ERROR, "%s: %s; reads of keys there fail meanwhile",
-                  error->path, error->text);
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s: %s; reads of its keys fail until it is readable again", error->path,
+                  error->text);
         return false;
     }
     return now_us - since_us >= DAMAGE_UNREADABLE_US;
@@ -43,9 +44,10 @@ static bool table_is_damaged(struct core *core, struct table *table)
     char offset[32] = "";
     if (error.offset != STATUS_NO_OFFSET)
         snprintf(offset, sizeof offset, " at byte %llu", (unsigned long long)error.offset);
-    log_write(&core->log, VARVE_LOG_ERROR,
-              "%s is damaged%s: %s; reads of the keys there fail, compaction goes on without it",
-              error.path, offset, error.text);
+    log_write(
+        &core->log, VARVE_LOG_ERROR,
+        "%s is damaged%s: %s; reads of the affected keys fail, and compactions skip this table",
+        error.path, offset, error.text);
     return true;
 }
 

@@ -117,7 +117,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                          (unsigned long long)tail.synced_offset);
     if (tail.kind == WAL_TAIL_DAMAGED)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "a frame is damaged that had been synced (up to offset %llu)",
+                         "a frame is damaged although the log had been synced (up to offset %llu)",
                          (unsigned long long)tail.synced_offset);
     *ret_end = (struct log_end){.offset = tail.offset,
                                 .end_offset = tail.end_offset,

@@ -61,7 +61,7 @@ static enum varve_status size_check(const char *name, size_t value, size_t least
     if (value >= least && value <= most)
         return VARVE_OK;
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                     "option %s is %zu; it takes %zu to %zu", name, value, least, most);
+                     "option %s is %zu; it must be from %zu to %zu", name, value, least, most);
 }
 
 /* The budget must be enough for the block cache and two memtables: one is filled while the other is
@@ -79,7 +79,7 @@ static enum varve_status memory_check(const struct varve_options *options,
         return status;
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                      "option memory_budget_bytes is %zu; block_cache_bytes (%zu) and two memtables "
-                     "(memtable_bytes, %zu) take %zu",
+                     "(memtable_bytes, %zu) need %zu",
                      options->memory_budget_bytes, cache_bytes, options->memtable_bytes, least);
 }
 
@@ -107,7 +107,7 @@ enum varve_status varve_options_check(const struct varve_options *options,
     OPTION_SIZES(OPTION_CHECK)
     if (options->level0_stop <= options->level0_trigger)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "option level0_stop is %zu; it takes more than level0_trigger (%zu)",
+                         "option level0_stop is %zu; it must be greater than level0_trigger (%zu)",
                          options->level0_stop, options->level0_trigger);
     status = memory_check(options, ret_error);
     if (status == VARVE_OK)

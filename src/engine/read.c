@@ -19,7 +19,7 @@ struct value_pin {
     size_t block_bytes; /* 0: it is a read state */
 };
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
-               "a value holds its pin");
+               "the pin must fit into a value's reserved words");
 
 /* Deleted and expired entries are absent ones. */
 static enum varve_status lookup_resolve(struct lookup *lookup,

@@ -258,7 +258,8 @@ static enum varve_status lineage_begin(struct recovery *recovery)
     enum varve_status status = env_random(wal->core->env, random, sizeof random);
     if (status != VARVE_OK)
         return error_set(recovery->error, status, wal->core->dir, STATUS_NO_OFFSET,
-                         "no random numbers for the store's revisions: %s", status_reason(status));
+                         "cannot get random numbers for the store's revisions: %s",
+                         status_reason(status));
     recovery->random = random[0];
     /* Backups of versions without a history are not marked as copies. */
     recovery->is_copy =
@@ -513,8 +514,8 @@ static enum varve_status loss_preview(struct recovery *recovery)
         wal->last_sequence = log_replay_last_sequence(&replay.log);
         read_state_begin(wal, read_state);
         snprintf(text, sizeof text,
-                 "the log is damaged in %llu places; lost/ has a report, and with accept_data_loss "
-                 "the store is writable without them",
+                 "the log is damaged in %llu places; lost/ has a report; set accept_data_loss to "
+                 "drop the damaged parts and allow writes",
                  (unsigned long long)recovery->loss.count);
         core_read_only(wal->core, VARVE_CORRUPT, text);
     }

@@ -68,7 +68,7 @@ enum varve_status recovery_loss_find_tables(struct recovery_loss *loss,
 static enum varve_status log_damaged(void *context, const struct log_damage *damage)
 {
     struct recovery_loss *loss = context;
-    char revisions[80] = "it is unknown which revisions were there";
+    char revisions[80] = "it is unknown which revisions are missing";
     unsigned long long first = damage->first_sequence, next = damage->next_sequence;
     if (first != 0 && next == first)
         snprintf(revisions, sizeof revisions, "no revision is missing");

@@ -49,7 +49,7 @@ struct pending {
     enum request_place place;
 };
 _Static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),
-               "a request holds what the engine needs");
+               "struct pending must fit into a request's reserved words");
 static inline struct pending *pending_of(struct varve_write_request *request)
 {
     return (struct pending *)(void *)request->reserved;

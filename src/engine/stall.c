@@ -102,7 +102,7 @@ static const char *cause_text(enum varve_stall_cause cause)
     case VARVE_STALL_BY_MEMTABLES:
         return "memtables wait for their flush";
     case VARVE_STALL_BY_TIERS:
-        return "the tiers are over their share";
+        return "the tiers above the last level are too large";
     case VARVE_STALL_BY_MEMORY:
         return "memory is short";
     case VARVE_STALL_BY_NOTHING:
@@ -193,8 +193,9 @@ bool stall_check_end(struct stall *stall)
         stall->mu.reported = false;
     mutex_unlock(&stall->mu.lock);
     if (over)
-        log_write(&stall->core->log, VARVE_LOG_WARNING,
-                  "writes are no longer stalled: it took %llu ms, of which they waited %llu",
-                  (unsigned long long)lasted_ms, (unsigned long long)waited_ms);
+        log_write(
+            &stall->core->log, VARVE_LOG_WARNING,
+            "writes are no longer stalled: the stall lasted %llu ms, and writes waited for %llu ms",
+            (unsigned long long)lasted_ms, (unsigned long long)waited_ms);
     return ends && !over;
 }

@@ -21,7 +21,7 @@ unsigned varve_format_version(void)
 }
 
 _Static_assert((unsigned)VARVE_COMPACTION_REASONS == (unsigned)COMPACTION_REASONS,
-               "a reason for each");
+               "the public and internal numbers of compaction reasons must match");
 
 const char *varve_compaction_reason_name(size_t reason)
 {

@@ -122,14 +122,14 @@ static bool step_tell(struct store_clock *clock, struct clock_step step)
     if (step.passed_ms >= STEP_TOLD_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
                   "the wall clock went ahead by %" PRId64 ".%03" PRId64
-                  " s: keys that expire in this time have expired",
+                  " s: keys due to expire in that interval have expired",
                   step.passed_ms / 1000, step.passed_ms % 1000);
     else
-        log_write(clock->log, VARVE_LOG_WARNING,
-                  "the wall clock was set %s by %lld.%03lld s: keys keep the time that they have "
-                  "left",
-                  step.set_ms < 0 ? "back" : "ahead", llabs(step.set_ms) / 1000,
-                  llabs(step.set_ms) % 1000);
+        log_write(
+            clock->log, VARVE_LOG_WARNING,
+            "the wall clock was set %s by %lld.%03lld s: keys keep their remaining time to live",
+            step.set_ms < 0 ? "back" : "ahead", llabs(step.set_ms) / 1000,
+            llabs(step.set_ms) % 1000);
     return true;
 }
 
@@ -200,7 +200,7 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     mutex_unlock(&clock->lock);
     if (llabs(lead_ms) >= STEP_TOLD_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
-                  "store time is %lld s %s the wall clock: keys keep the time that they have left",
+                  "store time is %lld s %s the wall clock: keys keep their remaining time to live",
                   llabs(lead_ms) / 1000, lead_ms > 0 ? "ahead of" : "behind");
 }
 

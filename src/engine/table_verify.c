@@ -56,20 +56,20 @@ static enum varve_status pass_damage(const struct table_pass *pass, const char *
 static enum varve_status entry_check(struct table_pass *pass, const struct entry_iterator *it)
 {
     if (!entry_key_is_valid(it->key))
-        return pass_damage(pass, "its key is not one");
+        return pass_damage(pass, "its key is malformed");
     struct varve_slice last = buf_slice(&pass->last_key);
     uint64_t tag = entry_key_tag(it->key);
     uint64_t sequence = entry_tag_sequence(tag);
     if (pass->entries == 0 && varve_slice_compare(it->key, buf_slice(&pass->meta->smallest)) != 0)
-        return pass_damage(pass, "it is not the smallest key that the manifest says");
+        return pass_damage(pass, "the first key differs from the smallest key in the manifest");
     if (pass->entries > 0 && entry_key_compare(last, it->key) >= 0)
-        return pass_damage(pass, "its key does not follow the one before");
+        return pass_damage(pass, "its key is out of order");
     if (sequence < pass->meta->sequence_min || sequence > pass->meta->sequence_max)
-        return pass_damage(pass, "its sequence is not in the range that the manifest says");
+        return pass_damage(pass, "its sequence is outside the range in the manifest");
     if (!sstable_reader_may_contain(pass->reader, hash_slice(entry_user_key(it->key))))
-        return pass_damage(pass, "the filter does not know its key");
+        return pass_damage(pass, "its key is missing from the Bloom filter");
     if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING && it->value.size < ENTRY_EXPIRY_BYTES)
-        return pass_damage(pass, "it expires, but its value does not say when");
+        return pass_damage(pass, "its value is too short to hold its expiry time");
     pass->tombstones += entry_tag_kind(tag) == ENTRY_DELETE;
     pass->expiring += entry_tag_kind(tag) == ENTRY_PUT_EXPIRING;
     pass->entries++;
@@ -89,19 +89,19 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
         return status;
     if (it->status != VARVE_OK)
         return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
-                         "the block behind entry %llu of the table: %s",
+                         "the block after entry %llu of the table: %s",
                          (unsigned long long)pass->entries, varve_status_text(it->status));
     bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||
                     pass->expiring != pass->meta->expiring_count))
         return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                         "the table holds %llu entries and the manifest says %llu, or their kinds "
-                         "differ",
+                         "the number or kinds of entries differ: the table holds %llu entries and "
+                         "the manifest says %llu",
                          (unsigned long long)pass->entries,
                          (unsigned long long)pass->meta->entry_count);
     if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
-        return pass_damage(pass, "the one before is not the largest key that the manifest says");
+        return pass_damage(pass, "the last key differs from the largest key in the manifest");
     return VARVE_OK;
 }
 

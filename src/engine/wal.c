@@ -292,7 +292,8 @@ void wal_maintain(struct wal_set *wal)
         core_read_only(wal->core, status, "creating the next log segment");
     else if (status != VARVE_OK)
         log_write(&wal->core->log, VARVE_LOG_DEBUG,
-                  "the next write has to seal or create a log segment: %s", status_reason(status));
+                  "cannot seal or create a log segment; the next write tries again: %s",
+                  status_reason(status));
 }
 
 /* Returns the segment that was created in advance, or creates it now. */

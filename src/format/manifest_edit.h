@@ -10,12 +10,12 @@
  *    10* added table:      level, run id, file id, file bytes, entries, tombstones, expiring
  *           entries, earliest and latest expiry s, smallest and greatest sequence, earliest and
  *           latest time ms, smallest and largest internal key (each varint length, bytes)
- *    11* compression of an added table: file id, kind (compress.h); those that were asked for none
- *           have no such field, the others stand in the order of the added tables
+ *    11* compression of an added table: file id, kind (compress.h); uncompressed tables
+ *           have no such field, the others are in the order of the added tables
  *    12 to 15: see TAG_HISTORY and the next ones in manifest_edit.c
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
  *           the newer entries; tables without any have no such field, the others as for 11
- *   Numbers are varints. The fields' order has no effect: an edit is applied atomically.
+ *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H

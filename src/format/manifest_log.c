@@ -161,7 +161,7 @@ static enum varve_status header_check(struct varve_slice content, const char *pa
                          version, MANIFEST_FORMAT_VERSION);
     if (fixed32_decode(at + HEADER_RESERVED) != 0 || fixed64_decode(at + HEADER_ID) != manifest_id)
         return error_set(ret_error, VARVE_CORRUPT, path, HEADER_ID,
-                         "the file contains another manifest than its name says");
+                         "the manifest's id does not match its file name");
     return VARVE_OK;
 }
 

@@ -26,15 +26,16 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
     if (fstat(fd, &info) != 0)
         return system_error(path, ret_error);
     if (!S_ISREG(info.st_mode))
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "is no regular file");
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "is not a regular file");
     if (rule == SECRET_FILE_PRIVATE && info.st_uid != 0 && info.st_uid != geteuid())
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "belongs to user %u; it must be this process's (%u) or root's",
-                         (unsigned)info.st_uid, (unsigned)geteuid());
+        return error_set(
+            ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+            "belongs to user %u; it must belong to this process's user (%u) or to root",
+            (unsigned)info.st_uid, (unsigned)geteuid());
     const unsigned mask = info.st_uid == 0 ? OTHERS_MASK_OF_ROOT : OTHERS_MASK;
     if (rule == SECRET_FILE_PRIVATE && (info.st_mode & mask) != 0)
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "has mode %04o, so that others than its owner have access; it must be "
+                         "has mode %04o, which gives other users access; it must be "
                          "0600 or stricter (chmod 600), or 0640 if root owns it",
                          (unsigned)info.st_mode & 07777u);
     if (info.st_size < 0 || (uint64_t)info.st_size > bytes_max)

@@ -167,7 +167,7 @@ static bool folder_lock(struct service *service)
         env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
         return true;
     logger_print(service->logger, VARVE_LOG_WARNING,
-                 "no backup was made: another server makes its own in backup_dir = %s", dir);
+                 "no backup was made: another server makes its backups in backup_dir = %s", dir);
     return false;
 }
 

@@ -227,7 +227,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
         return status;
     if (status == VARVE_CLOSED && work_of(exchange)->reads_too_much) {
         (void)problem_set(&exchange->problem, PROBLEM_READS_TOO_LARGE,
-                          "the values of all keys that it gets or checks are too large in total; "
+                          "the values that the batch gets or checks are too large in total; "
                           "nothing was applied");
         exchange->problem.has_limit = true;
         exchange->problem.limit = LIMIT_BATCH_READ_BYTES;

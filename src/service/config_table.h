@@ -83,7 +83,7 @@ enum config_kind {
     X(SIZE, body_min_rate, body_min_rate, "1KiB", 0, CONFIG_GIB(1), NULL,                          \
       "minimum bytes per second for request bodies and large responses; 0: any")                   \
     X(SIZE, response_min_rate, response_min_rate, "64KiB", 0, CONFIG_GIB(1), NULL,                 \
-      "the same for large responses while others wait for memory; 0: any")                         \
+      "minimum bytes per second for large responses if memory is short; 0: any")                   \
     X(MILLISECONDS, idle_timeout_ms, idle_timeout_ms, "75s", 100, 86400000, NULL,                  \
       "a connection without a request is closed after this time")                                  \
     X(MILLISECONDS, request_timeout_ms, request_timeout_ms, "1m", 100, 86400000, NULL,             \

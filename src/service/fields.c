@@ -26,7 +26,7 @@
     (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_POST)
 #define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_POST)
 
-_Static_assert(FIELD_COUNT <= 8 * sizeof(field_set), "a field has no bit");
+_Static_assert(FIELD_COUNT <= 8 * sizeof(field_set), "field_set needs a bit for each field");
 
 static const struct {
     const char *text;
@@ -73,7 +73,7 @@ static const struct refusal refusals[] = {
      "keys have no dates; send If-Match with the key's ETag"},
     {FIELD_IF, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER, "send If-Match with the key's ETag"},
     {FIELD_COPY_SOURCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "values are not copied by the server; read the one and write the other"},
+     "values are not copied by the server; read the source and write the target"},
     {FIELD_METHOD_OVERRIDE, ALL_USES, method_itself, PROBLEM_UNSUPPORTED_HEADER,
      "send the request with the intended method"},
     {FIELD_HTTP_METHOD, ALL_USES, method_itself, PROBLEM_UNSUPPORTED_HEADER,

@@ -46,11 +46,11 @@ static enum varve_status refuse_condition(struct exchange *exchange, uint64_t re
     struct entity_tags tags = {0};
     bool has_weak = read_tags(exchange, FIELD_IF_MATCH, &tags) == VARVE_OK && tags.has_weak;
     entity_tags_deinit(&tags);
-    enum varve_status status = problem_set(
-        problem, PROBLEM_PRECONDITION_FAILED, "%s",
-        has_weak ? "If-Match does not hold: a weak tag (W/) never matches; a proxy that compresses "
-                   "made it so: leave out the W/"
-                 : otherwise);
+    enum varve_status status =
+        problem_set(problem, PROBLEM_PRECONDITION_FAILED, "%s",
+                    has_weak ? "If-Match does not hold: a weak tag (W/) never matches; if a "
+                               "compressing proxy weakened it, leave out the W/"
+                             : otherwise);
     problem->has_current_revision = true;
     problem->current_revision = revision;
     return status;

@@ -125,9 +125,9 @@ const struct metrics_figure metrics_figures[] = {
     {"recovery", "duration_us", "varve_recovery_seconds", GAUGE, "Time that the last open took.",
      STAT(recovery_us), MICROSECOND},
     {"recovery", "replay_us", "varve_recovery_replay_seconds", GAUGE,
-     "Of that, reading the log into memory.", STAT(recovery_replay_us), MICROSECOND},
+     "Time that the last open spent reading the log.", STAT(recovery_replay_us), MICROSECOND},
     {"recovery", "rewrite_us", "varve_recovery_rewrite_seconds", GAUGE,
-     "Of that, writing the log's content to tables.", STAT(recovery_rewrite_us), MICROSECOND},
+     "Time that the last open spent writing tables.", STAT(recovery_rewrite_us), MICROSECOND},
 };
 const size_t metrics_figure_count = sizeof metrics_figures / sizeof metrics_figures[0];
 
@@ -139,7 +139,7 @@ const struct metrics_figure metrics_command_figures[] = {
     {COMMANDS(failed), "varve_commands_failed_total", COUNTER, "Commands replied to with an error.",
      METER(commands_failed), ONE},
     {COMMANDS(deferred), "varve_commands_deferred_total", COUNTER,
-     "Commands that a worker thread served, because they read from disk or pass many keys.",
+     "Commands that a worker thread served, because they read from disk or scan many keys.",
      METER(commands_deferred), ONE},
     {COMMANDS(conflicts), "varve_command_conflicts_total", COUNTER,
      "Commits of commands that were repeated because a key had changed.", METER(command_conflicts),

@@ -175,8 +175,7 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
         return problem_set_status(ret_problem, status);
     if (!cursor_fits(&cursor, range, given))
         return problem_set(ret_problem, PROBLEM_INVALID_CURSOR,
-                           "the cursor is from a scan with other bounds, another direction, or "
-                           "with a delimiter where this one has none");
+                           "the cursor is from a scan with other bounds, direction or delimiter");
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;

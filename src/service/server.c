@@ -124,7 +124,7 @@ static void divide_files(struct server *server)
     server->options.open_tables_max = shares.tables;
     if (served < config->max_connections || shares.tables < config->engine.open_tables_max)
         logger_print(service->logger, VARVE_LOG_WARNING,
-                     "the process may open only %zu files (ulimit -n), so that it serves %zu "
+                     "the process may open only %zu files (ulimit -n), so it serves %zu "
                      "connections instead of %zu, and keeps %zu tables open instead of %zu",
                      files, served, config->max_connections, shares.tables,
                      config->engine.open_tables_max);

@@ -339,7 +339,7 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
             ck_assert_int_eq(varve_flush(script->db, true), VARVE_OK);
             script->durable = script->acknowledged;
         }
-        if (i == script->commit_max / 2) /* for every seed there is one in the middle third */
+        if (i == script->commit_max / 2) /* at least one compaction for every seed */
             ck_assert_int_eq(varve_compact(script->db, true), VARVE_OK);
         if (i == script->commit_max / 3 || i == script->commit_max * 4 / 5)
             script_reopen(script);

@@ -38,8 +38,8 @@ static void log_count(void *context, enum varve_log_level level, const char *lin
 {
     struct fixture *f = context;
     (void)level;
-    f->logged += strstr(line, "reads of the keys there fail") != NULL;
-    f->unreadable += strstr(line, "fail meanwhile") != NULL;
+    f->logged += strstr(line, "reads of the affected keys fail") != NULL;
+    f->unreadable += strstr(line, "fail until") != NULL;
 }
 
 static void fixture_init(struct fixture *f, uint64_t seed, enum varve_compaction style)

@@ -370,8 +370,9 @@ START_TEST(level_0_slows_writes)
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     clock_us += 5000000;
     db_idle(f.db);
-    ck_assert_str_eq(f.log_text, "slowed down: level 0 has many runs\n"
-                                 "no longer stalled: it took 64999 ms, of which they waited 0\n");
+    ck_assert_str_eq(f.log_text,
+                     "slowed down: level 0 has many runs\n"
+                     "no longer stalled: the stall lasted 64999 ms, and writes waited for 0 ms\n");
     stall_fixture_deinit(&f);
 }
 END_TEST

@@ -34,7 +34,7 @@ enum cli_exit {
     X(timeout, 0, DURATION, "TIME", "timeout of requests: 500ms, 10s, 1m")                         \
     X(json, 0, FLAG, NULL, "print JSON")                                                           \
     X(key64, 0, FLAG, NULL, "keys on the command line are in base64url")                           \
-    X(help, 'h', FLAG, NULL, "print this, or the options of a command")                            \
+    X(help, 'h', FLAG, NULL, "print this help, or the options of a command")                       \
     X(version, 0, FLAG, NULL, "print the version of this program")                                 \
     X(raw, 0, FLAG, NULL, "print the exact bytes, even on a terminal")                             \
     X(file, 0, TEXT, "FILE", "read the value from a file")                                         \
@@ -49,7 +49,7 @@ enum cli_exit {
     X(reverse, 'r', FLAG, NULL, "in reverse order")                                                \
     X(limit, 0, NUMBER, "N", "maximum number of keys")                                             \
     X(long, 'l', FLAG, NULL, "also print revision and expiry time")                                \
-    X(dirs, 0, FLAG, NULL, "print keys with the same part before the next / as one")               \
+    X(dirs, 0, FLAG, NULL, "group keys up to the next /, like directories")                        \
     X(null, '0', FLAG, NULL, "end each key with a NUL byte instead of a line feed")                \
     X(strip, 0, TEXT, "PREFIX", "remove this prefix from each key")                                \
     X(add, 0, TEXT, "PREFIX", "add this prefix to each key")                                       \
@@ -70,7 +70,7 @@ enum cli_option {
 #define WITH_GLOBAL                                                                                \
     (WITH(url) | WITH(token_file) | WITH(cacert) | WITH(timeout) | WITH(json) | WITH(key64) |      \
      WITH(help))
-_Static_assert(OPTION_COUNT <= 32, "options are bits of 32");
+_Static_assert(OPTION_COUNT <= 32, "all options must fit into a 32-bit mask");
 
 struct cli_value {
     bool given;

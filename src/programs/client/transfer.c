@@ -147,7 +147,7 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
         return fail_line(import, "the key does not begin with the prefix of --strip");
     key = varve_slice_of(key.data + strip.size, key.size - strip.size);
     if (key.size + import->add.size == 0)
-        return fail_line(import, "the key is empty without the prefix of --strip");
+        return fail_line(import, "the key is empty after --strip removes its prefix");
     if (buf_append_slice(&import->bytes, import->add) != VARVE_OK ||
         buf_append_slice(&import->bytes, key) != VARVE_OK ||
         buf_append_slice(&import->bytes, item->value) != VARVE_OK)
@@ -180,7 +180,8 @@ static enum cli_exit take_line(struct import *import, struct varve_slice line)
             result = fail_line(import, "the export is incomplete: it was a page or had a limit");
         else if (end.count != import->items)
             result = fail_line(
-                import, "the export is incomplete: its last line has another number of keys");
+                import,
+                "the export is incomplete: the count in its last line does not match its keys");
     } else if (json_object_get(object, "value") == NULL ||
                item_read(line, object, &import->decoded, &item) != VARVE_OK) {
         result = fail_line(import, "it is not an item of an export, such as "

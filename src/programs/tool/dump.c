@@ -181,7 +181,7 @@ static enum varve_status read_piece(const char *path, int64_t offset, void *data
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
     return got == size ? VARVE_OK
                        : error_set(ret_error, VARVE_CORRUPT, path, *ret_file_bytes,
-                                   "the file is too short for a file of a store");
+                                   "the file is too short to be a store file");
 }
 
 static enum varve_status dump_entries(struct dump *dump, uint64_t offset, struct varve_slice block)

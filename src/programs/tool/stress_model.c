@@ -228,7 +228,7 @@ void stress_settle(struct stress_model *model, struct store *store)
             if (one < 0 || (outcome >= 0 && one != outcome))
                 stress_fail(model, "after a kill, key %u has %s", slot,
                             one < 0 ? "neither its value before the last write nor the one after it"
-                                    : "not the same state as the rest of its batch");
+                                    : "a different outcome than the rest of its batch");
             outcome = one;
         }
         for (uint32_t i = 0; i < count; i++) {
