@@ -207,7 +207,7 @@ static enum varve_status segment_visit(struct log_replay *replay, const struct s
     struct varve_error what = {0};
     bool in_log = id_list_has(&files->scan.segments, id);
     enum varve_status status = store_check_segment(files, replay->state, id, &in_log, &what);
-    if (status == VARVE_IO && replay->salvages) /* reading it reports that */
+    if (status == VARVE_IO && replay->salvages) /* the error is reported when the segment is read */
         status = VARVE_OK;
     if (status == VARVE_CORRUPT && replay->damaged != NULL) {
         const struct log_damage damage = {.what = &what,

@@ -48,7 +48,7 @@ static bool lacks_files(const struct repair_job *job)
 }
 
 /* If files of a manifest are missing, either they are lost or the manifest is too old.
- * VARVE_CORRUPT: there is a sign of the latter. */
+ * VARVE_CORRUPT: there is evidence that it is too old. */
 static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
 {
     const struct id_list *segments = &job->files.scan.segments;

@@ -8,7 +8,7 @@
 
 #define COMPRESSION COMPRESSION_LZ4
 
-/* Keys are written in full, because a shortened one is no bound. */
+/* Keys are written in full, because a shortened one would not be a correct bound. */
 static enum varve_status bound_describe(struct buf *line, const char *word, struct varve_slice key)
 {
     char text[4 * VARVE_KEY_BYTES_MAX];

@@ -19,7 +19,7 @@ enum repair_mode {
 struct repair_finding {
     enum file_kind kind;
     uint64_t id;
-    uint64_t offset, end_offset; /* the damaged bytes; equal: no certain place */
+    uint64_t offset, end_offset; /* the damaged bytes; equal if the place is unknown */
     const char *text;
     bool is_loss;
     /* What is lost lies within these bounds, which are included. */
@@ -49,7 +49,7 @@ struct repair_job {
     uint64_t losses;
 
     struct manifest_state state;   /* empty, with last_segment 0, if no manifest can be used */
-    uint64_t manifest_id;          /* 0 in that case */
+    uint64_t manifest_id;          /* 0 if no manifest can be used */
     struct manifest_replay replay; /* of the manifest, as far as it could be read */
     struct live_list live;
     bool adopts;                     /* tables that `state` does not name may have data */
@@ -59,7 +59,7 @@ struct repair_job {
     struct env *env;   /* for `stage` */
     const char *stage; /* the directory for new files; NULL: nothing is written */
     uint64_t first_new_id, next_file_id;
-    struct manifest_edit tables; /* adds those of the new store */
+    struct manifest_edit tables; /* adds the tables of the new store */
 
     struct sstable_writer *writer; /* NULL between tables */
     struct buf last_key;           /* the user key of its last entry */

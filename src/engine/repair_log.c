@@ -28,7 +28,7 @@ static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_
     return buf_append(&log->damage, &damage, sizeof damage);
 }
 
-/* Reports the damage since the last frame, which took the sequences up to `last`. */
+/* Reports the damage since the last frame, which destroyed the sequences up to `last`. */
 static enum varve_status damage_report(struct log_repair *log, uint64_t last)
 {
     bool is_loss = last >= log->next_sequence;
@@ -103,7 +103,7 @@ static enum varve_status frame_keep(struct log_repair *log, uint64_t id,
     return status == VARVE_OK && log->buffer.bytes >= BUFFER_BYTES ? buffer_flush(log) : status;
 }
 
-/* Moves to the next whole frame, where there is none at the reader's offset. VARVE_END. */
+/* Moves to the next valid frame after damage at the reader's offset. VARVE_END: there is none. */
 static enum varve_status damage_skip(struct log_repair *log, struct wal_reader *reader)
 {
     uint64_t offset = reader->offset, sequence = 0;
@@ -155,7 +155,7 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
     return status == VARVE_END ? buffer_flush(log) : status;
 }
 
-/* Takes note that the segments from `first` to before `end` do not exist. */
+/* Records that the segments in [first, end) are missing. */
 static enum varve_status segments_miss(struct log_repair *log, uint64_t first, uint64_t end)
 {
     uint64_t last = log->job->state.last_segment;

@@ -1,7 +1,6 @@
-/*
- * The mark is a CURRENT that no version opens. From then on files are only renamed, and the new
- * manifest decides where each one belongs. So the exchange can be continued at any point.
- */
+/* A store under repair is marked by a CURRENT that no version of varve opens. From then on files
+ * are only renamed, and the new manifest decides where each one belongs. So the exchange can be
+ * continued at any point. */
 #include "engine/repair_stage.h"
 
 #include <stdio.h>

@@ -12,7 +12,7 @@ struct salvage {
     struct repair_job *job;
     struct manifest_table meta; /* borrows its keys, which are empty if they are unknown */
     struct sstable_search search;
-    struct buf last_key; /* internal, of the last entry that was kept */
+    struct buf last_key; /* internal key of the last entry that was kept */
 };
 
 static bool is_damage(enum varve_status status)

@@ -6,8 +6,8 @@
 
 #include "engine/repair_job.h"
 
-/* Adds whole tables to job->tables as they are, and for a damaged one a new table with its whole
- * blocks. Reports the rest. */
+/* Adds intact tables to job->tables unchanged. Replaces each damaged table by a new one with its
+ * intact blocks, and reports what is lost. */
 MUST_CHECK enum varve_status repair_tables(struct repair_job *job);
 
 #endif

@@ -19,7 +19,7 @@ bool id_list_has(const struct id_list *list, uint64_t id);
 
 struct store_scan {
     bool has_current, has_current_temporary, has_reserve;
-    bool has_live; /* or its temporary file */
+    bool has_live; /* LIVE or LIVE.tmp exists */
     struct id_list manifests, segments, tables;
     uint64_t id_max; /* the highest id, except those of segments */
 };
