@@ -49,8 +49,9 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
     return 0;
 }
 
-/* VARVE_CORRUPT unless the block is a data block. An index is told by its keys, which do not follow
- * the last one. After a gap they may; then by its values, the handles of consecutive blocks. */
+/* VARVE_CORRUPT unless the block is a data block. An index block is recognized by its keys, which
+ * do not sort after the last data key. After a gap they may, so it is also recognized by its
+ * values: handles of consecutive blocks. */
 static enum varve_status entries_check(struct sstable_search *search)
 {
     struct block_iterator it = {0};

@@ -14,7 +14,7 @@ struct sstable_search {
     /* The rest starts zeroed. Results are valid until the next call. */
     size_t offset;            /* of the block that was found; at the end, the size of the file */
     struct varve_slice block; /* uncompressed; its entries are valid, and follow all earlier ones */
-    size_t gap_bytes;         /* before `offset` that are damaged, and may have had entries */
+    size_t gap_bytes;         /* damaged bytes before `offset` that may have held entries */
     bool is_complete;         /* at the end: a whole block of another kind follows the last one */
     size_t end_offset;
     uint8_t *unpacked;

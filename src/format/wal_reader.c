@@ -397,9 +397,9 @@ enum varve_status wal_reader_skip_damage(struct wal_reader *reader, uint64_t *re
     return found ? VARVE_OK : VARVE_END;
 }
 
-/* If no frame matches the salt of a damaged header, computes one that the first frame matches. That
- * is the only place where no value can be. Any bytes there give some salt, so a second frame has to
- * confirm it. */
+/* If no frame matches the salt of a damaged header, computes one that the first frame matches. Only
+ * that position cannot hold bytes of a user's value. Any bytes there give some salt, so a second
+ * frame has to confirm it. */
 static enum varve_status salt_recover(struct wal_reader *reader)
 {
     const size_t covered = sizeof reader->salt + WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES;
@@ -434,7 +434,7 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
     reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
     if (status == VARVE_OK && (status = header_read(reader, ret_error)) == VARVE_IO)
         status = error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
-    /* Zeros in place of the header are no salt: a value may contain frames that match them. */
+    /* Do not use the salt of a zeroed header: a value may contain forged frames that match it. */
     enum varve_status recovered = VARVE_OK;
     if (status == VARVE_CORRUPT && (reader->salt == 0 || reader->salt == UINT64_MAX))
         recovered = env_random(env, &reader->salt, sizeof reader->salt);

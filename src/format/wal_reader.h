@@ -33,7 +33,7 @@ struct wal_reader {
     struct buf window; /* read buffer */
     uint64_t window_offset;
     bool salvages;           /* unreadable sectors count as zeros */
-    uint64_t unreadable_end; /* of the last one so far; 0: none */
+    uint64_t unreadable_end; /* end of the last unreadable sector so far; 0: none */
 };
 
 /* Opens the file and checks its header. VARVE_NOT_FOUND (no such file), VARVE_CORRUPT (bad header,
