@@ -121,7 +121,7 @@ static enum varve_status repair(struct trial *t, struct env *env, enum repair_mo
     return store_repair(env, RIG_STORE, &options, &result, NULL);
 }
 
-/* Segments that are lost together are named by one of them. */
+/* If several segments are lost together, the report names only one of them. */
 static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
 {
     return loss->file.kind == e->file.kind &&
@@ -460,7 +460,7 @@ START_TEST(an_interrupted_repair_can_be_repeated)
 }
 END_TEST
 
-/* A reader keeps the table with the put, and no table is left that could tell of the delete. */
+/* A reader keeps the table with the put, and no table is left that records the delete. */
 START_TEST(a_compaction_without_output_keeps_keys_deleted)
 {
     struct crash_env *disk = crash_env_new(1);
