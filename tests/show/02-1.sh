@@ -1,14 +1,14 @@
 #!/bin/sh
 # Random overwrites, five times as many as there are keys, on varve and on RocksDB, leveled and
 # universal: space, write amplification, pauses, and a scan that is compared with a model. NUM
-# (keys) and WRITES set smaller numbers.
+# (keys) and WRITES set smaller numbers, and STORES=varve:tiered leaves RocksDB out.
 title="02-1 overwriting"
 . "$(dirname "$0")/common.sh"
 
 num=${NUM:-10000000}
 writes=${WRITES:-50000000}
 prepare
-for engine in varve:tiered rocksdb:leveled rocksdb:tiered; do
+for engine in ${STORES:-varve:tiered rocksdb:leveled rocksdb:tiered}; do
     "$build/src/programs/varve-bench" --engine="${engine%:*}" --compaction="${engine#*:}" \
         --num="$num" --writes="$writes" --verify --watch --json --db="$work/db" \
         --benchmarks=filluniquerandom,overwrite,waitforcompaction,readseq,stats \

@@ -10,6 +10,9 @@
 #   FAULTS_LIVES=1 tests/show/linear.sh 0 SEED
 #
 # FAULTS_KINDS=kill,full_disk,… selects kinds of faults, which tests/http/nemesis.py lists.
+# A run mostly waits, so RUNS can start several side by side. This checks 2,000 histories:
+#
+#   RUNS=8 FAULTS_LIVES=25 tests/show/linear.sh 0
 title="linearizability under faults"
 . "$(dirname "$0")/common.sh"
 
@@ -18,9 +21,18 @@ seed=${2:-$(od -An -N3 -tu4 /dev/urandom | tr -d ' ')}
 prepare
 VARVE_TOOL=$build/src/programs/varve-tool FAULTS=$build/tests/http/faults.so
 export VARVE_TOOL FAULTS
-FAULTS_SECONDS=$seconds VARVE_SEED=$seed VARVE_BUDGET=long PYTHONDONTWRITEBYTECODE=1 \
-    python3 "$root/tests/http/contract.py" faults >"$build/linear.log" 2>&1 || {
-    grep -E '^(AssertionError: )?seed|^[0-9]+ lives' "$build/linear.log" | sort -u
-    fail "violations; all of it is in $build/linear.log"
-}
-shown "seed $seed: $(grep -E '^[0-9]+ lives' "$build/linear.log")"
+rm -f "$build"/linear-*.log
+runs=
+for run in $(seq "${RUNS:-1}"); do
+    FAULTS_SECONDS=$seconds VARVE_SEED=$((seed + (run - 1) * 100000)) VARVE_BUDGET=long \
+        python3 -B "$root/tests/http/contract.py" faults >"$build/linear-$run.log" 2>&1 &
+    runs="$runs $!"
+done
+passed=true
+for run in $runs; do
+    wait "$run" || passed=false
+done
+grep -hE '^(AssertionError: )?seed|^[0-9]+ lives' "$build"/linear-*.log | sort -u
+$passed || fail "violations; the details are in $build/linear-*.log"
+shown "seed $seed: $(awk '/^[0-9]+ lives/ { n += $3 } END { print n }' "$build"/linear-*.log)" \
+    "histories"
