@@ -14,6 +14,8 @@
 #include <string.h>
 
 #include "crash_env.h"
+#include "engine/repair.h"
+#include "engine/verify.h"
 #include "fix_checksums.h"
 #include "format/filename.h"
 #include "fuzz.h"
@@ -38,7 +40,7 @@ static size_t file_count;
 
 static void file_add(void *context, const char *path, struct varve_slice content)
 {
-    if (content.size == 0)
+    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* the corpus counts files without it */
         return;
     must(file_count < FILES_MAX && strlen(path) < sizeof files[0].path);
     strcpy(files[file_count].path, path);
@@ -176,6 +178,27 @@ static void store_use(struct varve_db *db, bool fixed)
     model_deinit(&before);
 }
 
+static void finding_check(void *context, const struct repair_finding *finding, const char *line)
+{
+    (void)context;
+    must(finding->text[0] != 0 && strchr(line, '\n') == NULL);
+}
+
+/* A repair makes a sound store, unless it takes the files for those of a newer version. */
+static void copy_repair(struct crash_env *image)
+{
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_check};
+    struct repair_result result;
+    struct crash_env *copy = crash_env_clone(image);
+    enum varve_status status =
+        store_repair(crash_env_env(copy), RIG_STORE, &options, &result, NULL);
+    must(status == VARVE_OK || status == VARVE_UNSUPPORTED || status == VARVE_TOO_LARGE);
+    if (status == VARVE_OK && result.was_damaged)
+        must_ok(store_verify(crash_env_env(copy), RIG_STORE, NULL, NULL, NULL, NULL));
+    must(crash_env_handles(copy) == 0);
+    crash_env_free(copy);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct varve_options options;
@@ -188,6 +211,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     bool fix_checksums = data[0] % 2 != 0;
     struct crash_env *image = crash_env_clone(template);
     changes_apply(crash_env_env(image), varve_slice_of(data + 1, size - 1), fix_checksums);
+    copy_repair(image);
     options_make(&options);
     enum varve_status status = rig_try_open(crash_env_env(image), &options, &db, &error);
     if (status == VARVE_OK) {
