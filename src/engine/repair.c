@@ -231,6 +231,7 @@ enum varve_status store_repair(struct env *env, const char *path,
     *ret_result = (struct repair_result){.was_damaged = marked, .was_resumed = marked};
     if (status == VARVE_OK && !marked) {
         status = store_verify(home.env, home.path, NULL, NULL, &verified, &error);
+        ret_result->has_torn_tail = verified.unfinished > 0;
         ret_result->was_damaged = status == VARVE_CORRUPT || status == VARVE_IO;
     }
     if (ret_result->was_damaged && options->mode == REPAIR_DRY_RUN) {

@@ -36,6 +36,7 @@ struct repair_options {
 
 struct repair_result {
     bool was_damaged;
+    bool has_torn_tail;             /* as a crash leaves it, which is no damage */
     bool was_resumed;               /* an interrupted repair, whose findings are in its report */
     uint64_t losses;                /* findings with is_loss */
     char aside[FILENAME_BYTES_MAX]; /* the directory with the originals; empty: nothing changed */

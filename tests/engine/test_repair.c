@@ -37,14 +37,14 @@ struct trial {
     char name[200], report[8000];
     struct scene_file harmed[3];
     size_t harmed_count;
-    bool lacks_manifest;
+    bool lacks_manifest, has_unnamed_loss;
     bool is_lost[SCENE_WRITES]; /* for each entry */
     struct loss losses[LOSSES_MAX];
     size_t loss_count;
 };
 
 static struct {
-    unsigned damaged, unaffected, with_loss, salvaged, whole, lost, unnoticeable, old_manifests;
+    unsigned damaged, unaffected, with_loss, salvaged, whole, lost, unnoticeable[2], old_manifests;
 } totals;
 
 static void trial_init(struct trial *t, const struct scene *scene, uint64_t seed)
@@ -163,7 +163,7 @@ static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bo
                 t->scene->entries[j].key != e->key || t->scene->entries[j].revision <= e->revision;
         if (is_newest && !is_named && !is_current[e->key]) {
             expect(t, is_unnoticeable(t, i));
-            totals.unnoticeable += is_exact;
+            t->has_unnamed_loss = true;
         }
     }
 }
@@ -188,6 +188,23 @@ static void expect_no_false_loss(struct trial *t)
     }
 }
 
+/* True if the kill came between a compaction's edit and LIVE, and the damage took the manifest and
+ * one of the inputs. The other inputs then count, without the tombstones of that one. */
+static bool lacks_input(const struct trial *t)
+{
+    struct live_list live = {0};
+    struct buf bytes = {0};
+    bool lacks = false;
+    if (env_read_file(t->env, RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes) == VARVE_OK)
+        must_ok(live_list_decode(buf_slice(&bytes), &live));
+    for (const struct scene_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+        lacks = lacks || (file->kind == FILE_TABLE && file->id < t->scene->files.scan.id_max &&
+                          version_find(t->scene->state.version, file->id) == NULL &&
+                          !live_list_excludes(&live, file->id));
+    buf_deinit(&bytes);
+    return lacks;
+}
+
 /* The key has its last write. If that is lost, it has an earlier one, but none before its newest
  * whole entry. Returns whether it has the last one. */
 static bool expect_key(struct trial *t, unsigned key, const struct varve_value *value)
@@ -205,7 +222,7 @@ static bool expect_key(struct trial *t, unsigned key, const struct varve_value *
             is_last = w->deletes ? value == NULL : value != NULL && value->revision == w->revision;
             is_earlier = is_earlier || (is_last && w->revision >= whole);
         }
-    expect(t, lost > whole ? is_earlier : is_last);
+    expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
     expect(t, value == NULL ||
                   varve_slice_compare(value->data, scene_value(key, value->revision)) == 0);
     return is_last;
@@ -366,6 +383,7 @@ static void trial_run(struct trial *t)
     ck_assert_str_eq(t->report, foretold);
     expect_report(t, is_current, true);
     expect_no_false_loss(t);
+    totals.unnoticeable[t->lacks_manifest] += t->has_unnamed_loss;
     *(foretold[0] != '\0' ? &totals.damaged : &totals.unaffected) += 1;
     totals.with_loss += t->loss_count > 0;
     for (size_t i = 0; i < t->scene->entry_count; i++)
@@ -406,12 +424,12 @@ START_TEST(damaged_stores_match_the_model)
     uint64_t stores = rig_number("VARVE_STORES", budget_choose(30, 120, 20000));
     for (uint64_t seed = rig_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
         scene_run(seed);
-    printf(
-        "stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened by "
-        "salvage\n"
-        "entries: %u whole, %u lost; %u keys lost their last write without a trace in any file\n",
-        totals.damaged, totals.with_loss, totals.unaffected, totals.salvaged, totals.whole,
-        totals.lost, totals.unnoticeable);
+    printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened by "
+           "salvage\n"
+           "entries: %u whole, %u lost\n"
+           "loss without a trace: %u stores with a cut unsealed log, %u without their manifest\n",
+           totals.damaged, totals.with_loss, totals.unaffected, totals.salvaged, totals.whole,
+           totals.lost, totals.unnoticeable[0], totals.unnoticeable[1]);
     printf("%u more with a manifest cut after a record: only their content was compared\n",
            totals.old_manifests);
 }

@@ -7,4 +7,4 @@ title="repair of damaged stores"
 prepare
 stores=${1:-2000}
 CK_FORK=no VARVE_STORES=$stores "$build/tests/engine/test_engine_repair" || fail "see above"
-shown "$stores stores: whole blocks and frames are given back, and the reports name the rest"
+shown "$stores stores: whole blocks and frames are given back, and each loss with a trace is named"

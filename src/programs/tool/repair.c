@@ -66,7 +66,9 @@ static int run(int count, char **arguments)
         return tool_fail("cannot repair the store", status, &error);
     if (result.was_damaged)
         return dry ? dry_run_print(path, &result) : repaired_print(path, &result);
-    print_line(stdout, "%s: sound, nothing to repair", path);
+    print_line(stdout, "%s: sound, nothing to repair%s", path,
+               result.has_torn_tail ? "; varve-tool verify shows a torn tail, which an open cuts"
+                                    : "");
     return TOOL_OK;
 }
 
