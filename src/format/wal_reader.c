@@ -393,7 +393,7 @@ enum varve_status wal_reader_skip_damage(struct wal_reader *reader, uint64_t *re
         return status;
     found = found && header.frame.end_offset <= reader->limit;
     reader->offset = found ? at : reader->limit;
-    *ret_sequence = header.frame.first_sequence;
+    *ret_sequence = found ? header.frame.first_sequence : 0;
     return found ? VARVE_OK : VARVE_END;
 }
 

@@ -435,6 +435,27 @@ START_TEST(damaged_stores_match_the_model)
 }
 END_TEST
 
+/* The header of the last frame is whole, so its sequence is known, but it does not end the loss. */
+START_TEST(a_damaged_last_frame_is_named)
+{
+    struct scene *scene = scene_new(2);
+    const struct scene_entry *last = &scene->entries[scene->entry_count - 1];
+    struct trial t;
+    while (last->file.id == scene->state.last_segment && last->file.kind == FILE_WAL)
+        last--;
+    must(last->file.kind == FILE_WAL);
+    trial_init(&t, scene, 2);
+    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset - 1, 1));
+    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset + WAL_FRAME_SEGMENT,
+                             1)); /* its sync marker */
+    trial_note(&t, last->file);
+    trial_run(&t);
+    expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
+    crash_env_free(t.disk);
+    scene_free(scene);
+}
+END_TEST
+
 /* A power cut or a full disk at each step, with (_i = 0) and without a manifest. */
 START_TEST(an_interrupted_repair_can_be_repeated)
 {
@@ -570,6 +591,7 @@ int main(void)
     TCase *model = tcase_create("model"), *cases = tcase_create("cases");
     tcase_add_test(model, damaged_stores_match_the_model);
     tcase_add_loop_test(cases, an_interrupted_repair_can_be_repeated, 0, 2);
+    tcase_add_test(cases, a_damaged_last_frame_is_named);
     tcase_add_test(cases, a_compaction_without_output_keeps_keys_deleted);
     tcase_add_test(cases, a_table_that_is_being_written_is_live);
     tcase_add_loop_test(cases, unreadable_sectors_are_damage, 0, 2);
