@@ -190,6 +190,8 @@ class Checker:
                          if op.outcome is None and self.revision[op.number] is None}
         self.idle = self._find_idle()
         self.searched = 0
+        # Writes without revisions allow more orders.
+        self.search_max = SEARCH_MAX * (10 if any(op.is_command for op in history) else 1)
 
     def _find_idle(self):
         """Optional operations that the search can ignore: puts whose values nobody read. Only
@@ -309,7 +311,7 @@ class Checker:
             if not seen.add(state, done):
                 continue
             self.searched += 1
-            if seen.count > CONFIGURATIONS_MAX or self.searched > SEARCH_MAX:
+            if seen.count > CONFIGURATIONS_MAX or self.searched > self.search_max:
                 raise TooManyOrders("%d at %s" % (seen.count, target))
             if target.number in done:
                 found.add(state, done - {target.number})
