@@ -3,6 +3,7 @@
 #include <dirent.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -62,13 +63,22 @@ static enum varve_status pool_new(size_t urgent, size_t patient, const char *nam
     return thread_pool_new(&options, ret_pool);
 }
 
-static unsigned threads_of_process(void)
+/* Counts by name, because the threads of earlier tests stay listed for a moment after their join.
+ */
+static unsigned threads_named(const char *wanted)
 {
     unsigned count = 0;
     DIR *dir = opendir("/proc/self/task");
     ck_assert_ptr_nonnull(dir);
-    for (struct dirent *entry = NULL; (entry = readdir(dir)) != NULL;)
-        count += entry->d_name[0] != '.';
+    for (struct dirent *entry = NULL; (entry = readdir(dir)) != NULL;) {
+        char path[sizeof entry->d_name + 32], name[16];
+        snprintf(path, sizeof path, "/proc/self/task/%s/comm", entry->d_name);
+        FILE *file = entry->d_name[0] != '.' ? fopen(path, "re") : NULL;
+        if (file == NULL)
+            continue;
+        count += fscanf(file, "%15s", name) == 1 && strcmp(name, wanted) == 0;
+        fclose(file);
+    }
     closedir(dir);
     return count;
 }
@@ -320,10 +330,11 @@ END_TEST
 START_TEST(threads_start_for_their_jobs)
 {
     on_demand = true;
-    const unsigned before = threads_of_process();
+    ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0); /* new threads inherit it */
+    const unsigned before = threads_named("counted");
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(3, 3, "test", &pool), VARVE_OK);
-    ck_assert_uint_eq(threads_of_process(), before + 1);
+    ck_assert_int_eq(pool_new(3, 3, "counted", &pool), VARVE_OK);
+    ck_assert_uint_eq(threads_named("counted"), before + 1);
     struct scene_job patient[PATIENT_WORKERS];
     for (int i = 0; i < PATIENT_WORKERS; i++) {
         patient[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
@@ -335,7 +346,7 @@ START_TEST(threads_start_for_their_jobs)
     cond_broadcast(&scene.changed);
     mutex_unlock(&scene.lock);
     ck_assert(started);
-    ck_assert_uint_eq(threads_of_process(), before + 1 + PATIENT_WORKERS);
+    ck_assert_uint_eq(threads_named("counted"), before + 1 + PATIENT_WORKERS);
     thread_pool_free(pool);
 }
 END_TEST
