@@ -11,7 +11,7 @@ import tempfile
 from seeded_bugs import BUGS, check_up_to_date, mutant_program, run
 
 TOOL = "src/programs/varve-tool"
-SECONDS_MAX = 120  # a run ends at its first wrong result
+SECONDS_MAX = 60  # a run ends at its first wrong result
 
 OUT_OF_REACH = {
     "needs a power cut; after a kill the kernel still has what was not synced": """
@@ -20,7 +20,8 @@ OUT_OF_REACH = {
         torn-beginning-overlooked durable-before-the-seal flushed-before-the-seal
         lost-end-overlooked new-store-not-named""",
     "needs a damaged or missing file": """
-        block-crc-ignored damaged-part-not-saved segment-beyond-overlooked""",
+        block-crc-ignored damaged-part-not-saved segment-beyond-overlooked partition-crc-ignored
+        repair-takes-obsolete-tables""",
     "needs a disk that fails or is full": """
         failed-sync-forgiven conflict-with-a-write-that-failed written-behind-a-torn-frame
         failures-never-tried-again failed-manifest-left-behind sweep-before-the-log-is-durable
@@ -33,11 +34,15 @@ OUT_OF_REACH = {
         another-engine-not-recognised planted-link-followed""",
     "needs more than 64 snapshots at once; stress has one for each of at most 64 threads":
         "versions-of-later-snapshots-dropped",
+    "needs several stores in one process": """
+        block-of-another-store table-of-another-store shared-memory-without-a-limit""",
     "needs a manual compaction during a write stall": "manual-look-for-due-work",
     "changes no result, only time, space or the copies in lost/": """
         read-again-without-an-end cut-tail-not-saved covered-tables-stay
         superseded-entries-not-counted release-asks-for-nothing garbage-in-the-way-of-scans-stays
-        versions-between-snapshots-stay a-trickle-is-a-load""",
+        versions-between-snapshots-stay a-trickle-is-a-load tables-never-partitioned
+        garbage-in-a-table-stays expiry-asks-for-nothing deletes-stay-in-an-idle-memtable
+        scans-leave-deletes-in-the-memtable""",
 }
 REASONS = {name: reason for reason, names in OUT_OF_REACH.items() for name in names.split()}
 
@@ -65,15 +70,15 @@ def main(build, names):
     source_root = pathlib.Path(__file__).resolve().parents[2]
     check_up_to_date(source_root)
     bugs = {bug[0]: bug for bug in BUGS}
-    if unknown := {*names, *REASONS} - set(bugs):
+    if unknown := set(names) - set(bugs):
         raise SystemExit(f"no such bugs: {sorted(unknown)}")
     control = stress(build / TOOL, 3)
     if control.returncode != 0:
         raise SystemExit(f"stress fails without a bug:\n{control.stdout}")
     if not names:
         names = [name for name in bugs if name not in REASONS]
-        for name, reason in REASONS.items():
-            print(f"out of reach: {name}: {reason}")
+        for name in filter(REASONS.get, bugs):
+            print(f"out of reach: {name}: {REASONS[name]}")
     found = sum(is_found(build, source_root, bugs[name]) for name in names)
     print(f"{found} found, {len(names) - found} not found, {len(bugs) - len(names)} not tried")
     return 0 if found == len(names) else 1

@@ -77,6 +77,7 @@ ninja $programs >"$cross/log" 2>&1 || fail "$(tail -30 "$cross/log")"
 QEMU_LD_PREFIX=$system VARVE_BUDGET=small unshare --map-root-user --mount sh -ec '
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
     printf %s ":arm64:M:18:\xb7\x00::/usr/bin/qemu-aarch64:" >/proc/sys/fs/binfmt_misc/register
-    exec unshare --map-user=1 --map-group=1 "$@"' sh meson test --no-rebuild --print-errorlogs --timeout-multiplier 20 \
+    exec unshare --map-user=1 --map-group=1 "$@"' sh \
+    meson test --no-rebuild --print-errorlogs --timeout-multiplier 20 \
     $(echo "$programs" | sed -E 's/.*test_(base|os|format)_/unit-\1-/') || fail "see above"
 shown "$(echo "$programs" | wc -l) test programs pass, and 32 bits are refused"
