@@ -431,8 +431,10 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
 }
 
 /* Counts a use of a pinned, partitioned table. If it has had enough of them and there is room, it
- * leaves the cache, so that the next use opens it as a resident one. */
-static void promote_if_due(struct table_cache *cache, struct table_handle *handle)
+ * leaves the cache, so that the next use opens it as a resident one. Not inlined, which would slow
+ * down the release of resident tables. */
+__attribute__((noinline)) static void promote_if_due(struct table_cache *cache,
+                                                     struct table_handle *handle)
 {
     const size_t bytes = handle->if_resident.max;
     const size_t uses = atomic_fetch_add_explicit(&handle->uses, 1, memory_order_relaxed) + 1;

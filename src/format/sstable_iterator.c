@@ -262,10 +262,10 @@ static const struct entry_iterator_ops sstable_iterator_ops = {
 enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct block_fetcher *fetcher,
                                        bool fill, struct entry_iterator **ret_iterator)
 {
-    struct sstable_iterator *it = calloc(1, sizeof *it);
+    struct sstable_iterator *it = malloc(sizeof *it); /* calloc bypasses glibc's thread cache */
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    it->base.ops = &sstable_iterator_ops;
+    *it = (struct sstable_iterator){.base.ops = &sstable_iterator_ops};
     index_cursor_init(&it->index, reader, fetcher, fill);
     it->pinned_at = it->index.count;
     *ret_iterator = &it->base;
