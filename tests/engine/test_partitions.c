@@ -67,6 +67,8 @@ static void store_make(void)
 
 static void store_free(void)
 {
+    if (fault_env_handles(fault) != 0)
+        return; /* a failed test has left its store open; an abort would hide its message */
     fault_env_free(fault);
     crash_env_free(crash);
 }

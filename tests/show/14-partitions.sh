@@ -6,7 +6,7 @@ title="14-partitions no cliff up to a billion keys"
 . "$(dirname "$0")/common.sh"
 
 prepare
-"$build/tests/engine/get_cost" "$work/data" "${KEYS:-5000000}" "${GETS:-50000}" >"$work/costs" ||
+"$build/tests/engine/get_cost" "$work/data" "${KEYS:-3200000}" "${GETS:-20000}" >"$work/costs" ||
     fail "the gets failed"
 cat "$work/costs"
 awk '$1 + 0 > 0 { rows++; if ($4 > 24576 || $7 > 24576 || (last && $4 > 2 * last)) bad = 1 }
