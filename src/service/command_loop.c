@@ -236,7 +236,9 @@ static void follow_outcome(struct command_loop *loop, struct session *session,
             make_ready(loop, session);
         return;
     case COMMANDS_FULL:
-        return; /* until the client has received some replies */
+        if (session_receive_ahead(session))
+            make_ready(loop, session);
+        return; /* commands wait until the client has received some replies */
     }
 }
 

@@ -177,9 +177,8 @@ static void pack_input(struct session *session)
         drop_input(session);
 }
 
-enum varve_status session_receive(struct session *session)
+static enum varve_status append_input(struct session *session)
 {
-    pack_input(session);
     struct buf *in = &session->in;
     size_t wanted = command_input_missing(&session->input, in->size);
     wanted = wanted < RECEIVE_BYTES       ? RECEIVE_BYTES
@@ -209,6 +208,21 @@ enum varve_status session_receive(struct session *session)
     if (size == 0)
         session->is_readable = false;
     return size == 0 ? VARVE_END : VARVE_OK;
+}
+
+enum varve_status session_receive(struct session *session)
+{
+    pack_input(session);
+    return append_input(session);
+}
+
+/* The input is not packed: that would move much of it for each read, and forget a refusal. Without
+ * memory the rest stays in the socket, until session_receive reads it or reports the failure. */
+bool session_receive_ahead(struct session *session)
+{
+    return session->is_readable && !session->has_ended && session_is_known(session) &&
+           session->in.size < session->host->service->config->max_body_bytes &&
+           append_input(session) == VARVE_OK;
 }
 
 /* Output. */

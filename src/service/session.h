@@ -164,6 +164,9 @@ static inline struct varve_slice session_unread(const struct session *session)
  * connection is broken (is_gone). VARVE_BUSY: the memory budget for large requests is used up.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
+/* Reads commands that cannot be served yet, up to about max_body_bytes, because many clients send a
+ * whole pipeline before they receive a reply. Returns whether to call it again. Not in a run. */
+bool session_receive_ahead(struct session *session);
 
 /* Sends the replies that may be sent. Returns false if some of them remain. */
 bool session_send(struct session *session);

@@ -111,6 +111,15 @@ class Grammar(CommandCase):
         for _ in range(count):
             self.assertEqual(len(conn.reply()), 100)
 
+    def test_pipeline_is_received_while_replies_wait(self):
+        conn, value = self.resp(), b"x" * (1 << 20)
+        conn.call("set", "wide", value)
+        conn.send(pack("get", "wide") * 80 + pack("set", "ahead", value) * 30)
+        conn.end_sending()
+        for reply in 80 * [value] + 30 * ["OK"]:
+            self.assertEqual(conn.reply(), reply)
+        self.assertTrue(conn.closed())
+
 
 class Commands(CommandCase):
     def assert_calls(self, conn, calls):
