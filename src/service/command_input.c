@@ -112,6 +112,26 @@ static enum input_step read_argument(struct command_input *input, struct varve_s
     return add_span(input, at, size);
 }
 
+/* Parses the word that begins at *at, and moves behind it. Arguments are spans of the input, so
+ * escapes cannot be decoded. They are refused, because other bytes than meant would be stored. */
+static enum input_step read_word(struct command_input *input, struct varve_slice line, size_t *at)
+{
+    bool is_quoted = line.data[*at] == '"' || line.data[*at] == '\'';
+    uint8_t last = is_quoted ? line.data[(*at)++] : ' ';
+    size_t first = *at;
+    while (*at < line.size && line.data[*at] != last)
+        (*at)++;
+    size_t size = *at - first;
+    if (!is_quoted)
+        return add_span(input, first, size);
+    if (memchr(line.data + first, '\\', size) != NULL)
+        return refuse(input, INPUT_BROKEN, "Protocol error: escapes in quotes are not supported");
+    (*at)++;
+    if (*at > line.size || (*at < line.size && line.data[*at] != ' '))
+        return refuse(input, INPUT_BROKEN, "Protocol error: unbalanced quotes");
+    return add_span(input, first, size);
+}
+
 /* Parses an inline command: words that are separated by blanks. */
 static enum input_step read_words(struct command_input *input, struct varve_slice bytes,
                                   const struct input_limits *limits)
@@ -128,13 +148,11 @@ static enum input_step read_words(struct command_input *input, struct varve_slic
     if (end > 0 && bytes.data[end - 1] == '\r')
         end--;
     for (size_t at = 0; step == INPUT_COMMAND && at < end; at++) {
-        size_t first = at;
-        while (at < end && bytes.data[at] != ' ')
-            at++;
-        if (at > first && command_input_count(input) == limits->arguments)
+        if (bytes.data[at] == ' ')
+            continue;
+        if (command_input_count(input) == limits->arguments)
             return refuse(input, INPUT_BROKEN, "Protocol error: too many arguments");
-        if (at > first)
-            step = add_span(input, first, at - first);
+        step = read_word(input, varve_slice_of(bytes.data, end), &at);
     }
     return step;
 }
@@ -238,8 +256,11 @@ static bool is_request_line(struct varve_slice line)
 
 static bool is_words(struct varve_slice line)
 {
-    static const char *const words[] = {"PING", "ECHO",   "HELLO",  "AUTH",   "QUIT",   "INFO",
-                                        "TIME", "SELECT", "CLIENT", "CONFIG", "COMMAND"};
+    static const char *const words[] = {
+        "PING",   "ECHO",   "HELLO",   "AUTH",  "QUIT",    "INFO",     "TIME", "SELECT",
+        "CLIENT", "CONFIG", "COMMAND", "SET",   "SETEX",   "SETNX",    "MSET", "DEL",
+        "UNLINK", "EXPIRE", "INCR",    "MULTI", "FLUSHDB", "FLUSHALL",
+    };
     for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
         size_t size = strlen(words[i]);
         if (begins(line, words[i]) &&

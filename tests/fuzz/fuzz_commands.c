@@ -13,6 +13,7 @@ static const char *const seeds[] = {
     "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5\r\nv\r\n\n1\r\n*1\r\n$4\r\nPING\r\nget a\r\n*0\r\n",
     "PING\r\nset  a b \r\n\r\nPOST / HTTP/1.1\r\n",
     "PUT a b 3\nxyzGET a b\n\nDELETE a\nFETCH a\nPUT  3\nabcPUT a 70\n*******************",
+    "SET 'a b' \"\"\nSET a \"b\n",
     "GET /a HTTP/1.1\r\nHost: a\r\n",
     "GET a\nPUT a x\nGET b\n",
 };

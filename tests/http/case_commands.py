@@ -95,6 +95,15 @@ class Grammar(CommandCase):
             with self.subTest(piece=piece):
                 self.assertEqual(self.exchange(sent, piece), answered)
 
+    def test_inline_commands_of_a_bulk_load(self):
+        sent = b"""SET "i j" '{"a": 1}'\nMSET  k "" l it's \r\nMGET 'i j' k l\n"""
+        self.assertEqual(self.exchange(sent),
+                         b"""+OK\r\n+OK\r\n*3\r\n$8\r\n{"a": 1}\r\n$0\r\n\r\n$4\r\nit's\r\n""")
+        for word in (b'"', b'"a', b'"a"b', rb'"a\n"'):
+            with self.subTest(word=word):
+                self.assertRegex(self.exchange(b"SET i %s\nPING\n" % word),
+                                 rb"\A-ERR Protocol error[^\n]+\r\n\Z")
+
     def test_invalid_lengths(self):
         for sent in (b"*1\r\n$99999999999\r\n", b"*99999999\r\n", b"*x\r\n", b"*1\r\n$-1\r\n",
                      b"*1\r\n:1\r\n", b"*1\n", b"*2\r\n$3\r\nGET\r\n$1\r\nabc", b"*" + b"1" * 99,
