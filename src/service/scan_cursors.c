@@ -1,4 +1,7 @@
-/* The cursors are a ring buffer: a new one replaces the oldest. */
+/*
+ * The cursors are a ring buffer: a new one replaces the oldest. If that has not been used yet, it
+ * moves to a second ring, so that a fast scan does not end a slow one.
+ */
 #include "service/scan_cursors.h"
 
 #include <stdlib.h>
@@ -6,13 +9,20 @@
 #include "os/sync.h"
 
 #define CURSORS 16384u
+#define UNUSED_CURSORS 4096u
+
+struct scan_cursor {
+    uint64_t number; /* 0: none */
+    bool is_unused;
+    struct buf key;
+};
 
 struct scan_cursors {
-    uint64_t first; /* number of the first cursor */
     struct {
         struct mutex lock;
         uint64_t next; /* number of the next cursor */
-        struct buf keys[CURSORS];
+        size_t next_unused;
+        struct scan_cursor latest[CURSORS], unused[UNUSED_CURSORS];
     } mu;
 };
 
@@ -22,8 +32,7 @@ enum varve_status scan_cursors_new(uint64_t random, struct scan_cursors **ret_cu
     if (cursors == NULL)
         return status_raise(VARVE_NO_MEMORY);
     mutex_init(&cursors->mu.lock);
-    cursors->first = (random >> 12) + 1;
-    cursors->mu.next = cursors->first;
+    cursors->mu.next = (random >> 12) + 1;
     *ret_cursors = cursors;
     return VARVE_OK;
 }
@@ -33,7 +42,9 @@ void scan_cursors_free(struct scan_cursors *cursors)
     if (cursors == NULL)
         return;
     for (size_t i = 0; i < CURSORS; i++)
-        buf_deinit(&cursors->mu.keys[i]);
+        buf_deinit(&cursors->mu.latest[i].key);
+    for (size_t i = 0; i < UNUSED_CURSORS; i++)
+        buf_deinit(&cursors->mu.unused[i].key);
     mutex_deinit(&cursors->mu.lock);
     free(cursors);
 }
@@ -43,9 +54,16 @@ enum varve_status scan_cursors_add(struct scan_cursors *cursors, struct varve_sl
 {
     mutex_lock(&cursors->mu.lock);
     uint64_t number = cursors->mu.next;
-    enum varve_status status = buf_assign(&cursors->mu.keys[number % CURSORS], key);
-    if (status == VARVE_OK)
-        cursors->mu.next++;
+    struct scan_cursor *cursor = &cursors->mu.latest[number % CURSORS];
+    if (cursor->is_unused) {
+        struct scan_cursor *kept = &cursors->mu.unused[cursors->mu.next_unused++ % UNUSED_CURSORS];
+        buf_deinit(&kept->key);
+        *kept = *cursor;
+        *cursor = (struct scan_cursor){0};
+    }
+    enum varve_status status = buf_assign(&cursor->key, key);
+    cursor->is_unused = status == VARVE_OK;
+    cursor->number = status == VARVE_OK ? cursors->mu.next++ : 0;
     mutex_unlock(&cursors->mu.lock);
     *ret_number = number;
     return status;
@@ -56,9 +74,13 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
 {
     enum varve_status status = VARVE_NOT_FOUND;
     mutex_lock(&cursors->mu.lock);
-    if (number >= cursors->first && number < cursors->mu.next &&
-        cursors->mu.next - number <= CURSORS)
-        status = buf_assign(ret_key, buf_slice(&cursors->mu.keys[number % CURSORS]));
+    struct scan_cursor *cursor = &cursors->mu.latest[number % CURSORS];
+    for (size_t i = 0; cursor->number != number && i < UNUSED_CURSORS; i++)
+        cursor = &cursors->mu.unused[i];
+    if (number != 0 && cursor->number == number) {
+        cursor->is_unused = false;
+        status = buf_assign(ret_key, buf_slice(&cursor->key));
+    }
     mutex_unlock(&cursors->mu.lock);
     return status;
 }

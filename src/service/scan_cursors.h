@@ -1,6 +1,6 @@
 /*
  * service/scan_cursors.h: the cursors of SCAN, and the key to which each belongs. The latest 16,384
- * cursors are kept, for all connections. Thread safe.
+ * cursors are kept for all connections, and 4,096 older ones that were not used. Thread safe.
  */
 #ifndef SERVICE_SCAN_CURSORS_H
 #define SERVICE_SCAN_CURSORS_H

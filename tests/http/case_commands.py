@@ -311,6 +311,15 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("flushdb"), "OK")
         self.assertEqual((conn.call("dbsize"), conn.call("randomkey")), (0, None))
 
+    def test_fast_scan_does_not_end_a_slow_one(self):
+        conn, options = self.resp(), ("match", "pace/*", "count", "1")
+        conn.pipeline([("set", "pace/%02d" % n, "") for n in range(86)])
+        slow = conn.call("scan", "0", *options)[0]
+        fast = 256 * ["0"]
+        for _ in range(85):  # more cursors than both rings hold
+            fast = [page[0] for page in conn.pipeline([("scan", at, *options) for at in fast])]
+        self.assertEqual(conn.call("scan", slow, *options)[1], [b"pace/01"])
+
     def test_commands_that_libraries_send_first(self):
         conn = self.resp()
         hello = conn.call("hello", "3", "setname", "me")
