@@ -90,7 +90,8 @@ behind *--*.
 	Measure puts and gets from here, with keys that are removed again.
 
 *shell*
-	Read commands from a terminal, with history and completion, or from a pipe.
+	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
+	*sh*(1), so JSON needs single quotes around it. *quit* or Ctrl-D ends it.
 
 *serve* [*--*_SETTING_=_VALUE_...]
 	Start a server in this terminal, with the settings of *varved*.

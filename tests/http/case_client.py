@@ -193,6 +193,13 @@ class Client(harness.Case):
         self.assertNotEqual(said[-2], "v")
         self.varve("shell", given=("put %sempty\n" % key.split()[0]).encode(), code=2)
 
+    def test_shell_does_not_strip_the_quotes_of_json(self):
+        key = self.fresh() + "{tag}"
+        for value, code in ((b"""'{"a":1}'""", 0), (rb'"{\"a\":1}"', 0), (rb'{\"a\":1}', 0),
+                            (b'{"a":2}', 2), (b'[1,"a"]', 2)):
+            self.varve("shell", given=b"put %s %s\n" % (key.encode(), value), code=code)
+            self.assertEqual(self.varve("get", key), b'{"a":1}')
+
     def test_maintenance(self):
         self.varve("flush")
         self.varve("compact", "--start", "a", "--end", "b")

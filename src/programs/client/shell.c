@@ -83,10 +83,36 @@ static void run_words(struct shell *shell, int count, char **words)
     }
 }
 
+/* Finds a word like {"on":true}, from which the tokenizer would remove the double quotes. */
+static bool has_unquoted_json(const char *line)
+{
+    char quote = '\0';
+    bool in_json = false;
+    for (const char *at = line; *at != '\0'; at++) {
+        if (*at == '\\' && quote != '\'' && at[1] != '\0')
+            at++;
+        else if (*at == quote)
+            quote = '\0';
+        else if (quote != '\0')
+            continue;
+        else if (*at == '"' && in_json)
+            return true;
+        else if (*at == '"' || *at == '\'')
+            quote = *at;
+        else if (strchr("{[ \t", *at) != NULL)
+            in_json = *at == '{' || *at == '[';
+    }
+    return false;
+}
+
 static void run_line(struct shell *shell, const char *line)
 {
     int count = 0;
     const char **words = NULL;
+    if (has_unquoted_json(line)) {
+        shell->result = cli_fail(CLI_USAGE, "JSON needs single quotes around it: '{\"on\":true}'");
+        return;
+    }
     tok_reset(shell->tokens);
     if (tok_str(shell->tokens, line, &count, &words) != 0) {
         shell->result = cli_fail(CLI_USAGE, "a quote is not closed");
