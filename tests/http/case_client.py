@@ -259,6 +259,15 @@ class Outcomes(harness.Case):
                               check=False)
         self.assertEqual(done.returncode, 7)
 
+    def test_server_with_two_addresses(self):
+        resp = "127.0.0.1:%d" % harness.free_port()
+        daemon = harness.Daemon(["--resp-listen", resp])
+        self.addCleanup(daemon.remove)
+        said = run_varve(daemon.start().data_dir, "count").stderr.decode()
+        self.assertCountEqual(re.findall(r"127.0.0.1:\d+", said),
+                              [resp, "127.0.0.1:%d" % daemon.port])
+        self.assertIn("Redis", self.with_answers([None], "count")[1])
+
     def test_texts_are_complete(self):
         """The manual contains each command and option, and the completion each command."""
         source = os.path.join(os.path.dirname(os.path.abspath(__file__)),

@@ -4,6 +4,7 @@
 
 #include <arpa/inet.h>
 #include <dirent.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,6 +12,7 @@
 #include <unistd.h>
 
 #define LISTENS 0x0au /* TCP_LISTEN */
+#define ADDRESS_BYTES (INET6_ADDRSTRLEN + 8)
 
 /* Returns 0 if the process is unknown. */
 static long find_process(const struct stat *directory)
@@ -62,38 +64,50 @@ static void format_address(const char *digits, unsigned port, char *ret_text, si
     snprintf(ret_text, size, count == 0 ? "%s:%u" : "[%s]:%u", address, port);
 }
 
-static int find_address(long pid, const char *table, char *ret_text, size_t size)
+/* Each event loop has a socket of its own for the same address. */
+static bool has_address(const char *text, const char *address)
 {
-    char path[64], line[512], digits[40];
-    int found = 0;
+    size_t size = strlen(address);
+    for (const char *at = text; (at = strstr(at, address)) != NULL; at++)
+        if (at[size] == ' ' || at[size] == '\0')
+            return true;
+    return false;
+}
+
+/* Appends all addresses that fit: /proc does not tell HTTP from resp_listen. */
+static void append_addresses(long pid, const char *table, char *text, size_t size)
+{
+    char path[64], line[512], digits[40], address[ADDRESS_BYTES];
     snprintf(path, sizeof path, "/proc/%ld/net/%s", pid, table);
     FILE *sockets = fopen(path, "re");
-    while (sockets != NULL && !found && fgets(line, sizeof line, sockets) != NULL) {
+    while (sockets != NULL && fgets(line, sizeof line, sockets) != NULL) {
         unsigned port = 0, state = 0;
         unsigned long inode = 0;
         if (sscanf(line, "%*s %32[0-9A-F]:%x %*s %x %*s %*s %*s %*s %*s %lu", digits, &port, &state,
                    &inode) == 4 &&
             state == LISTENS && has_socket(pid, inode)) {
-            format_address(digits, port, ret_text, size);
-            found = 1;
+            format_address(digits, port, address, sizeof address);
+            size_t used = strlen(text);
+            if (!has_address(text, address) && used + strlen(" and ") + strlen(address) < size)
+                snprintf(text + used, size - used, "%s%s", used > 0 ? " and " : "", address);
         }
     }
     if (sockets != NULL)
         (void)fclose(sockets);
-    return found;
 }
 
 void holder_describe(const char *directory, char *ret_text, size_t size)
 {
     struct stat info;
-    char address[INET6_ADDRSTRLEN + 16] = "";
+    char addresses[2 * ADDRESS_BYTES] = "";
     long pid = stat(directory, &info) == 0 ? find_process(&info) : 0;
     ret_text[0] = '\0';
     if (pid == 0)
         return;
-    if (find_address(pid, "tcp", address, sizeof address) ||
-        find_address(pid, "tcp6", address, sizeof address))
-        snprintf(ret_text, size, " (process %ld, which listens on %s)", pid, address);
+    append_addresses(pid, "tcp", addresses, sizeof addresses);
+    append_addresses(pid, "tcp6", addresses, sizeof addresses);
+    if (addresses[0] != '\0')
+        snprintf(ret_text, size, " (process %ld, which listens on %s)", pid, addresses);
     else
         snprintf(ret_text, size, " (process %ld)", pid);
 }
