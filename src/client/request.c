@@ -188,6 +188,11 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
                             client->url, reason);
+    if (result == CURLE_PARTIAL_FILE)
+        return request_fail(client, VARVE_CLOSED,
+                            "%s: the response was cut off; the server may have stopped or found "
+                            "damaged data: see its health and its log",
+                            client->url);
     bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(client->url, "http://", 7) == 0;
     return request_fail(client, VARVE_CLOSED, "%s: %s%s", client->url, reason,
                         may_be_tls ? " (does it serve https://, or Redis clients?)" : "");

@@ -34,8 +34,7 @@ int main(int count, char **arguments)
         return cli_fail(CLI_USAGE, "no command given; varve help lists them");
     const struct command *command = command_find(arguments[first]);
     if (command == NULL)
-        return cli_fail(CLI_USAGE, "there is no command \"%s\"; varve help lists them",
-                        arguments[first]);
+        return cli_fail_command(&cli, arguments[first]);
     enum cli_exit result = cli_run(&cli, command, count - first, arguments + first);
     result = output_end(result);
     enum cli_exit closed = cli_close(&cli);

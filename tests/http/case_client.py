@@ -344,6 +344,13 @@ class Outcomes(harness.Case):
             head = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body)
             self.assertEqual(self.with_answers([head + body], "export")[0], code, body)
 
+    def test_messages_name_the_next_step(self):
+        cut = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+        self.assertIn("see its health", self.with_answers([cut], "export")[1])
+        for args in (["restore", "monday"], ["help", "restore"], ["shell"]):
+            done = run_varve(self.url(), *args, given=b"restore monday\n")
+            self.assertIn(b"varve-tool restore", done.stderr)
+
     def test_more_or_longer_keys_than_requested(self):
         """The client rejects more keys than it requested, and keys that are too long."""
         for count, key, command in ((1001, "k", ["del", "--yes", "--prefix", "k"]),

@@ -107,6 +107,8 @@ struct command {
 /* All commands, ending with one whose name is NULL. */
 extern const struct command *const commands[];
 const struct command *command_find(const char *name);
+/* Reports that there is no such command, and returns CLI_USAGE. */
+enum cli_exit cli_fail_command(const struct cli *cli, const char *name);
 
 extern const struct command command_get, command_put, command_del, command_ls, command_count,
     command_batch, command_export, command_import, command_health, command_stats, command_top,

@@ -16,10 +16,8 @@ static void print_command(const struct command *command)
 static enum cli_exit help(struct cli *cli, int count, char **operands)
 {
     const struct command *command = count > 0 ? command_find(operands[0]) : NULL;
-    (void)cli;
     if (count > 0 && command == NULL)
-        return cli_fail(CLI_USAGE, "there is no command \"%s\"; varve help lists them",
-                        operands[0]);
+        return cli_fail_command(cli, operands[0]);
     if (command != NULL) {
         print_command(command);
         return CLI_OK;

@@ -76,8 +76,7 @@ static void run_words(struct shell *shell, int count, char **words)
         shell->has_ended = true;
         shell->result = CLI_OK;
     } else if (command == NULL || command == &command_shell || command == &command_serve) {
-        shell->result =
-            cli_fail(CLI_USAGE, "there is no command \"%s\" here; help lists them", words[0]);
+        shell->result = cli_fail_command(shell->cli, words[0]);
     } else {
         shell->result = run_command(shell, command, count, words, false);
     }

@@ -133,8 +133,11 @@ static int store_run(const char *path, bool json)
         {"frames", report.frames},     {"problems", report.problems},
     };
     size_t count = sizeof figures / sizeof figures[0];
-    return json ? json_end(&findings, status, figures, count)
-                : text_end(path, status, figures, count);
+    if (json)
+        return json_end(&findings, status, figures, count);
+    if (status == VARVE_CORRUPT)
+        print_line(stdout, "restore a backup, or see what varve-tool repair --dry-run finds");
+    return text_end(path, status, figures, count);
 }
 
 static int run(char **operands, bool json)
