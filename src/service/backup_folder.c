@@ -207,7 +207,7 @@ static void run_opening(struct thread_job *job)
         status = content_read(service, "", &content);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
-                     status_reason(status));
+                     status == VARVE_NOT_FOUND ? "create this folder" : status_reason(status));
     else if (count > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);

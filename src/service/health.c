@@ -57,7 +57,8 @@ static void store_read(const struct varve_stats *stats, struct health *health)
         health->state = HEALTH_DAMAGED;
         snprintf(health->reason, sizeof health->reason,
                  "damaged tables: %llu; reads of some keys fail, everything else works, and the "
-                 "log names the files",
+                 "log names the files; restore a backup, or stop the server and run varve-tool "
+                 "repair --dry-run",
                  (unsigned long long)stats->tables_damaged);
     }
 }

@@ -241,6 +241,7 @@ class DamagedTable(unittest.TestCase):
             answer = self.daemon.request("POST", "/admin/compact?wait=true")
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
         self.assertEqual(self.daemon.log().count(table + " is damaged at byte 0"), 1)
+        self.assertIn("varve-tool repair", self.daemon.request("GET", "/health").json()["reason"])
         self.put("b")
         for _ in range(2):
             self.assert_told()
