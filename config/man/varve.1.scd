@@ -76,7 +76,8 @@ behind *--*.
 
 *import* [_FILE_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
-	it. An import that ends early can be repeated.
+	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
+	number of keys: without it the keys are written, but the exit status is 7.
 
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
