@@ -88,8 +88,9 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
     if (status != VARVE_OK)
         return status;
     return note(job, kind, id,
-                "without a manifest, all tables are merged by revision, and a missing table or a "
-                "missing end of the log cannot be noticed");
+                "without a manifest, all tables are merged by revision. A missing table, a missing "
+                "end of the log and a missing or outdated LIVE cannot be noticed, and may bring "
+                "older values or deleted keys back");
 }
 
 static enum varve_status manifest_choose(struct repair_job *job)

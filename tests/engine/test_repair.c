@@ -499,7 +499,8 @@ START_TEST(an_interrupted_repair_can_be_repeated)
 }
 END_TEST
 
-/* A reader keeps the table with the put, and no table is left that records the delete. */
+/* A reader keeps the table with the put, and no table is left that records the delete. Without
+ * LIVE (_i = 1) the key is back, and the report must warn of that. */
 START_TEST(a_compaction_without_output_keeps_keys_deleted)
 {
     struct crash_env *disk = crash_env_new(1);
@@ -513,9 +514,12 @@ START_TEST(a_compaction_without_output_keeps_keys_deleted)
     db_abandon(db);
     must_ok(env_link(t.env, "/kept", RIG_STORE "/000002.sst"));
     must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
+    if (_i == 1)
+        must_ok(env_remove(t.env, RIG_STORE "/LIVE"));
     ck_assert_int_eq(repair(&t, t.env, REPAIR_LOSSLESS), VARVE_OK);
     db = rig_open(t.env, NULL);
-    rig_expect(db, "key", NULL);
+    rig_expect(db, "key", _i == 0 ? NULL : "value");
+    expect(&t, _i == 0 || strstr(t.report, "deleted keys") != NULL);
     must_ok(varve_close(db));
     crash_env_free(disk);
 }
@@ -592,7 +596,7 @@ int main(void)
     tcase_add_test(model, damaged_stores_match_the_model);
     tcase_add_loop_test(cases, an_interrupted_repair_can_be_repeated, 0, 2);
     tcase_add_test(cases, a_damaged_last_frame_is_named);
-    tcase_add_test(cases, a_compaction_without_output_keeps_keys_deleted);
+    tcase_add_loop_test(cases, a_compaction_without_output_keeps_keys_deleted, 0, 2);
     tcase_add_test(cases, a_table_that_is_being_written_is_live);
     tcase_add_loop_test(cases, unreadable_sectors_are_damage, 0, 2);
     suite_add_tcase(suite, model);
