@@ -14,7 +14,7 @@ struct compaction_task {
     enum compaction_mode mode;
     struct varve_slice start, end;
     uint64_t manual_sequence, manual_time_ms;
-    bool for_reads; /* iterators found much garbage there */
+    bool for_reads; /* iterators or a sample found much garbage there */
 };
 
 /* Plans a compaction of the current version that may run beside the running ones, and registers it.

@@ -170,6 +170,7 @@ static void db_free(struct varve_db *db)
     memtable_share_leave(&db->room.share);
     removal_close(&db->removal);
     thread_pool_free(db->core.pool);
+    housekeeping_deinit(&db->housekeeping);
     iterators_deinit(&db->iterators);
     version_set_deinit(&db->versions);
     compactions_deinit(&db->compactions);

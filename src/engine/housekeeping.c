@@ -32,6 +32,10 @@
 /* The memtable is flushed after the store has been quiet for this time, if that pays. */
 #define MEMTABLE_FLUSH_US ((uint64_t)15000000)
 
+/* The pause before a sample of garbage: this time, plus a multiple of what the last one took. */
+#define SAMPLE_PAUSE_US ((uint64_t)25000000)
+#define SAMPLE_PAUSE_FACTOR 50u
+
 /* The free space at which the log is no longer short of space; on a small disk, this fraction. */
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
@@ -78,12 +82,14 @@ static bool idle_compactions_request(struct housekeeping *own)
     return false;
 }
 
-/* The segment of the active memtable, or 0 if there are no deletions in it and the log is short. */
-static uint64_t segment_to_flush(struct housekeeping *own)
+/* The segment of the active memtable, or 0 if the log is short and the memtable has no deletions
+ * or, with `for_puts`, no entries at all. */
+static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
 {
     uint64_t sequence = 0;
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
     bool pays = memtable_deletes(read_state->active) > 0 ||
+                (for_puts && memtable_entries(read_state->active) > 0) ||
                 wal_is_long(own->room->wal, env_mono_us(own->core->env));
     uint64_t segment_id = pays ? memtable_segment_id(read_state->active) : 0;
     read_state_unref(read_state);
@@ -110,7 +116,7 @@ static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
  * if that flush is still to come. */
 static bool memtable_flush_when_quiet(struct housekeeping *own)
 {
-    uint64_t segment_id = segment_to_flush(own), now_us = env_mono_us(own->core->env);
+    uint64_t segment_id = segment_to_flush(own, false), now_us = env_mono_us(own->core->env);
     if (segment_id == 0 || core_state(own->core) != VARVE_STATE_OK)
         return false;
     if (own->deletes_segment != segment_id) {
@@ -127,10 +133,11 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
     return true;
 }
 
-/* Flushes and compacts a range in which iterators find much garbage. */
-static void range_compact(struct housekeeping *own, struct varve_slice first, struct buf *last)
+/* Compacts a range with much garbage. Flushes the memtable of `segment_id` first, unless that is 0.
+ */
+static void range_compact(struct housekeeping *own, uint64_t segment_id, struct varve_slice first,
+                          struct buf *last)
 {
-    const uint64_t segment_id = segment_to_flush(own);
     if (segment_id != 0)
         memtable_flush(own, segment_id);
     /* The end is excluded: the first key after `last`. */
@@ -165,11 +172,70 @@ static bool compact_for_reads(struct housekeeping *own)
         return true;
     if (iterators_take_garbage(own->iterators, &first, &last)) {
         own->for_reads_us = now_us;
-        range_compact(own, buf_slice(&first), &last);
+        range_compact(own, segment_to_flush(own, false), buf_slice(&first), &last);
     }
     buf_deinit(&first);
     buf_deinit(&last);
     return true;
+}
+
+static void sample_job_run(struct thread_job *job)
+{
+    struct housekeeping *own =
+        (struct housekeeping *)(void *)((char *)job - offsetof(struct housekeeping, sample.job));
+    struct core *core = own->core;
+    const uint64_t began_us = env_mono_us(core->env);
+    enum varve_status status =
+        garbage_sample_take(own->iterators->lookups, &own->sample.keep, &own->sample.result);
+    if (status != VARVE_OK) {
+        log_write(&core->log, VARVE_LOG_DEBUG, "cannot estimate the garbage in tables now: %s",
+                  status_reason(status));
+        own->sample.keep.sequence = 0; /* so that the sample is repeated */
+    }
+    own->sample.next_us += SAMPLE_PAUSE_FACTOR * (env_mono_us(core->env) - began_us);
+    atomic_store(&own->sample.is_running, false);
+    core->nudge(core);
+}
+
+static void sample_start(struct housekeeping *own)
+{
+    uint64_t sequence = 0;
+    const struct snapshots_keep keep = version_set_keep(own->versions);
+    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    const bool pays = garbage_sample_pays(read_state->version, &own->sample.keep, &keep);
+    read_state_unref(read_state);
+    if (!pays || core_state(own->core) != VARVE_STATE_OK || !core_disk_has_space(own->core))
+        return;
+    own->sample.keep = keep;
+    own->sample.job = (struct thread_job){.run = sample_job_run, .priority = THREAD_JOB_LOW};
+    atomic_store(&own->sample.is_running, true);
+    thread_pool_submit(own->core->pool, &own->sample.job);
+}
+
+/* The planner counts entries, and so overlooks a few large ones among many small ones. A quiet
+ * store therefore samples its tables by size, and compacts the range in which it finds garbage. */
+static void sampled_garbage_compact(struct housekeeping *own)
+{
+    struct garbage_sample *sample = &own->sample.result;
+    if (atomic_load(&own->sample.is_running))
+        return;
+    if (sample->percent >= COMPACTION_IDLE_GARBAGE_PERCENT) {
+        range_compact(own, segment_to_flush(own, true), buf_slice(&sample->first), &sample->last);
+        own->sample.keep.sequence = 0; /* the next sample finds what is outside of that range */
+    }
+    garbage_sample_deinit(sample);
+
+    const uint64_t now_us = env_mono_us(own->core->env);
+    if (now_us < own->sample.next_us || now_us < own->busy_us + SAMPLE_PAUSE_US ||
+        !core_is_quiet(own->core) || background_is_compacting(own->room->background))
+        return;
+    own->sample.next_us = now_us + SAMPLE_PAUSE_US;
+    sample_start(own);
+}
+
+void housekeeping_deinit(struct housekeeping *own)
+{
+    garbage_sample_deinit(&own->sample.result);
 }
 
 /* Returns memory that writes needed at their peak to the system, except for one memtable's worth.
@@ -238,6 +304,7 @@ bool housekeeping_run(struct housekeeping *own)
     home_watch_check(&own->home_watch);
     trickle_measure(own);
     expired_collect(own);
+    sampled_garbage_compact(own);
     if (atomic_load(&own->core->clock.unsaved) && core_state(own->core) == VARVE_STATE_OK)
         background_schedule_log(own->room->background);
     bool later = memtable_flush_when_quiet(own);

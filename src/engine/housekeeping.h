@@ -9,7 +9,9 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "engine/garbage_sample.h"
 #include "engine/home_watch.h"
+#include "os/thread_pool.h"
 
 struct core;
 struct iterators;
@@ -32,7 +34,16 @@ struct housekeeping {
         bool requested;
     } idle;
     uint64_t for_reads_us; /* when a compaction for reads began; 0: none is running */
+    /* The last sample of garbage. While `is_running`, the other members belong to its job. */
+    struct {
+        _Atomic bool is_running;
+        struct thread_job job;
+        struct snapshots_keep keep; /* the GC horizon at which it was taken */
+        struct garbage_sample result;
+        uint64_t next_us; /* no sample is taken before this time */
+    } sample;
 };
+void housekeeping_deinit(struct housekeeping *own); /* after the workers have ended */
 
 /* Does what is due, or has a background job do it, and retries failures (background.h). Call it
  * regularly. True if something remains to be done later. */

@@ -25,7 +25,7 @@ MUST_CHECK enum varve_status manual_flush_wait(struct write_room *room, uint64_t
 MUST_CHECK enum varve_status manual_compact(struct write_room *room, struct varve_slice start,
                                             struct varve_slice end, bool wait);
 
-/* Requests a compaction of a range of user keys in which iterators find much garbage. It begins
+/* Requests a compaction of a range of user keys in which reads have found much garbage. It begins
  * when everything up to that log segment is flushed. `end` is excluded. VARVE_NO_MEMORY,
  * VARVE_BUSY, VARVE_CLOSED. */
 MUST_CHECK enum varve_status manual_compact_for_reads(struct write_room *room,

@@ -28,7 +28,7 @@ engine_sources = files(
   'write_room.c', 'commit_group.c', 'commit_write.c', 'commit.c', 'write.c',
   # Background jobs.
   'quarantine.c', 'compaction_damage.c', 'sweep.c', 'compaction_run.c', 'flush.c', 'manual.c',
-  'background_jobs.c', 'housekeeping.c',
+  'background_jobs.c', 'garbage_sample.c', 'housekeeping.c',
   # Copies, and recovery.
   'store_tables.c', 'verify.c', 'checkpoint.c', 'backup.c',
   'recovery_loss.c', 'recovery_replay.c', 'recovery_keep.c', 'recovery.c',

@@ -178,6 +178,8 @@ BUGS = [
     ("covered-tables-stay", "engine/compaction_style.c",
      "policy->mode == COMPACTION_WHEN_IDLE)\n        status = plan_covered",
      "false)\n        status = plan_covered", "engine/test_engine_garbage"),
+    ("large-garbage-stays", "engine/housekeeping.c",
+     "sample->percent >= COMPACTION_IDLE_GARBAGE_PERCENT", "false", "engine/test_engine_garbage"),
     ("superseded-entries-not-counted", "engine/merge.c",
      "if (state->newer != 0)", "if (false)", "engine/test_engine_garbage"),
     ("release-asks-for-nothing", "engine/iterate.c",

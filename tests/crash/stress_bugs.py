@@ -42,7 +42,7 @@ OUT_OF_REACH = {
         superseded-entries-not-counted release-asks-for-nothing garbage-in-the-way-of-scans-stays
         versions-between-snapshots-stay a-trickle-is-a-load tables-never-partitioned
         garbage-in-a-table-stays expiry-asks-for-nothing deletes-stay-in-an-idle-memtable
-        scans-leave-deletes-in-the-memtable""",
+        scans-leave-deletes-in-the-memtable large-garbage-stays""",
 }
 REASONS = {name: reason for reason, names in OUT_OF_REACH.items() for name in names.split()}
 

@@ -350,6 +350,51 @@ START_TEST(long_log_stalls_no_writes)
 }
 END_TEST
 
+/* Most bytes are in a few large values. These are deleted, overwritten, expire, or stay (`_i` / 2).
+ * Nothing is rewritten while a snapshot reads them. */
+START_TEST(large_values_among_small_ones)
+{
+    enum { DELETED, OVERWRITTEN, EXPIRED, LIVE, STEP = 100 };
+    static uint8_t large[200000];
+    const int fate = _i / 2;
+    const struct varve_snapshot *snapshot = NULL;
+    struct varve_batch *batch = NULL;
+    struct world world;
+    world_init(&world, _i % 2);
+    reopen_with_large_memtables(&world);
+    fill(&world);
+    must_ok(varve_batch_new(&batch));
+    for (size_t b = 0; b < sizeof large; b++)
+        large[b] = (uint8_t)prng_next(&world.prng);
+    for (unsigned i = 0; i < KEYS; i += STEP)
+        must_ok(varve_batch_put_expiring(batch, key_of(i), varve_slice_of(large, sizeof large),
+                                         START_S + (fate == EXPIRED ? 30 : 9000)));
+    must_ok(varve_write(world.db, batch, VARVE_SYNC_OFF, NULL));
+    varve_batch_free(batch);
+    must_ok(varve_compact(world.db, true));
+    must_ok(varve_snapshot_acquire(world.db, &snapshot));
+    for (unsigned i = 0; i < KEYS; i += STEP) {
+        if (fate == DELETED)
+            must_ok(varve_delete(world.db, key_of(i), VARVE_SYNC_OFF, NULL));
+        else if (fate == OVERWRITTEN)
+            put(&world, i, 0);
+    }
+    const uint64_t compactions = compactions_of(&world);
+    seconds_pass(&world, 60);
+    ck_assert_uint_eq(compactions_of(&world), compactions);
+    varve_snapshot_release(world.db, snapshot);
+    seconds_pass(&world, 60);
+    if (fate == LIVE)
+        ck_assert_uint_eq(compactions_of(&world), compactions);
+    else
+        expect_live(&world, KEYS);
+    const uint64_t lookups = stats_of(&world).cache_lookups;
+    seconds_pass(&world, 120);
+    ck_assert_uint_eq(stats_of(&world).cache_lookups, lookups);
+    world_deinit(&world);
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("garbage");
@@ -364,6 +409,7 @@ int main(void)
     tcase_add_loop_test(tests, scans_have_deletes_flushed, 0, 2);
     tcase_add_loop_test(tests, log_size_follows_the_load, 0, 2);
     tcase_add_loop_test(tests, long_log_stalls_no_writes, 0, 2);
+    tcase_add_loop_test(tests, large_values_among_small_ones, 0, 8);
     suite_add_tcase(suite, tests);
     return run_suite(suite);
 }

@@ -1,0 +1,28 @@
+/*
+ * engine/garbage_sample.h: estimates how much of the tables' size is garbage, from the entries at
+ * evenly spaced bytes. It only reads; housekeeping.h decides when, and requests the compaction.
+ */
+#ifndef ENGINE_GARBAGE_SAMPLE_H
+#define ENGINE_GARBAGE_SAMPLE_H
+
+#include "engine/lookup.h"
+#include "engine/snapshot.h"
+
+struct garbage_sample {
+    unsigned percent;
+    struct buf first, last; /* the smallest and largest user key that was found to be garbage */
+};
+void garbage_sample_deinit(struct garbage_sample *sample); /* leaves it zeroed */
+
+/* False if the tables are too small to matter or some are damaged, or if no entry can have become
+ * garbage while the GC horizon moved from `before` to `keep`. Does no I/O. */
+bool garbage_sample_pays(const struct version *version, const struct snapshots_keep *before,
+                         const struct snapshots_keep *keep);
+
+/* Fills a zeroed sample, which the caller frees in any case. Blocks on the disk. VARVE_BUSY: the
+ * store is closing or no longer quiet. Errors as of lookup_find. */
+MUST_CHECK enum varve_status garbage_sample_take(const struct lookup_env *env,
+                                                 const struct snapshots_keep *keep,
+                                                 struct garbage_sample *sample);
+
+#endif
