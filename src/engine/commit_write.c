@@ -55,7 +55,7 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
     if (cause == VARVE_NO_MEMORY && !wal->writer.damaged)
         return cause;
     core_read_only(core, cause, "appending to the log");
-    return wal->writer.damaged ? status_raise(VARVE_OUTCOME_UNKNOWN) : cause;
+    return status_raise(wal->writer.damaged ? VARVE_OUTCOME_UNKNOWN : VARVE_READ_ONLY);
 }
 
 static enum varve_status frame_append(struct commit_write *write, const struct commit_group *group)

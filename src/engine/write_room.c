@@ -370,6 +370,10 @@ static enum varve_status segment_extend_locked(struct write_room *room,
     uint64_t bytes = wal_frame_bytes(size->bytes + size->count * WAL_BATCH_PREFIX_BYTES);
     uint64_t written_until = wal->writer.written_until;
     enum varve_status status = wal_writer_extend(&wal->writer, bytes);
+    if (status == VARVE_IO) {
+        core_read_only(room->core, status, "extending the log");
+        return status_raise(VARVE_READ_ONLY);
+    }
     if (status == VARVE_OK && wal->writer.written_until != written_until && size->puts &&
         !reserve_restore(room->reserve)) {
         /* A flush has released the reserve since the puts were admitted. */

@@ -478,12 +478,33 @@ START_TEST(every_file_system_call_fails_once)
 }
 END_TEST
 
+/* Few calls preallocate the log, so the runs above rarely choose one of them. */
+START_TEST(failed_preallocation_refuses_the_write)
+{
+    static const uint8_t value[40000];
+    const struct fault_rule rule = {.operations = FAULT_WRITE, .at = 1, .status = VARVE_IO};
+    struct varve_options options;
+    struct crash_env *crash = crash_env_new(3);
+    struct fault_env *fault = fault_env_new(crash_env_env(crash));
+    rig_options(&options);
+    struct varve_db *db = rig_open(fault_env_env(fault), &options);
+    fault_env_set_rule(fault, &rule);
+    ck_assert_int_eq(varve_put(db, varve_slice_str("k"), varve_slice_of(value, sizeof value),
+                               VARVE_SYNC_ON, NULL),
+                     VARVE_READ_ONLY);
+    db_abandon(db);
+    fault_env_free(fault);
+    crash_env_free(crash);
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("engine-faults");
     TCase *calls = tcase_create("calls");
     tcase_set_timeout(calls, 0);
     tcase_add_loop_test(calls, every_file_system_call_fails_once, 0, sizeof ways / sizeof ways[0]);
+    tcase_add_test(calls, failed_preallocation_refuses_the_write);
     suite_add_tcase(suite, calls);
     return run_suite(suite);
 }
