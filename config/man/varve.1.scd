@@ -15,8 +15,8 @@ values as they are, to the byte, and escapes them on a terminal.
 
 # OPTIONS
 
-These go with every command, before its name or behind it. A key that begins with a dash stands
-behind *--*.
+These go with every command, before its name or behind it. A key or value that begins with a dash
+stands behind *--*.
 
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, or a directory,
@@ -70,9 +70,10 @@ behind *--*.
 	Apply operations, all or none of them. Each line has one, in the form of the server's interface:
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *delete*, *get* and *check*.
 
-*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
+*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
 	Print keys with values, revisions and expiry, a line of JSON each, all as of one moment. The last
-	line has their number.
+	line has their number. *--skip-damaged* leaves out what cannot be read instead of failing, and
+	says how much on standard error and in the last line.
 
 *import* [_FILE_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
@@ -83,9 +84,11 @@ behind *--*.
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
 	second.
 
-*flush*, *compact* [*--start* _KEY_] [*--end* _KEY_], *backup* _NAME_
+*flush*, *compact* [*--start* _KEY_] [*--end* _KEY_], *backup* _NAME_ [*--salvage*]
 	Do so, and end when it is done. _NAME_ is a directory in the server's folder for backups. Without
-	a server it is a path.
+	a server it is a path. The backup of a damaged store fails; *--salvage* copies damaged tables
+	as far as they can be read, and prints their number on standard error. It begins again for each
+	damaged table that the store did not know of.
 
 *bench* [*--num* _N_] [*--clients* _N_] [*--value-size* _BYTES_] [*--no-sync*]
 	Measure puts and gets from here, with keys that are removed again.

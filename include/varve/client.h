@@ -145,6 +145,9 @@ struct varve_client_range {
      * reads nothing for half a minute. True: reads pages, each from its own snapshot, so the caller
      * may take any time. */
     bool paged;
+    /* NULL: damage in the store fails the range. Otherwise it is skipped, and on success this
+     * receives the number of unreadable keys, blocks and files. Not with `paged`. */
+    uint64_t *ret_damaged;
 };
 /* Called for each item, which is borrowed until the callback returns. The callback must not use the
  * client. Any status but VARVE_OK ends the range and is returned. */
@@ -179,12 +182,17 @@ varve_client_compact(struct varve_client *client, struct varve_slice start, stru
 
 struct varve_client_backup {
     uint64_t revision, files, bytes;
+    uint64_t tables_damaged; /* 0, except after varve_client_backup_salvage */
 };
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters of A-Z a-z 0-9 .
  * _ - and does not begin with a dot. VARVE_EXISTS: the name is taken. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name,
                     struct varve_client_backup *ret_backup);
+/* The same for a store with damaged tables: see varve_backup_salvage in varve/db.h. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_backup_salvage(struct varve_client *client, const char *name,
+                            struct varve_client_backup *ret_backup);
 
 #ifdef __cplusplus
 }

@@ -237,16 +237,20 @@ enum varve_status varve_client_compact(struct varve_client *client, struct varve
     return status == VARVE_OK ? run_job(client) : status;
 }
 
-enum varve_status varve_client_backup(struct varve_client *client, const char *name,
-                                      struct varve_client_backup *ret_backup)
+static enum varve_status make_backup(struct varve_client *client, const char *name, bool salvages,
+                                     struct varve_client_backup *ret_backup)
 {
     struct json_writer writer;
-    json_int_t revision = 0, files = 0, bytes = 0;
+    json_int_t revision = 0, files = 0, bytes = 0, damaged = 0;
     buf_clear(&client->body);
     json_writer_init(&writer, &client->body);
     json_write_object_begin(&writer);
     json_write_name(&writer, "name");
     json_write_bytes_lossy(&writer, varve_slice_str(name));
+    if (salvages) {
+        json_write_name(&writer, "salvage");
+        json_write_bool(&writer, true);
+    }
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     if (status == VARVE_OK)
@@ -257,13 +261,27 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
         return status;
     json_t *response =
         json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
-    bool is_read =
-        response != NULL && json_unpack(response, "{s:I, s:I, s:I}", "revision", &revision, "files",
-                                        &files, "bytes", &bytes) == 0;
+    bool is_read = response != NULL &&
+                   json_unpack(response, "{s:I, s:I, s:I, s?I}", "revision", &revision, "files",
+                               &files, "bytes", &bytes, "tables_damaged", &damaged) == 0;
     json_decref(response);
     if (!is_read)
         return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-    *ret_backup = (struct varve_client_backup){
-        .revision = (uint64_t)revision, .files = (uint64_t)files, .bytes = (uint64_t)bytes};
+    *ret_backup = (struct varve_client_backup){.revision = (uint64_t)revision,
+                                               .files = (uint64_t)files,
+                                               .bytes = (uint64_t)bytes,
+                                               .tables_damaged = (uint64_t)damaged};
     return VARVE_OK;
+}
+
+enum varve_status varve_client_backup(struct varve_client *client, const char *name,
+                                      struct varve_client_backup *ret_backup)
+{
+    return make_backup(client, name, false, ret_backup);
+}
+
+enum varve_status varve_client_backup_salvage(struct varve_client *client, const char *name,
+                                              struct varve_client_backup *ret_backup)
+{
+    return make_backup(client, name, true, ret_backup);
 }

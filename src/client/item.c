@@ -89,6 +89,7 @@ bool item_read_end(json_t *object, struct item_end *ret_end)
     struct item_end end = {.truncated = json_is_true(json_object_get(object, "truncated"))};
     if (json_object_get(object, "count") == NULL ||
         !item_read_number(object, "count", &end.count) ||
+        !item_read_number(object, "damaged", &end.damaged) ||
         !item_read_number(object, "revision", &end.revision))
         return false;
     *ret_end = end;
@@ -134,5 +135,9 @@ void item_write_end(struct json_writer *writer, const struct item_end *end)
     json_write_uint(writer, end->revision);
     json_write_name(writer, "truncated");
     json_write_bool(writer, end->truncated);
+    if (end->damaged > 0) {
+        json_write_name(writer, "damaged");
+        json_write_uint(writer, end->damaged);
+    }
     json_write_object_end(writer);
 }

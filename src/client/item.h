@@ -17,6 +17,7 @@
 /* The last line of an export. */
 struct item_end {
     uint64_t count, revision;
+    uint64_t damaged; /* keys, blocks and files that were skipped */
     bool truncated;
 };
 

@@ -93,6 +93,8 @@ static enum varve_status begin_items(struct varve_client *client,
         status = target_add_bytes(client, "reverse", varve_slice_str("true"));
     if (status == VARVE_OK && range->keys_only)
         status = target_add_bytes(client, "keys_only", varve_slice_str("true"));
+    if (status == VARVE_OK && range->ret_damaged != NULL)
+        status = target_add_bytes(client, "skip_damaged", varve_slice_str("true"));
     return status == VARVE_OK && limit > 0 ? target_add_uint(client, "limit", limit) : status;
 }
 
@@ -173,6 +175,8 @@ enum varve_status varve_client_range(struct varve_client *client,
     buf_deinit(&scan.line);
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = scan.end.revision;
+    if (status == VARVE_OK && range->ret_damaged != NULL)
+        *range->ret_damaged = scan.end.damaged;
     return status;
 }
 

@@ -1,6 +1,7 @@
 """varve, the client: the same commands on a server and on a directory. Checks exit codes and
 output."""
 
+import glob
 import json
 import os
 import pty
@@ -63,6 +64,7 @@ class Client(harness.Case):
             file.flush()
             self.varve("put", key, "--file", file.name)
         self.assertEqual(self.varve("get", key), b"\0 from a file\n")
+        self.assertIn(b"-- before a key or value", run_varve(self.url(), "put", key, "-5").stderr)
         self.varve("put", key, "--", "-5")
         self.assertEqual(self.varve("get", key), b"-5")
 
@@ -228,6 +230,41 @@ class Directory(Client):
         held = run_varve(self.daemon.data_dir, "get", "k")
         self.assertEqual(held.returncode, 3)
         self.assertIn(b"127.0.0.1:%d" % self.daemon.port, held.stderr)
+
+
+class Damaged(harness.unittest.TestCase):
+    """A store with two damaged tables and a sound one."""
+
+    def setUp(self):
+        self.dir = tempfile.mkdtemp(prefix="varve-client-")
+        self.addCleanup(shutil.rmtree, self.dir)
+        self.daemon = harness.Daemon(env={"VARVE_BACKUP_DIR": self.dir}).start()
+        self.addCleanup(self.daemon.remove)
+        for key in "abc":
+            self.daemon.request("PUT", "/kv/" + key, {"value": harness.b64(b"1")})
+            self.daemon.request("POST", "/admin/flush?wait=true")
+        for table in sorted(glob.glob(self.daemon.data_dir + "/*.sst"))[:2]:
+            with open(table, "r+b") as file:
+                file.write(bytes(8))
+
+    def check(self, url, name):
+        done = run_varve(url, "backup", name, "--salvage")
+        self.assertEqual(done.stderr, b"varve: damaged tables in the backup: 2\n")
+        self.assertEqual(done.returncode, 0)
+        self.assertNotEqual(run_varve(url, "backup", name + "2").returncode, 0)
+        self.assertNotEqual(run_varve(url, "export").returncode, 0)
+        done = run_varve(url, "export", "--skip-damaged")
+        item, end = map(json.loads, done.stdout.splitlines())
+        self.assertEqual((done.returncode, item["key"], end["count"]), (0, "c", 1))
+        self.assertIn(b"left out: %d" % end["damaged"], done.stderr)
+        self.assertEqual(run_varve(self.dir + "/new", "import", given=done.stdout).returncode, 0)
+
+    def test_server(self):
+        self.check("http://127.0.0.1:%d" % self.daemon.port, "part")
+
+    def test_directory(self):
+        self.daemon.stop()
+        self.check(self.daemon.data_dir, self.dir + "/part")
 
 
 class Outcomes(harness.Case):

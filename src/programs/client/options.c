@@ -115,8 +115,8 @@ int cli_parse(struct cli *cli, const char *command, unsigned allowed, bool until
         if (found == -1)
             return optind;
         if (found == '?' || found == ':') {
-            cli_fail(CLI_USAGE, "%s%s%s: %s (write -- before a key that begins with -)", command,
-                     command[0] != '\0' ? ": " : "", arguments[optind - 1],
+            cli_fail(CLI_USAGE, "%s%s%s: %s (write -- before a key or value that begins with -)",
+                     command, command[0] != '\0' ? ": " : "", arguments[optind - 1],
                      found == ':' ? "a value is missing" : "unknown option");
             return -1;
         }

@@ -13,6 +13,7 @@
 
 #define NAME_BYTES 256u
 #define WATCH_US 100000u
+#define QUARANTINE_POLLS 300u /* of WATCH_US each */
 
 static enum varve_status print_json(struct varve_slice json)
 {
@@ -139,6 +140,7 @@ struct backup {
     struct thread_job job;
     struct store *store;
     const char *name;
+    bool salvages;
     struct varve_client_backup info;
     enum varve_status status;
     atomic_bool is_done;
@@ -147,7 +149,8 @@ struct backup {
 static void run_backup(struct thread_job *job)
 {
     struct backup *backup = (struct backup *)(void *)job;
-    backup->status = backup->store->ops->backup(backup->store, backup->name, &backup->info);
+    backup->status =
+        backup->store->ops->backup(backup->store, backup->name, backup->salvages, &backup->info);
     atomic_store(&backup->is_done, true);
 }
 
@@ -190,13 +193,60 @@ static enum varve_status make_backup(struct backup *backup)
     return backup->status;
 }
 
+/* Returns the number of tables in quarantine, or -1 if the statistics cannot be read. */
+static double count_damaged(struct store *store)
+{
+    struct varve_slice text = {0};
+    if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+        return -1;
+    json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
+    double count = stats_number(stats, "disk.tables_damaged");
+    json_decref(stats);
+    return count;
+}
+
+static bool wait_for_quarantine(struct store *store, double before)
+{
+    for (unsigned i = 0; before >= 0 && i < QUARANTINE_POLLS; i++) {
+        double count = count_damaged(store);
+        if (count != before)
+            return count > before;
+        sleep_us(WATCH_US);
+    }
+    return false;
+}
+
+/* A backup that finds new damage fails, and the store then puts a table in quarantine. So it is
+ * repeated while their number grows. A second connection keeps the backup's failure intact. */
+static enum varve_status salvage(struct backup *backup)
+{
+    struct store *watched = NULL;
+    enum varve_status status = backup->store->ops->share(backup->store, &watched);
+    if (status != VARVE_OK)
+        return status;
+    double before = 0;
+    do {
+        before = count_damaged(watched);
+        atomic_store(&backup->is_done, false);
+        status = make_backup(backup);
+    } while (status == VARVE_CORRUPT && wait_for_quarantine(watched, before));
+    (void)watched->ops->close(watched); /* closes only this connection */
+    return status;
+}
+
 static enum cli_exit backup(struct cli *cli, int count, char **operands)
 {
-    struct backup made = {.job = {.run = run_backup}, .store = cli->store, .name = operands[0]};
-    enum varve_status status = make_backup(&made);
+    struct backup made = {.job = {.run = run_backup},
+                          .store = cli->store,
+                          .name = operands[0],
+                          .salvages = GIVEN(cli, salvage)};
+    enum varve_status status = made.salvages ? salvage(&made) : make_backup(&made);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     const struct varve_client_backup info = made.info;
+    if (info.tables_damaged > 0)
+        (void)cli_fail(CLI_OK, "damaged tables in the backup: %llu",
+                       (unsigned long long)info.tables_damaged);
     unsigned long long revision = info.revision, files = info.files, bytes = info.bytes;
     status = GIVEN(cli, json)
                  ? output_format("{\"revision\":%llu,\"files\":%llu,\"bytes\":%llu}\n", revision,
@@ -209,6 +259,7 @@ const struct command command_backup = {
     .name = "backup",
     .operands = "NAME",
     .summary = "make a backup in the server's backup folder; for a directory, NAME is a path",
+    .options = WITH(salvage),
     .operands_min = 1,
     .operands_max = 1,
     .needs = NEEDS_STORE,

@@ -33,7 +33,7 @@ struct store_ops {
     enum varve_status (*flush)(struct store *store);
     enum varve_status (*compact)(struct store *store, struct varve_slice start,
                                  struct varve_slice end);
-    enum varve_status (*backup)(struct store *store, const char *name,
+    enum varve_status (*backup)(struct store *store, const char *name, bool salvages,
                                 struct varve_client_backup *ret_backup);
     /* Describes the last failure. */
     const struct varve_client_failure *(*failure)(const struct store *store);

@@ -224,7 +224,8 @@ static enum varve_status directory_range(struct store *store,
 {
     struct directory *dir = of(store);
     struct key_bound end;
-    struct varve_iterator_options options = {.start = range->start, .end = range->end};
+    struct varve_iterator_options options = {
+        .start = range->start, .end = range->end, .skip_damaged = range->ret_damaged != NULL};
     struct varve_iterator *it = NULL;
     if (range->prefix.size > 0) {
         options.start = range->prefix;
@@ -252,6 +253,8 @@ static enum varve_status directory_range(struct store *store,
         }
         status = range->reverse ? varve_iterator_prev(it) : varve_iterator_next(it);
     }
+    if (range->ret_damaged != NULL)
+        *range->ret_damaged = varve_iterator_skipped(it);
     varve_iterator_free(it);
     return status == VARVE_END ? VARVE_OK : check(dir, status);
 }
@@ -298,6 +301,8 @@ static void write_stats(struct json_writer *writer, struct varve_db *db)
     }
     json_write_name(writer, "disk"); /* the same name as in a server's statistics */
     json_write_object_begin(writer);
+    json_write_name(writer, "tables_damaged");
+    json_write_uint(writer, stats.tables_damaged);
     json_write_name(writer, "backup_bytes");
     json_write_uint(writer, stats.copied_bytes);
     json_write_object_end(writer);
@@ -353,17 +358,20 @@ static enum varve_status directory_compact(struct store *store, struct varve_sli
                                                  : varve_compact_range(dir->db, start, end, true));
 }
 
-static enum varve_status directory_backup(struct store *store, const char *name,
+static enum varve_status directory_backup(struct store *store, const char *name, bool salvages,
                                           struct varve_client_backup *ret_backup)
 {
     struct directory *dir = of(store);
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
-    enum varve_status status = varve_backup_create(dir->db, name, &info, &error);
+    enum varve_status status =
+        (salvages ? varve_backup_salvage : varve_backup_create)(dir->db, name, &info, &error);
     if (status != VARVE_OK)
         return fail(dir, status, error.text);
-    *ret_backup = (struct varve_client_backup){
-        .revision = info.revision, .files = info.files, .bytes = info.bytes};
+    *ret_backup = (struct varve_client_backup){.revision = info.revision,
+                                               .files = info.files,
+                                               .bytes = info.bytes,
+                                               .tables_damaged = info.tables_damaged};
     return VARVE_OK;
 }
 

@@ -70,10 +70,11 @@ static enum varve_status server_compact(struct store *store, struct varve_slice 
     return varve_client_compact(client_of(store), start, end);
 }
 
-static enum varve_status server_backup(struct store *store, const char *name,
+static enum varve_status server_backup(struct store *store, const char *name, bool salvages,
                                        struct varve_client_backup *ret_backup)
 {
-    return varve_client_backup(client_of(store), name, ret_backup);
+    return (salvages ? varve_client_backup_salvage : varve_client_backup)(client_of(store), name,
+                                                                          ret_backup);
 }
 
 static const struct varve_client_failure *server_failure(const struct store *store)

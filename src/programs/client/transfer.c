@@ -41,7 +41,9 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     uint64_t total = 0;
     enum cli_exit result = cli_read_range(cli, count, operands, &range);
     enum varve_status status = VARVE_OK;
-    if (result == CLI_OK && progress_is_wanted(true))
+    if (GIVEN(cli, skip_damaged))
+        range.ret_damaged = &end.damaged; /* no total: counting would fail at the damage */
+    else if (result == CLI_OK && progress_is_wanted(true))
         status = cli->store->ops->count(cli->store, &range, &total);
     if (result != CLI_OK || status != VARVE_OK)
         return result != CLI_OK ? result : cli_fail_store(cli, status, NULL);
@@ -62,6 +64,9 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
             status = output_text("\n");
     }
     buf_deinit(&export.line);
+    if (status == VARVE_OK && end.damaged > 0)
+        (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %llu",
+                       (unsigned long long)end.damaged);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
@@ -69,7 +74,7 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values in the format for import",
-    .options = WITH(start) | WITH(end),
+    .options = WITH(start) | WITH(end) | WITH(skip_damaged),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,
