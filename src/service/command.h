@@ -38,6 +38,7 @@ enum command_flag {
     COMMAND_OPEN = 1 << 5,      /* works without a token */
     COMMAND_LINE = 1 << 6,      /* available in the line protocol */
     COMMAND_HIDDEN = 1 << 7,    /* available only in the line protocol */
+    COMMAND_NO_MULTI = 1 << 8,  /* refused after MULTI: EXEC may run again, or on a worker */
 };
 
 /* VARVE_OK: there is a reply, which may be an error. VARVE_WOULD_BLOCK: the command must run on a

@@ -219,6 +219,15 @@ enum varve_status client_config(struct call *call)
     return VARVE_OK;
 }
 
+/* An upper bound of the number of keys: it includes old versions and tombstones. */
+static uint64_t count_entries(const struct varve_stats *stats)
+{
+    uint64_t entries = stats->memtable_entries;
+    for (size_t i = 0; i < VARVE_LEVELS_MAX; i++)
+        entries += stats->levels[i].entries;
+    return entries;
+}
+
 enum varve_status client_info(struct call *call)
 {
     struct service *service = call->session->host->service;
@@ -227,18 +236,26 @@ enum varve_status client_info(struct call *call)
     struct buf text = {0};
     if (db != NULL)
         varve_stats_read(db, &stats);
+    unsigned long long accepted = 0, commands = 0;
+    for (size_t i = 0; i < service->command_loop_count; i++) {
+        const struct meter *meter = service->command_meters[i];
+        accepted += atomic_load_explicit(&meter->connections_accepted, memory_order_relaxed);
+        commands += atomic_load_explicit(&meter->commands, memory_order_relaxed);
+    }
     enum varve_status status = buf_append_format(
         &text,
         "# Server\r\nredis_version:" FOLLOWED_VERSION "\r\nredis_mode:standalone\r\n"
         "varve_version:%s\r\nprocess_id:%ld\r\nuptime_in_seconds:%lld\r\n"
-        "\r\n# Clients\r\nconnected_clients:%zu\r\n"
+        "\r\n# Clients\r\nconnected_clients:%zu\r\nblocked_clients:0\r\n"
         "\r\n# Memory\r\nused_memory:%llu\r\nmaxmemory:%llu\r\n"
         "\r\n# Persistence\r\nloading:%d\r\naof_enabled:1\r\n"
-        "\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n",
+        "\r\n# Stats\r\ntotal_connections_received:%llu\r\ntotal_commands_processed:%llu\r\n"
+        "\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
+        "\r\n# Keyspace\r\ndb0:keys=%llu\r\n",
         varve_version(), (long)getpid(), (long long)(time(NULL) - service->started_at),
         atomic_load_explicit(&service->connections, memory_order_relaxed),
         (unsigned long long)stats.memory_used_bytes, (unsigned long long)stats.memory_budget_bytes,
-        db == NULL);
+        db == NULL, accepted, commands, (unsigned long long)count_entries(&stats));
     if (status == VARVE_OK)
         reply_bulk(call->reply, buf_slice(&text));
     buf_deinit(&text);

@@ -29,8 +29,9 @@ enum varve_status command_loops_open(struct service *service, size_t count,
         return VARVE_OK;
     int *fds = calloc(count, sizeof *fds);
     service->command_loops = calloc(count, sizeof(struct command_loop *));
+    service->command_meters = calloc(count, sizeof(struct meter *));
     enum varve_status status = VARVE_OK;
-    if (fds == NULL || service->command_loops == NULL ||
+    if (fds == NULL || service->command_loops == NULL || service->command_meters == NULL ||
         scan_cursors_new(service->random, &service->scan_cursors) != VARVE_OK)
         status = error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
     if (status == VARVE_OK)
@@ -44,6 +45,8 @@ enum varve_status command_loops_open(struct service *service, size_t count,
             (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
                             "cannot make an event loop: %s", status_reason(status));
     }
+    for (size_t i = 0; i < service->command_loop_count; i++)
+        service->command_meters[i] = command_loop_meter(service->command_loops[i]);
     free(fds);
     if (status == VARVE_OK)
         report(service, address, is_exposed);
@@ -75,6 +78,7 @@ void command_loops_free(struct service *service)
     for (size_t i = 0; i < service->command_loop_count; i++)
         command_loop_free(service->command_loops[i]);
     free(service->command_loops);
+    free(service->command_meters);
     scan_cursors_free(service->scan_cursors);
 }
 

@@ -25,7 +25,7 @@ static command_fn run_multi, run_exec, run_discard, run_watch, run_unwatch, run_
 #define READ TOKEN_READ
 #define WRITE TOKEN_WRITE
 #define BOTH (TOKEN_READ | TOKEN_WRITE)
-#define MEETS_ALL (COMMAND_ALONE | COMMAND_AT_ONCE | COMMAND_STORELESS | COMMAND_OPEN)
+#define MEETS_ALL (COMMAND_ALONE | COMMAND_STORELESS | COMMAND_OPEN)
 
 static const struct command commands[] = {
     {"get", string_get, 2, COMMAND_LINE, READ, 1, 1, 1},
@@ -75,12 +75,12 @@ static const struct command commands[] = {
     {"flushdb", walk_flushdb, -1, COMMAND_WALKS, TOKEN_ADMIN, 0, 0, 0},
     {"flushall", walk_flushdb, -1, COMMAND_WALKS, TOKEN_ADMIN, 0, 0, 0},
     {"echo", client_echo, 2, COMMAND_STORELESS, 0, 0, 0, 0},
-    {"hello", client_hello, -1, MEETS_ALL, 0, 0, 0, 0},
-    {"auth", client_auth, -2, MEETS_ALL, 0, 0, 0, 0},
-    {"quit", client_quit, -1, MEETS_ALL, 0, 0, 0, 0},
-    {"reset", client_reset, 1, MEETS_ALL, 0, 0, 0, 0},
+    {"hello", client_hello, -1, MEETS_ALL | COMMAND_NO_MULTI, 0, 0, 0, 0},
+    {"auth", client_auth, -2, MEETS_ALL | COMMAND_NO_MULTI, 0, 0, 0, 0},
+    {"quit", client_quit, -1, MEETS_ALL | COMMAND_AT_ONCE, 0, 0, 0, 0},
+    {"reset", client_reset, 1, MEETS_ALL | COMMAND_AT_ONCE, 0, 0, 0, 0},
     {"select", client_select, 2, COMMAND_STORELESS, 0, 0, 0, 0},
-    {"client", client_client, -2, COMMAND_ALONE | COMMAND_AT_ONCE | COMMAND_STORELESS, 0, 0, 0, 0},
+    {"client", client_client, -2, COMMAND_ALONE | COMMAND_STORELESS, 0, 0, 0, 0},
     {"command", run_command, -1, COMMAND_STORELESS, 0, 0, 0, 0},
     {"config", client_config, -2, COMMAND_STORELESS, READ, 0, 0, 0},
     {"info", client_info, -1, COMMAND_STORELESS, READ, 0, 0, 0},
@@ -236,7 +236,7 @@ static void queue_call(struct call *call, const struct command *command)
     size_t before = queue->bytes.size;
     bool fits = queue->count < LIMIT_BATCH_OPS && before <= bytes_max &&
                 session_queue_reserve(call->session, call->session->input.at + call->count * 8);
-    if ((command->flags & COMMAND_WALKS) != 0 || !fits) {
+    if ((command->flags & (COMMAND_WALKS | COMMAND_NO_MULTI)) != 0 || !fits) {
         queue->has_errors = true;
         reply_error(call->reply,
                     fits ? "ERR '%s' is not supported in transactions"
@@ -260,6 +260,7 @@ static enum varve_status run_multi(struct call *call)
     if (call->session->queue.is_open)
         return call_refuse(call, "ERR MULTI calls can not be nested");
     call->session->queue.is_open = true;
+    memcpy(call->session->queue.name, call->session->name, SESSION_NAME_BYTES);
     reply_ok(call->reply);
     return VARVE_OK;
 }
@@ -377,6 +378,8 @@ static enum varve_status run_queue(struct call *call)
             status = run_queued(&queued, find_command(queued.arguments[0], false));
     }
     buf_deinit(&arguments);
+    if (status != VARVE_OK)
+        memcpy(call->session->name, queue->name, SESSION_NAME_BYTES);
     return status;
 }
 

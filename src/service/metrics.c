@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "service/command_loop.h"
 #include "service/event_loop.h"
 
 #define COUNTER "counter"
@@ -169,7 +168,7 @@ enum varve_status metrics_collect(struct service *service, struct metrics **ret)
     for (size_t i = 0; i < service->loop_count; i++)
         meter_merge(&metrics->meter, &service->loops[i]->meter);
     for (size_t i = 0; i < service->command_loop_count; i++)
-        meter_merge(&metrics->meter, command_loop_meter(service->command_loops[i]));
+        meter_merge(&metrics->meter, service->command_meters[i]);
     struct varve_db *db = service_db(service);
     if (db != NULL) {
         metrics->has_store = true;

@@ -20,6 +20,7 @@
 
 struct command_loop;
 struct event_loop;
+struct meter;
 struct scan_cursors;
 struct settings;
 struct varve_db;
@@ -36,6 +37,7 @@ struct service {
     struct event_loop **loops;           /* complete before an event loop runs */
     size_t loop_count;
     struct command_loop **command_loops; /* of resp_listen; complete before a loop runs */
+    const struct meter **command_meters; /* one of each of command_loops */
     size_t command_loop_count;
     struct scan_cursors *scan_cursors; /* shared by command_loops */
     struct thread_pool *workers;       /* for requests that would block an event loop */

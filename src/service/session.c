@@ -309,6 +309,8 @@ void session_join(struct session *session)
 
 void session_go_back(struct session *session)
 {
+    if (session->ends_queue)
+        memcpy(session->name, session->queue.name, SESSION_NAME_BYTES);
     session->is_joined = false;
     session->ends_queue = false;
     session->in_at = session->run_in;

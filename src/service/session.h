@@ -33,6 +33,8 @@
 #include "service/tokens.h"
 #include "service/transport.h"
 
+#define SESSION_NAME_BYTES 64u
+
 /* The common state of an event loop's sessions. Workers use only `service`. */
 struct session_host {
     struct service *service;   /* borrowed */
@@ -55,6 +57,8 @@ struct session_queue {
     struct buf bytes;        /* owned */
     struct buf watched;      /* owned: an array of struct session_watch */
     struct buf watched_keys; /* owned */
+    /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
+    char name[SESSION_NAME_BYTES];
 };
 struct session_watch {
     size_t at, size; /* position of the key in watched_keys */
@@ -78,9 +82,9 @@ struct session {
     /* authentication */
     bool is_known; /* authenticated, with the rights in `access` */
     struct access access;
-    struct token token;       /* the client's token, if tokens are configured */
-    uint64_t settings_serial; /* settings with which the token was checked */
-    char name[64];            /* set by CLIENT SETNAME */
+    struct token token;            /* the client's token, if tokens are configured */
+    uint64_t settings_serial;      /* settings with which the token was checked */
+    char name[SESSION_NAME_BYTES]; /* set by CLIENT SETNAME */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;

@@ -13,6 +13,7 @@ import unittest
 
 from case_access import TOKENS, token_lines, write_private
 from harness import Case, Connection, Daemon, ProtocolError, free_port, percent, run_varved
+from nemesis import Switches
 from resp import ReplyError, Resp, pack
 
 LARGE = 300 << 10  # bytes of a value that is read from disk, not from the cache
@@ -124,8 +125,13 @@ class Grammar(CommandCase):
         conn, value = self.resp(), b"x" * (1 << 20)
         conn.call("set", "wide", value)
         conn.send(pack("get", "wide") * 80 + pack("set", "ahead", value) * 30)
-        conn.end_sending()
-        for reply in 80 * [value] + 30 * ["OK"]:
+        replies = 80 * [value] + 30 * ["OK"]
+        if self.daemon.tls is None:
+            conn.end_sending()
+        else:  # an end without a close message would break the connection
+            conn.send(pack("quit"))
+            replies.append("OK")
+        for reply in replies:
             self.assertEqual(conn.reply(), reply)
         self.assertTrue(conn.closed())
 
@@ -188,6 +194,20 @@ class Commands(CommandCase):
         self.assertEqual(self.get(key), b"2")
         conn.call("del", key)
         self.assertIsNone(self.get(key))
+
+    def test_connection_commands_in_transactions(self):
+        conn = self.resp()
+        calls = [("multi",), ("client", "getname"), ("client", "setname", "new"), ("set", "c", 1)]
+        self.assertEqual(conn.pipeline(calls + [("discard",)])[1:4], ["QUEUED"] * 3)
+        self.assertEqual(conn.pipeline(calls + [("exec",)])[4], [None, "OK", "OK"])
+        self.assertEqual(conn.call("client", "getname"), b"new")
+        self.request("POST", "/admin/flush?wait=true")  # so that EXEC runs again, on a worker
+        self.assertEqual(self.resp().pipeline(calls[:3] + [("get", "c"), ("exec",)])[4],
+                         [None, "OK", b"1"])
+        for call in (("hello", 3), ("auth", "token")):
+            _, refused, ended = conn.pipeline([("multi",), call, ("exec",)])
+            self.assertIn("not supported in transactions", str(refused))
+            self.assertIn("EXECABORT", str(ended))
 
     def test_transactions(self):
         one, other = self.resp(), self.resp()
@@ -381,12 +401,55 @@ class Access(CommandCase):
         self.assertIn("resp_listen", refused.stderr)
 
 
-class Tls(CommandCase):
-    def test_tls(self):
+class Info(CommandCase):
+    def test_fields_of_redis_cli_stat(self):
+        conn = self.resp()
+        conn.call("mset", "a", 1, "b", 2)
+        self.request("POST", "/admin/flush?wait=true")
+        conn.call("set", "c", 3)
+        lines = conn.call("info").decode().split()
+        for line in ("db0:keys=3", "blocked_clients:0", "total_commands_processed:2",
+                     "total_connections_received:1"):
+            self.assertIn(line, lines)
+
+
+@unittest.skipUnless(os.environ.get("FAULTS"), "the environment variable FAULTS names no library")
+class Recovery(CommandCase):
+    def test_transaction_that_begins_during_recovery(self):
         self.daemon.stop()
+        switches = Switches(os.path.dirname(self.daemon.log_path))
+        self.addCleanup(switches.clear)
+        switches.set("sync_hangs", 1000000)
+        self.daemon.env.update(switches.env())
+        self.daemon.start(wait=False)
+        deadline = time.monotonic() + 60
+        while not switches.failed():  # the daemon listens before it opens the store
+            self.assertLess(time.monotonic(), deadline)
+            time.sleep(0.01)
+        whole, partial, ended = self.resp(), self.resp(), self.resp()
+        self.assertEqual(whole.pipeline([("multi",), ("discard",)]), ["OK", "OK"])
+        for conn in (whole, partial, ended):
+            self.assertEqual(conn.call("multi"), "OK")
+        self.assertRaisesRegex(ReplyError, "LOADING", partial.call, "incr", "n")
+        self.assertRaisesRegex(ReplyError, "LOADING", ended.call, "exec")
+        switches.clear()
+        self.daemon.wait_ready()
+        self.assertEqual(partial.call("incr", "n"), "QUEUED")
+        self.assertRaisesRegex(ReplyError, "EXECABORT", partial.call, "exec")
+        self.assertEqual(whole.pipeline([("incr", "n"), ("exec",)]), ["QUEUED", [1]])
+        self.assertEqual(ended.call("get", "n"), b"1")
+
+
+class Tls(CommandCase):
+    def setUp(self):
         if self.daemon.tls is None:
+            self.daemon.stop()
             self.daemon.use_tls()
-        self.daemon.start()
+            self.daemon.start()
+
+    test_long_pipeline = Grammar.test_pipeline_is_received_while_replies_wait
+
+    def test_tls(self):
         conn, value = self.resp(), os.urandom(3 << 20)
         self.assertEqual(conn.pipeline([("set", "a", value), ("get", "a"), ("incr", "b")]),
                          ["OK", value, 1])
