@@ -244,6 +244,11 @@ enum varve_status manifest_read_around_damage(struct env *env, const char *path,
     enum varve_status status = content_read(env, path, &content, ret_error);
     if (status == VARVE_OK)
         status = header_check(buf_slice(&content), path, manifest_id, ret_error);
+    struct varve_slice all = buf_slice(&content);
+    if (status == VARVE_CORRUPT && find_valid_record(manifest_id, all, 0, 1) < all.size) {
+        damaged(context, 0, MANIFEST_HEADER_BYTES);
+        status = VARVE_OK;
+    }
     size_t at = MANIFEST_HEADER_BYTES;
     for (uint64_t number = 1; status == VARVE_OK && at < content.size; number++) {
         struct varve_slice rest = varve_slice_of(content.data + at, content.size - at),

@@ -52,8 +52,9 @@ MUST_CHECK enum varve_status manifest_read(struct env *env, const char *path, ui
                                            uint64_t *ret_bad_offset, bool *ret_valid_follows,
                                            struct varve_error *ret_error);
 
-/* For showing a damaged manifest, never for using it: continues after bad records, and calls
- * `damaged` with the place of each gap. Otherwise as manifest_read. */
+/* For examining a damaged manifest, never for opening a store: continues after bad records, and
+ * after a bad header if there is a valid record. Calls `damaged` with the place of each gap.
+ * Otherwise as manifest_read. */
 typedef void (*manifest_damage_fn)(void *context, uint64_t offset, uint64_t size);
 MUST_CHECK enum varve_status manifest_read_around_damage(struct env *env, const char *path,
                                                          uint64_t manifest_id,
