@@ -29,6 +29,9 @@ and the manifest. Without an option it changes the store only if it finds no los
 nothing: the replaced files and its report are moved to lost/ in the store. Without a manifest it
 needs free space for a copy of the data. If it is interrupted, run it again.
 
+Without a usable manifest, a loss cannot be ruled out, and the last line says so. Lines that begin
+with "possibly lost" name what may be missing. They do not prevent the repair.
+
 *--dry-run*
 	Print what is damaged, and what is lost by file, revisions and keys. Change nothing.
 

@@ -32,6 +32,7 @@ engine_sources = files(
   # Copies, and recovery.
   'store_tables.c', 'verify.c', 'checkpoint.c', 'backup.c',
   'recovery_loss.c', 'recovery_replay.c', 'recovery_keep.c', 'recovery.c',
+  'repair_traces.c',
   'repair_job.c', 'repair_tables.c', 'repair_log.c', 'repair_merge.c', 'repair_stage.c', 'repair.c',
   # Statistics; other public functions; opening and closing.
   'stats.c', 'api.c', 'db.c')

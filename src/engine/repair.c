@@ -77,19 +77,17 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
 /* Keeps only what stays true of a manifest that is damaged or too old. */
 static enum varve_status manifest_discard(struct repair_job *job, enum file_kind kind, uint64_t id)
 {
-    struct manifest_state old = job->state;
+    manifest_state_deinit(&job->state);
     enum varve_status status = manifest_state_init(&job->state);
-    job->state.last_sequence = old.last_sequence;
-    job->state.store_time_ms = old.store_time_ms;
-    job->state.wall_time_ms = old.wall_time_ms;
-    manifest_state_deinit(&old);
+    if (status == VARVE_OK && id_list_has(&job->files.scan.manifests, id))
+        status = repair_traces_read(&job->traces, &job->files, id, &job->state);
     job->manifest_id = 0;
     job->adopts = true;
     if (status != VARVE_OK)
         return status;
     return note(job, kind, id,
                 "without a manifest, all tables are merged by revision. A missing table, a missing "
-                "end of the log and a missing or outdated LIVE cannot be noticed, and may bring "
+                "end of the log and a missing or outdated LIVE may go unnoticed, and may bring "
                 "older values or deleted keys back");
 }
 
@@ -136,6 +134,8 @@ static enum varve_status state_write(struct repair_job *job)
     char path[FILENAME_BYTES_MAX];
 
     repair_saw(job, greater(state->last_sequence, job->live.last_sequence), state->store_time_ms);
+    if (job->time_ms == 0) /* no file tells store time, and from 0 on nothing would expire */
+        job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
                          "the number of a file or a revision is too large");
@@ -192,6 +192,7 @@ static enum varve_status job_run(struct repair_job *job)
     sstable_writer_free(job->writer);
     buf_deinit(&job->last_key);
     manifest_edit_deinit(&job->tables);
+    repair_traces_deinit(&job->traces);
     manifest_replay_deinit(&job->replay);
     manifest_state_deinit(&job->state);
     store_scan_deinit(&job->files.scan);
@@ -248,6 +249,7 @@ enum varve_status store_repair(struct env *env, const char *path,
         (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;
+    ret_result->is_uncertain = job.adopts && job.manifest_id == 0;
     ret_result->losses = job.losses;
     buf_deinit(&job.report);
     repair_stage_close(&stage);

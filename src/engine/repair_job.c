@@ -36,10 +36,11 @@ enum varve_status repair_report(struct repair_job *job, const struct repair_find
 {
     char path[FILENAME_BYTES_MAX];
     struct buf *report = &job->report;
+    const char *word = finding->is_loss ? "lost" : finding->is_doubt ? "possibly lost" : "found";
     size_t begin = report->size;
     enum varve_status status = filename_path(path, "", finding->kind, finding->id);
     if (status == VARVE_OK)
-        status = buf_append_format(report, "%s: %s", finding->is_loss ? "lost" : "found", path + 1);
+        status = buf_append_format(report, "%s: %s", word, path + 1);
     if (status == VARVE_OK && finding->offset < finding->end_offset)
         status = buf_append_format(report, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
                                    finding->end_offset);
@@ -47,7 +48,7 @@ enum varve_status repair_report(struct repair_job *job, const struct repair_find
     if (status == VARVE_OK)
         status =
             buf_append_format(report, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);
-    if (status == VARVE_OK && finding->is_loss)
+    if (status == VARVE_OK && (finding->is_loss || finding->is_doubt))
         status = loss_describe(report, finding);
     if (status != VARVE_OK)
         return status;

@@ -5,6 +5,7 @@
 #ifndef ENGINE_REPAIR_JOB_H
 #define ENGINE_REPAIR_JOB_H
 
+#include "engine/repair_traces.h"
 #include "engine/store_check.h"
 #include "format/filename.h"
 #include "format/live_list.h"
@@ -22,6 +23,7 @@ struct repair_finding {
     uint64_t offset, end_offset; /* the damaged bytes; equal if the place is unknown */
     const char *text;
     bool is_loss;
+    bool is_doubt; /* instead of is_loss: a store that has lost nothing can look the same */
     /* What is lost lies within these bounds, which are included. */
     uint64_t first_revision, last_revision; /* UINT64_MAX: no upper bound */
     struct varve_slice first_key, last_key; /* user keys; empty: no bound */
@@ -38,6 +40,7 @@ struct repair_result {
     bool was_damaged;
     bool has_torn_tail;             /* as a crash leaves it, which is no damage */
     bool was_resumed;               /* an interrupted repair, whose findings are in its report */
+    bool is_uncertain;              /* no manifest could be used, so a loss may be unnoticed */
     uint64_t losses;                /* findings with is_loss */
     char aside[FILENAME_BYTES_MAX]; /* the directory with the originals; empty: nothing changed */
 };
@@ -49,9 +52,10 @@ struct repair_job {
     struct buf report;
     uint64_t losses;
 
-    struct manifest_state state;   /* empty, with last_segment 0, if no manifest can be used */
+    struct manifest_state state;   /* without a manifest: no tables, and perhaps last_segment 0 */
     uint64_t manifest_id;          /* 0 if no manifest can be used */
     struct manifest_replay replay; /* of the manifest, as far as it could be read */
+    struct repair_traces traces;   /* if it cannot be used */
     struct live_list live;
     bool adopts;                     /* tables that `state` does not name may have data */
     bool merges;                     /* the order of age of the tables is unknown */

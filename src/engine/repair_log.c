@@ -169,6 +169,24 @@ static enum varve_status segments_miss(struct log_repair *log, uint64_t first, u
                                                       : "the file is missing");
 }
 
+/* Without a manifest: what may have followed the last frame. No segment from `next` on exists, and
+ * a store never removes its last one. */
+static enum varve_status end_examine(struct log_repair *log, uint64_t next)
+{
+    struct repair_job *job = log->job;
+    if (job->files.scan.segments.count == 0)
+        return damage_add(log, next, 0, 0, "the whole log is missing");
+    if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
+        return damage_add(log, next, 0, 0, "the log is missing from this file on");
+    const struct repair_finding doubt = {.kind = FILE_WAL,
+                                         .id = next - 1,
+                                         .text = "no record says where the log ended",
+                                         .is_doubt = true,
+                                         .first_revision = log->next_sequence,
+                                         .last_revision = UINT64_MAX};
+    return log->damage.size == 0 ? repair_report(job, &doubt) : VARVE_OK;
+}
+
 enum varve_status repair_log(struct repair_job *job)
 {
     const struct id_list *segments = &job->files.scan.segments;
@@ -194,8 +212,8 @@ enum varve_status repair_log(struct repair_job *job)
     }
     if (status == VARVE_OK)
         status = segments_miss(&log, next, state->last_segment + 1);
-    if (status == VARVE_OK && !has_manifest && segments->count == 0)
-        status = damage_add(&log, next, 0, 0, "the whole log is missing");
+    if (status == VARVE_OK && !has_manifest)
+        status = end_examine(&log, next);
     if (status == VARVE_OK)
         status = damage_report(&log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
     replay_buffer_deinit(&log.buffer);

@@ -11,6 +11,7 @@
 struct salvage {
     struct repair_job *job;
     struct manifest_table meta; /* borrows its keys, which are empty if they are unknown */
+    bool is_doubt;
     struct sstable_search search;
     struct buf last_key; /* internal key of the last entry that was kept */
 };
@@ -36,13 +37,26 @@ static enum varve_status loss_report(const struct salvage *salvage, struct varve
         .offset = salvage->search.offset - salvage->search.gap_bytes,
         .end_offset = salvage->search.offset,
         .text = text,
-        .is_loss = true,
+        .is_loss = !salvage->is_doubt,
+        .is_doubt = salvage->is_doubt,
         .first_revision = salvage->meta.sequence_min,
         .last_revision = salvage->meta.sequence_max,
         .first_key = bound_of(buf_slice(last->size > 0 ? last : &salvage->meta.smallest)),
         .last_key = bound_of(next),
     };
     return repair_report(salvage->job, &loss);
+}
+
+static struct manifest_table table_unknown(uint64_t id)
+{
+    return (struct manifest_table){.file_id = id, .sequence_min = 1, .sequence_max = UINT64_MAX};
+}
+
+static enum varve_status doubt_report(struct repair_job *job, struct manifest_table meta,
+                                      const char *text)
+{
+    const struct salvage salvage = {.job = job, .meta = meta, .is_doubt = true};
+    return loss_report(&salvage, buf_slice(&meta.largest), text);
 }
 
 /* Other entries would break the order of the table's run. They come from another store. */
@@ -131,6 +145,8 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
             VARVE_OK;
     if (is_renamed)
         salvage->search.file_id = footer.file_id;
+    if (is_renamed && footer.file_id != found.id)
+        status = doubt_report(salvage->job, salvage->meta, "the file contains another table");
     if (status == VARVE_OK &&
         !(is_renamed && live_list_excludes(&salvage->job->live, footer.file_id)))
         status = blocks_keep(salvage);
@@ -144,9 +160,7 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
 static enum varve_status table_repair(struct repair_job *job, uint64_t id,
                                       const struct manifest_table *named)
 {
-    const struct manifest_table unknown = {
-        .file_id = id, .sequence_min = 1, .sequence_max = UINT64_MAX};
-    struct salvage salvage = {.job = job, .meta = named != NULL ? *named : unknown};
+    struct salvage salvage = {.job = job, .meta = named != NULL ? *named : table_unknown(id)};
     struct varve_error why = {.text = "the table was in quarantine"};
     char path[FILENAME_BYTES_MAX];
     struct sstable_reader *reader = NULL;
@@ -194,6 +208,46 @@ static bool manifest_knows(const struct repair_job *job, uint64_t id)
     return id < job->manifest_id;
 }
 
+/* True if a compaction whose record is lost may have removed the table. It has then left a later
+ * table, or has dropped tombstones and written LIVE. */
+static bool may_be_replaced(const struct repair_job *job, const struct table_trace *trace)
+{
+    const struct id_list *files = &job->files.scan.tables;
+    if (job->live.next_file_id == 0 && trace->gaps < job->traces.gaps)
+        return true;
+    for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
+        const struct table_trace *later = repair_traces_find(&job->traces, files->ids[i - 1]);
+        if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
+            (later == NULL || (later->replaces && later->gaps > trace->gaps)))
+            return true;
+    }
+    return false;
+}
+
+/* Without a manifest: reports the missing tables that a whole record or LIVE names. */
+static enum varve_status missing_report(struct repair_job *job)
+{
+    const char *text = "the file is missing, but a compaction may have replaced it";
+    const struct id_list *files = &job->files.scan.tables;
+    const struct table_trace *trace = NULL;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && (trace = repair_traces_at(&job->traces, i)); i++) {
+        uint64_t id = trace->file_id;
+        if (trace->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
+            continue;
+        const struct manifest_table *meta = &job->traces.edit.added[trace->table];
+        status = may_be_replaced(job, trace) ? doubt_report(job, *meta, text)
+                                             : table_repair(job, id, meta);
+    }
+    for (size_t at = 0; status == VARVE_OK && at < job->live.tables.size; at += sizeof(uint64_t)) {
+        uint64_t id = fixed64_decode(job->live.tables.data + at);
+        if (id > 0 && id <= INT64_MAX && !id_list_has(files, id) &&
+            repair_traces_find(&job->traces, id) == NULL)
+            status = doubt_report(job, table_unknown(id), text);
+    }
+    return status;
+}
+
 enum varve_status repair_tables(struct repair_job *job)
 {
     const struct table_list *named = &job->state.version->by_id;
@@ -203,10 +257,13 @@ enum varve_status repair_tables(struct repair_job *job)
         status = table_repair(job, named->tables[i]->meta.file_id, &named->tables[i]->meta);
     for (size_t i = 0; status == VARVE_OK && job->adopts && i < files->count; i++) {
         uint64_t id = files->ids[i];
-        if (manifest_knows(job, id) || live_list_excludes(&job->live, id))
+        const struct table_trace *trace = repair_traces_find(&job->traces, id);
+        if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||
+            (trace != NULL && trace->is_removed))
             continue;
         job->merges = true;
-        status = table_repair(job, id, NULL);
+        status =
+            table_repair(job, id, trace != NULL ? &job->traces.edit.added[trace->table] : NULL);
     }
-    return status;
+    return status == VARVE_OK && job->manifest_id == 0 ? missing_report(job) : status;
 }

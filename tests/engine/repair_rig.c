@@ -7,6 +7,7 @@
 #include "engine/log_replay.h"
 #include "engine/table_open.h"
 #include "fault_env.h"
+#include "format/live_list.h"
 #include "must.h"
 #include "os/pages.h"
 
@@ -36,15 +37,30 @@ const char *scene_path(struct scene_file file)
     return path;
 }
 
+uint64_t scene_expiry(uint64_t revision)
+{
+    return revision % 5 == 0 ? 4000000000u + revision % 1000 : 0;
+}
+
+/* A third of the deletes are puts that expire before the next round. */
 static void write_one(struct scene *scene, struct varve_db *db, unsigned key, bool deletes)
 {
     const struct varve_snapshot *now = NULL;
     must_ok(varve_snapshot_acquire(db, &now));
     uint64_t revision = varve_snapshot_revision(now) + 1;
     varve_snapshot_release(db, now);
-    must_ok(deletes
-                ? varve_delete(db, scene_key(key), VARVE_SYNC_ON, NULL)
-                : varve_put(db, scene_key(key), scene_value(key, revision), VARVE_SYNC_ON, NULL));
+    uint64_t expiry = deletes ? varve_expiry_after(db, 5) : scene_expiry(revision);
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    if (deletes && revision % 3 != 0)
+        must_ok(varve_batch_delete(batch, scene_key(key)));
+    else if (expiry == 0)
+        must_ok(varve_batch_put(batch, scene_key(key), scene_value(key, revision)));
+    else
+        must_ok(
+            varve_batch_put_expiring(batch, scene_key(key), scene_value(key, revision), expiry));
+    must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
+    varve_batch_free(batch);
     scene->writes[scene->write_count++] =
         (struct scene_entry){.key = key, .revision = revision, .deletes = deletes};
     db_idle(db);
@@ -78,6 +94,7 @@ static struct varve_db *writes_run(struct scene *scene, struct env *env, struct 
         for (uint64_t i = prng_between(prng, 20, SCENE_WRITES / 10); i > 0; i--)
             write_one(scene, db, first + (unsigned)prng_below(prng, SCENE_KEYS / 2),
                       prng_chance(prng, 30));
+        crash_env_pass_ms(scene->disk, 10000);
     }
     varve_snapshot_release(db, snapshot);
     return db;
@@ -86,7 +103,7 @@ static struct varve_db *writes_run(struct scene *scene, struct env *env, struct 
 static struct crash_env *disk_write(struct scene *scene, uint64_t seed)
 {
     struct prng prng = prng_make(seed);
-    struct crash_env *disk = crash_env_new(seed);
+    struct crash_env *disk = scene->disk = crash_env_new(seed);
     struct fault_env *fault = fault_env_new(crash_env_env(disk));
     const struct fault_rule obsolete_files_stay = {
         .operations = FAULT_REMOVE, .pattern = "0*", .at = 1, .every = 3, .status = VARVE_IO};
@@ -239,6 +256,38 @@ struct scene_file scene_harm(const struct scene *scene, struct env *env, enum fi
     must_ok(env_sync_dir(env, RIG_STORE));
     buf_deinit(&bytes);
     return file;
+}
+
+/* Sets the id to 0 if the edit adds that table. */
+static enum varve_status edit_search(void *context, const struct manifest_edit *edit)
+{
+    uint64_t *id = context;
+    for (size_t i = 0; i < edit->added_count; i++)
+        *id = edit->added[i].file_id == *id ? 0 : *id;
+    return VARVE_OK;
+}
+
+static void gap_skip(void *context, uint64_t offset, uint64_t size)
+{
+    (void)context;
+    (void)offset;
+    (void)size;
+}
+
+bool scene_is_traced(const struct scene *scene, struct env *env, uint64_t table_id)
+{
+    struct scene_file file = {FILE_MANIFEST, 0};
+    struct live_list live = {0};
+    struct buf bytes = {0};
+    bool is_listed = env_read_file(env, RIG_STORE "/LIVE", FILE_BYTES_MAX, &bytes) == VARVE_OK &&
+                     live_list_decode(buf_slice(&bytes), &live) == VARVE_OK &&
+                     table_id < live.next_file_id;
+    buf_deinit(&bytes);
+    must_ok(store_check_current(&scene->files, &file.id, NULL));
+    enum varve_status status = manifest_read_around_damage(env, scene_path(file), file.id,
+                                                           edit_search, gap_skip, &table_id, NULL);
+    must(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NOT_FOUND);
+    return is_listed || table_id == 0;
 }
 
 bool scene_is_whole(const struct scene *scene, struct env *env, struct scene_file file,

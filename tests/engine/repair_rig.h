@@ -21,7 +21,7 @@ struct scene_file {
 struct scene_entry {
     unsigned key;
     uint64_t revision;
-    bool deletes;
+    bool deletes; /* or is a put that has expired */
     struct scene_file file;
     uint64_t offset, end_offset; /* of its block or frame */
 };
@@ -43,6 +43,9 @@ struct varve_slice scene_key(unsigned key);
 struct varve_slice scene_value(unsigned key, uint64_t revision);
 const char *scene_path(struct scene_file file);
 
+/* The expiry of the put with this revision, if it is still to come; 0: none. */
+uint64_t scene_expiry(uint64_t revision);
+
 enum harm {
     HARM_FLIP,
     HARM_ZEROS,
@@ -55,6 +58,9 @@ enum harm {
 /* Damages a random file of this kind on a copy of the scene's disk, and returns which. */
 struct scene_file scene_harm(const struct scene *scene, struct env *env, enum file_kind kind,
                              enum harm harm, struct prng *prng);
+
+/* True if LIVE or a whole record of a manifest on `env` names the table. */
+bool scene_is_traced(const struct scene *scene, struct env *env, uint64_t table_id);
 
 /* True if these bytes of the file are as on the scene's disk. */
 bool scene_is_whole(const struct scene *scene, struct env *env, struct scene_file file,

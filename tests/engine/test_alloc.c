@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "budget.h"
+#include "engine/repair.h"
 #include "must.h"
 #include "run_suite.h"
 #include "store_rig.h"
@@ -308,6 +309,40 @@ static void script_run_salvaged(struct script *script)
     }
 }
 
+static void finding_skip(void *context, const struct repair_finding *finding, const char *line)
+{
+    (void)context;
+    (void)finding;
+    (void)line;
+}
+
+/* The manifest's first record and a table's footer are damaged, which costs no entry. */
+static void script_run_repaired(struct script *script)
+{
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = finding_skip};
+    struct repair_result result;
+    uint64_t fail_at = allocations.fail_at;
+    allocations.fail_at = 0;
+    must_ok(script_open(script));
+    for (unsigned i = 1; i < 60; i++) {
+        script_put(script, i);
+        if (i % 20 == 0)
+            must_ok(varve_flush(script->db, true));
+    }
+    const struct manifest *manifest = &script->db->versions.manifest;
+    const struct manifest_table *table = &manifest->mu.state.version->by_id.tables[0]->meta;
+    file_damage(script, FILE_TABLE, table->file_id, (long)table->file_bytes - 1);
+    file_damage(script, FILE_MANIFEST, manifest->mu.writer.manifest_id, MANIFEST_HEADER_BYTES + 8);
+    db_abandon(script->db);
+    script->db = NULL;
+    allocations.calls = 0;
+    allocations.fail_at = fail_at;
+    TRY(store_repair(&script->env, script->path, &options, &result, NULL));
+    must_ok(script_open(script));
+    rig_expect_model(script->db, NULL, &script->model, false);
+    must_ok(varve_close(script->db));
+}
+
 /* Executes one run and returns the number of its allocations. */
 static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
 {
@@ -330,7 +365,7 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
 START_TEST(every_allocation_fails_once)
 {
     static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
-                                                       script_run_salvaged};
+                                                       script_run_salvaged, script_run_repaired};
     uint64_t calls = run_once(scripts[_i], UINT64_MAX);
     uint64_t runs = rig_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
     if (_i > 0) /* the scripts have most calls in common */
@@ -348,7 +383,7 @@ int main(void)
     Suite *suite = suite_create("engine-alloc");
     TCase *scripts = tcase_create("scripts");
     tcase_set_timeout(scripts, 0);
-    tcase_add_loop_test(scripts, every_allocation_fails_once, 0, 3);
+    tcase_add_loop_test(scripts, every_allocation_fails_once, 0, 4);
     suite_add_tcase(suite, scripts);
     return run_suite(suite);
 }

@@ -37,14 +37,15 @@ struct trial {
     char name[200], report[8000];
     struct scene_file harmed[3];
     size_t harmed_count;
-    bool lacks_manifest, has_unnamed_loss;
+    bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain;
     bool is_lost[SCENE_WRITES]; /* for each entry */
-    struct loss losses[LOSSES_MAX];
-    size_t loss_count;
+    struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
+    size_t loss_count, doubt_count;
 };
 
 static struct {
     unsigned damaged, unaffected, with_loss, salvaged, whole, lost, unnoticeable[2], old_manifests;
+    unsigned doubted, uncertain;
 } totals;
 
 static void trial_init(struct trial *t, const struct scene *scene, uint64_t seed)
@@ -103,22 +104,27 @@ static void finding_add(void *context, const struct repair_finding *found, const
 {
     struct trial *t = context;
     line_add(t, VARVE_LOG_ERROR, line);
-    must(t->loss_count < LOSSES_MAX);
+    const struct loss loss = {{found->kind, found->id},
+                              found->first_revision,
+                              found->last_revision,
+                              key_number(found->first_key, -1),
+                              key_number(found->last_key, SCENE_KEYS)};
+    must(t->loss_count < LOSSES_MAX && t->doubt_count < LOSSES_MAX);
     if (found->is_loss)
-        t->losses[t->loss_count++] = (struct loss){{found->kind, found->id},
-                                                   found->first_revision,
-                                                   found->last_revision,
-                                                   key_number(found->first_key, -1),
-                                                   key_number(found->last_key, SCENE_KEYS)};
+        t->losses[t->loss_count++] = loss;
+    if (found->is_doubt)
+        t->doubts[t->doubt_count++] = loss;
 }
 
 static enum varve_status repair(struct trial *t, struct env *env, enum repair_mode mode)
 {
     const struct repair_options options = {.mode = mode, .found = finding_add, .context = t};
     struct repair_result result;
-    t->loss_count = 0;
+    t->loss_count = t->doubt_count = 0;
     t->report[0] = '\0';
-    return store_repair(env, RIG_STORE, &options, &result, NULL);
+    enum varve_status status = store_repair(env, RIG_STORE, &options, &result, NULL);
+    t->is_uncertain = result.is_uncertain;
+    return status;
 }
 
 /* If several segments are lost together, the report names only one of them. */
@@ -131,7 +137,7 @@ static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
 }
 
 /* No file says that this lost entry has existed: it was at the end of a log that the manifest has
- * not sealed, or its table is gone together with the manifest. */
+ * not sealed, or its table is gone together with all that names it. */
 static bool is_unnoticeable(const struct trial *t, size_t at)
 {
     const struct scene *scene = t->scene;
@@ -140,9 +146,11 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
     for (size_t i = file.kind == FILE_WAL ? at : 0; i < scene->entry_count; i++)
         if (!t->is_lost[i] && (file.kind == FILE_WAL || same_file(scene->entries[i].file, file)))
             return false;
-    if (t->lacks_manifest)
-        return true;
-    return file.kind == FILE_WAL && manifest_state_sealed_length(&scene->state, file.id) == 0 &&
+    if (file.kind == FILE_TABLE)
+        return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
+    if (t->lacks_manifest) /* its last records are gone too, as after a crash before them */
+        return !t->is_uncertain;
+    return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
            env_info(t->env, scene_path(file), &info) == VARVE_OK &&
            info.size_bytes >= WAL_BYTES_LEAST;
 }
@@ -162,8 +170,10 @@ static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bo
             is_newest =
                 t->scene->entries[j].key != e->key || t->scene->entries[j].revision <= e->revision;
         if (is_newest && !is_named && !is_current[e->key]) {
-            expect(t, is_unnoticeable(t, i));
-            t->has_unnamed_loss = true;
+            for (size_t j = 0; j < t->doubt_count; j++)
+                is_named = is_named || loss_covers(&t->doubts[j], e);
+            expect(t, is_named || is_unnoticeable(t, i));
+            *(is_named ? &t->has_doubted_loss : &t->has_unnamed_loss) = true;
         }
     }
 }
@@ -225,6 +235,7 @@ static bool expect_key(struct trial *t, unsigned key, const struct varve_value *
     expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
     expect(t, value == NULL ||
                   varve_slice_compare(value->data, scene_value(key, value->revision)) == 0);
+    expect(t, value == NULL || value->expires_at == scene_expiry(value->revision));
     return is_last;
 }
 
@@ -294,7 +305,7 @@ static void expect_repaired(struct trial *t, struct crash_env *disk, struct env 
 /* Takes the revisions from the lines of a salvage. */
 static void salvage_report_parse(struct trial *t)
 {
-    t->loss_count = 0;
+    t->loss_count = t->doubt_count = 0;
     for (const char *at = t->report; (at = strstr(at, "; ")) != NULL; at++) {
         struct loss loss = {{FILE_WAL, 0}, 0, UINT64_MAX, -1, SCENE_KEYS};
         uint64_t *first = &loss.first_revision, *last = &loss.last_revision;
@@ -384,6 +395,9 @@ static void trial_run(struct trial *t)
     expect_report(t, is_current, true);
     expect_no_false_loss(t);
     totals.unnoticeable[t->lacks_manifest] += t->has_unnamed_loss;
+    totals.doubted += t->has_doubted_loss && !t->has_unnamed_loss;
+    totals.uncertain += t->is_uncertain;
+    expect(t, !t->is_uncertain || t->lacks_manifest);
     *(foretold[0] != '\0' ? &totals.damaged : &totals.unaffected) += 1;
     totals.with_loss += t->loss_count > 0;
     for (size_t i = 0; i < t->scene->entry_count; i++)
@@ -430,6 +444,8 @@ START_TEST(damaged_stores_match_the_model)
            "loss without a trace: %u stores with a cut unsealed log, %u without their manifest\n",
            totals.damaged, totals.with_loss, totals.unaffected, totals.salvaged, totals.whole,
            totals.lost, totals.unnoticeable[0], totals.unnoticeable[1]);
+    printf("%u without a usable manifest; in %u of them a loss is named only as possible\n",
+           totals.uncertain, totals.doubted);
     printf("%u more with a manifest cut after a record: only their content was compared\n",
            totals.old_manifests);
 }
@@ -525,6 +541,21 @@ START_TEST(a_compaction_without_output_keeps_keys_deleted)
 }
 END_TEST
 
+/* Store time is in the manifest, in frames and in the properties of tables. */
+START_TEST(keys_expire_if_no_file_tells_the_time)
+{
+    struct crash_env *disk = crash_env_new(1);
+    struct trial t = {.env = crash_env_env(disk)};
+    must_ok(varve_close(rig_open(t.env, NULL)));
+    must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
+    must_ok(repair(&t, t.env, REPAIR_LOSSLESS));
+    struct varve_db *db = rig_open(t.env, NULL);
+    ck_assert_uint_ge(db->versions.manifest.mu.state.store_time_ms, env_wall_ms(t.env));
+    must_ok(varve_close(db));
+    crash_env_free(disk);
+}
+END_TEST
+
 /* A flush may have its id, but not its edit yet, when a compaction writes LIVE. */
 START_TEST(a_table_that_is_being_written_is_live)
 {
@@ -597,6 +628,7 @@ int main(void)
     tcase_add_loop_test(cases, an_interrupted_repair_can_be_repeated, 0, 2);
     tcase_add_test(cases, a_damaged_last_frame_is_named);
     tcase_add_loop_test(cases, a_compaction_without_output_keeps_keys_deleted, 0, 2);
+    tcase_add_test(cases, keys_expire_if_no_file_tells_the_time);
     tcase_add_test(cases, a_table_that_is_being_written_is_live);
     tcase_add_loop_test(cases, unreadable_sectors_are_damage, 0, 2);
     suite_add_tcase(suite, model);

@@ -15,12 +15,20 @@ static void finding_print(void *context, const struct repair_finding *finding, c
     puts(line); /* its keys are escaped */
 }
 
+static const char *no_loss_text(const struct repair_result *result)
+{
+    return result->is_uncertain ? "and without a usable manifest it cannot be ruled out that data "
+                                  "is lost or deleted keys come back"
+                                : "no loss found";
+}
+
 static int dry_run_print(const char *path, const struct repair_result *result)
 {
     if (result->was_resumed)
         print_line(stdout, "%s: a repair was interrupted; the next one finishes it", path);
     else if (result->losses == 0)
-        print_line(stdout, "%s: DAMAGED, no loss found; run it again without --dry-run", path);
+        print_line(stdout, "%s: DAMAGED, %s; run it again without --dry-run", path,
+                   no_loss_text(result));
     else
         print_line(stdout, "%s: DAMAGED, with loss; restore a backup, or use --accept-data-loss",
                    path);
@@ -30,15 +38,19 @@ static int dry_run_print(const char *path, const struct repair_result *result)
 static int repaired_print(const char *path, const struct repair_result *result)
 {
     struct stat info = {0};
-    const char *how = result->losses == 0 ? "no loss found"
+    const char *how = result->losses == 0 ? no_loss_text(result)
                                           : "with loss: keys in these ranges may be missing, have "
                                             "an older value, or be back after a delete";
-    print_line(stdout, "%s: repaired, %s", path,
-               result->was_resumed ? "as an interrupted repair had prepared it" : how);
     print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
     if (stat(path, &info) == 0 && info.st_uid != geteuid())
         print_line(stdout, "to give the new files to the store's owner, run: chown -R %u:%u %s",
                    (unsigned)info.st_uid, (unsigned)info.st_gid, path);
+    if (result->was_resumed)
+        how = "as an interrupted repair had prepared it; report.txt says what is or may be lost";
+    print_line(stdout, "%s: repaired, %s%s", path, how,
+               result->losses > 0 && result->is_uncertain
+                   ? "; without a usable manifest, so may other keys"
+                   : "");
     return TOOL_OK;
 }
 
