@@ -14,9 +14,12 @@ title="comparison with the commit before"
 
 commit=${1:?name the commit to compare with}
 num=${NUM:-600000}
+threads=${THREADS:-1}
 rounds=${ROUNDS:-5}
-workloads=${WORKLOADS:-fillseq,fillrandom,fillsync,filluniquerandom,overwrite,readrandom,$(
-    )readmissing,readseq,seekrandom,compact,readrandom,readhot,readseq}
+# Short workloads are repeated, because one build may reach them a little before the other.
+missing=readmissing,readmissing,readmissing scans=readseq,readseq,readseq,readseq,readseq
+workloads=${WORKLOADS:-fillsync,fillsync,fillsync,fillseq,fillrandom,filluniquerandom,overwrite,$(
+    )readrandom,$missing,$scans,seekrandom,compact,readrandom,readhot,readhot,$scans}
 
 # table FILE TITLE [OPTION...]
 table() {
@@ -48,7 +51,9 @@ pair() {
 }
 
 engine_start() {
-    "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="${THREADS:-1}" \
+    # Processors differ in speed too, so both builds get the same ones, one for each thread.
+    taskset -c "0-$((threads - 1))" \
+        "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
         --benchmarks="$workloads" --json --db="$work/$1.db" >"$work/$1.out" &
     group=$!
 }
@@ -103,7 +108,7 @@ compare_service() {
     done
     for round in $(seq "$rounds"); do
         for clients in ${CONNECTIONS:-1 32 256}; do
-            for kind in ${KINDS:-put get batch}; do
+            for kind in ${KINDS:-put batch get}; do
                 pair service_start service_note
             done
         done
