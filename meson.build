@@ -25,11 +25,17 @@ add_project_arguments(cc.get_supported_arguments([
     '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
     '-Wno-missing-field-initializers',
   ]), language: 'c')
-# A short loop that crosses a cache line can take twice as long. Without alignment, unrelated
-# changes move code and so change the speed of scans by ten percent.
 if get_option('optimization') in ['2', '3']
-  add_project_arguments(cc.get_supported_arguments(
-    ['-falign-functions=32', '-falign-loops=64', '-fno-plt']), language: 'c')
+  add_project_arguments(cc.get_supported_arguments([
+      # A short loop that crosses a cache line can take twice as long. Without alignment, unrelated
+      # changes move code and so change the speed of scans by ten percent.
+      '-falign-functions=32', '-falign-loops=64',
+      # Copying a slice as one vector waits for the two stores that have just written it.
+      '-fno-tree-slp-vectorize',
+      # `rep stos` takes longer to start than memset needs for a small struct.
+      '-mstringop-strategy=libcall',
+      '-fno-plt',
+    ]), language: 'c')
 endif
 add_project_arguments('-DVARVE_VERSION_TEXT="@0@"'.format(meson.project_version()), language: 'c')
 

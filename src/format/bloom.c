@@ -116,6 +116,8 @@ static inline bool line_may_contain(const uint8_t *line, unsigned probes, uint64
         unsigned bit = take_bit(&product);
         all &= line[bit / 8] >> bit % 8;
     }
+    if (all == 0) /* nearly every absent key ends here */
+        return false;
     product = first * MULTIPLIER;
     for (unsigned probe = now; probe < probes; probe++) {
         unsigned bit = take_bit(&product);
