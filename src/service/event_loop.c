@@ -150,9 +150,11 @@ static void run_daemon(struct event_loop *loop)
 {
     loop->resumed = false;
     loop->moved = false;
+    const uint64_t serial = loop->serial;
     MHD_run(loop->daemon);
     mailbox_submit(&loop->mailbox);
-    loop->wakes_again = loop->resumed || has_more_to_do(loop);
+    /* While several requests were served, others have probably arrived: a poll would be wasted. */
+    loop->wakes_again = loop->resumed || loop->serial - serial > 1 || has_more_to_do(loop);
 }
 
 static void tick(struct event_loop *loop)
