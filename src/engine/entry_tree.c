@@ -73,7 +73,8 @@ static struct probe probe_of_key(const struct tree_base *base, struct varve_slic
     return probe_of(base, entry_user_key(internal_key), entry_key_tag(internal_key));
 }
 
-static bool entry_is_before(const struct tree_entry *entry, const struct probe *probe)
+static inline __attribute__((always_inline)) bool entry_is_before(const struct tree_entry *entry,
+                                                                  const struct probe *probe)
 {
     struct varve_slice key = tree_entry_key(entry);
     int order = user_key_compare(entry_user_key(key), probe->user_key);

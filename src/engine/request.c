@@ -9,7 +9,7 @@
 void commit_waiter_init(struct commit_waiter *waiter)
 {
     mutex_init(&waiter->lock);
-    cond_init(&waiter->wake);
+    cond_init_untimed(&waiter->wake);
     waiter->state = COMMIT_WAITER_WAITS;
 }
 

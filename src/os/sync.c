@@ -87,6 +87,11 @@ void cond_init(struct cond *cond)
     must(pthread_condattr_destroy(&attributes));
 }
 
+void cond_init_untimed(struct cond *cond)
+{
+    must(pthread_cond_init(&cond->cond, NULL));
+}
+
 void cond_deinit(struct cond *cond)
 {
     if (cond != NULL)

@@ -26,6 +26,7 @@ struct cond {
     pthread_cond_t cond;
 };
 void cond_init(struct cond *cond);
+void cond_init_untimed(struct cond *cond); /* cheaper, but not for cond_wait_for */
 void cond_deinit(struct cond *cond);
 void cond_wait(struct cond *cond, struct mutex *mutex);
 /* False on timeout. */
