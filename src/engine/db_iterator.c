@@ -31,6 +31,7 @@
 #include <stdlib.h>
 
 #include "engine/store_clock.h"
+#include "os/heap.h"
 #include "os/process.h"
 
 #define HIDDEN_STEPS_MAX 8u
@@ -76,7 +77,7 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
                                   struct varve_iterator **ret_iterator)
 {
     enum varve_status status = VARVE_OK;
-    struct varve_iterator *it = calloc(1, sizeof *it);
+    struct varve_iterator *it = heap_zalloc(sizeof *it);
     if (it == NULL) {
         source->entries->ops->free(source->entries);
         return status_raise(VARVE_NO_MEMORY);

@@ -11,6 +11,7 @@
 #include "engine/db_iterator.h"
 #include "engine/lookup.h"
 #include "engine/merge_iterator.h"
+#include "os/heap.h"
 
 /* New iterators are refused if the memory budget is exceeded and idle readers hold this fraction of
  * it in flushed memtables. */
@@ -143,7 +144,7 @@ static enum varve_status read_state_merged(struct state_source *source,
 {
     size_t count = 0;
     struct entry_iterator **children =
-        calloc(read_state_source_count(read_state), sizeof(struct entry_iterator *));
+        heap_zalloc(read_state_source_count(read_state) * sizeof(struct entry_iterator *));
     if (children == NULL)
         return status_raise(VARVE_NO_MEMORY);
     enum varve_status status = children_open(source, read_state, children, &count);
@@ -338,7 +339,7 @@ static enum varve_status source_new(struct iterators *iterators,
                                     const struct varve_iterator_options *options,
                                     struct state_source **ret_source)
 {
-    struct state_source *source = calloc(1, sizeof *source);
+    struct state_source *source = heap_zalloc(sizeof *source);
     if (source == NULL)
         return status_raise(VARVE_NO_MEMORY);
     source->base.ops = &source_ops;

@@ -23,6 +23,7 @@
 
 #include "base/hash.h"
 #include "engine/entry_tree.h"
+#include "os/heap.h"
 #include "os/sync.h"
 
 #define FILTER_PROBES 4u
@@ -472,7 +473,7 @@ static const struct entry_iterator_ops iterator_ops = {
 enum varve_status memtable_iterator_new(struct memtable *memtable,
                                         struct entry_iterator **ret_iterator)
 {
-    struct memtable_iterator *it = calloc(1, sizeof *it);
+    struct memtable_iterator *it = heap_zalloc(sizeof *it);
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     it->base.ops = &iterator_ops;

@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #include "engine/key_prefix.h"
+#include "os/heap.h"
 
 /* The position of a child, next to those of the others. */
 struct merge_head {
@@ -259,7 +260,7 @@ static const struct entry_iterator_ops empty_ops = {
 
 static enum varve_status empty_iterator_new(struct entry_iterator **ret_iterator)
 {
-    struct entry_iterator *it = calloc(1, sizeof *it);
+    struct entry_iterator *it = heap_zalloc(sizeof *it);
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     it->ops = &empty_ops;
@@ -277,7 +278,7 @@ enum varve_status merge_iterator_new(struct entry_iterator **children, size_t co
         return VARVE_OK;
     }
     const size_t bytes_each = sizeof(struct merge_head) + sizeof *children + sizeof(size_t);
-    struct merge_iterator *it = calloc(1, sizeof *it + count * bytes_each);
+    struct merge_iterator *it = heap_zalloc(sizeof *it + count * bytes_each);
     if (it == NULL) {
         for (size_t i = 0; i < count; i++)
             entry_iterator_free(children[i]);

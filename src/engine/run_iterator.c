@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "engine/table_cache.h"
+#include "os/heap.h"
 
 struct run_iterator {
     struct entry_iterator base;
@@ -245,7 +246,7 @@ enum varve_status run_iterator_new_within(struct table_cache *cache, const struc
                                           struct varve_slice end,
                                           struct entry_iterator **ret_iterator)
 {
-    struct run_iterator *it = calloc(1, sizeof *it);
+    struct run_iterator *it = heap_zalloc(sizeof *it);
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     it->base.ops = &run_ops;

@@ -16,6 +16,7 @@
 
 #include "format/block_readahead.h"
 #include "format/index_cursor.h"
+#include "os/heap.h"
 
 #define PREFETCH_BYTES_MIN ((uint64_t)32 << 10)
 #define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)

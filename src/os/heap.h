@@ -1,12 +1,25 @@
 /*
- * os/heap.h: makes the C library's allocator return memory to the system. For programs only: the
- * heap belongs to the process, so a library must not configure it.
+ * os/heap.h: tunes the use of the C library's allocator.
  */
 #ifndef OS_HEAP_H
 #define OS_HEAP_H
 
+#include <stdlib.h>
+#include <string.h>
+
 /* Keeps resident memory close to what is allocated. Call it once, before starting threads. It only
- * tunes and cannot fail. */
+ * tunes and cannot fail. For programs only: a library must not configure the heap of its process.
+ */
 void heap_set_up(void);
+
+/* Like calloc, for small objects that live briefly: before glibc 2.41, calloc bypasses the thread's
+ * cache. With memset, the compiler would turn this into calloc again. */
+static inline void *heap_zalloc(size_t bytes)
+{
+    void *memory = malloc(bytes);
+    if (memory != NULL)
+        explicit_bzero(memory, bytes);
+    return memory;
+}
 
 #endif
