@@ -22,8 +22,17 @@ void heap_set_up(void)
     (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES_LEAST);
     (void)mallopt(M_TRIM_THRESHOLD, TRIM_BYTES);
 }
+
+void heap_trim(void)
+{
+    (void)malloc_trim(0);
+}
 #else
 void heap_set_up(void)
+{
+}
+
+void heap_trim(void)
 {
 }
 #endif

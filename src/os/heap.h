@@ -12,6 +12,10 @@
  */
 void heap_set_up(void);
 
+/* Returns free pages in the middle of the heap to the system. Takes milliseconds, during which
+ * other threads may wait for memory. For programs only. */
+void heap_trim(void);
+
 /* Like calloc, for small objects that live briefly: before glibc 2.41, calloc bypasses the thread's
  * cache. With memset, the compiler would turn this into calloc again. */
 static inline void *heap_zalloc(size_t bytes)

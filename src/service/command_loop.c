@@ -366,8 +366,8 @@ static void drop_client(struct command_loop *loop, struct session *session)
 
 /* Idle clients stay connected, as connection pools expect, unless the connection limit is
  * reached. */
-static void judge(struct command_loop *loop, struct session *session, bool lacks_room,
-                  bool lacks_place)
+static void check_deadline(struct command_loop *loop, struct session *session, bool lacks_room,
+                           bool lacks_place)
 {
     const struct service_config *config = &loop->host.settings->config;
     struct connection *peer = &session->peer;
@@ -402,7 +402,7 @@ static void tick(struct command_loop *loop)
     for (struct connection *c = loop->sessions.first; c != NULL; c = c->next) {
         struct session *session = session_of_connection(c);
         if (!session->is_lent && !session->is_joined && !session->is_waiting && !session->is_gone)
-            judge(loop, session, lacks_room, lacks_place);
+            check_deadline(loop, session, lacks_room, lacks_place);
     }
 }
 

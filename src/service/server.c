@@ -26,6 +26,7 @@
 
 #include <varve/db.h>
 
+#include "os/heap.h"
 #include "os/thread_pool.h"
 #include "service/backup_folder.h"
 #include "service/command_loops.h"
@@ -56,6 +57,7 @@ struct server {
     int opened_fd;        /* signals that the store is open or that opening failed */
     uint64_t watchdog_ms; /* 0: none */
     size_t loops_started;
+    size_t connections_peak; /* since the heap was last trimmed */
 
     pthread_t opener;
     bool opener_runs;
@@ -393,6 +395,20 @@ static struct stop_limit *open_limit_begin(struct server *server)
     return stop_limit_begin(server->logger, "opened", limit_ms, SERVER_EXIT_OK);
 }
 
+/* The buffers of closed connections lie between longer-lived objects, where the allocator keeps
+ * them. So the heap is trimmed when at least half of the connections, and this many, have gone. */
+#define TRIM_CONNECTIONS_MIN 128u
+
+static void trim_after_burst(struct server *server)
+{
+    const size_t connections = atomic_load(&server->service.connections);
+    const bool is_over = server->connections_peak >= 2 * connections + TRIM_CONNECTIONS_MIN;
+    if (is_over)
+        heap_trim();
+    if (is_over || connections > server->connections_peak)
+        server->connections_peak = connections;
+}
+
 /* Returns when the server has to stop, or if the store could not be opened. */
 static enum varve_status wait_for_end(struct server *server)
 {
@@ -407,6 +423,7 @@ static enum varve_status wait_for_end(struct server *server)
         if (service_state(&server->service) == SERVICE_READY) {
             backup_folder_tick(&server->service);
             disk_space_refresh(&server->service.disk_space, server->service.workers);
+            trim_after_burst(server);
         }
         poll(polled, 2, wait_ms(server));
         if (polled[0].revents != 0 && handle_signal(server)) {

@@ -32,6 +32,7 @@ from resp import Resp, pack
 RAW = [("Content-Type", "application/octet-stream")]
 WARM_UP_S = 30  # long enough to fill the memtables, and the buffers of each connection
 SETTLE_S = 120
+TRIM_S = 7  # by then an idle daemon has returned its free memory to the system
 BODIES, READERS, FLOOD_AT_ONCE = 100, 40, 300
 BIG_BYTES = 4 << 20
 HEALTHY_PAUSE_S = 0.02
@@ -439,11 +440,14 @@ def main():
     raise_limit()
     prepare(port)
     before = settled(port, arguments.pid)
-    errors, _, base = attack_once(port, arguments.pid, WARM_UP_S, arguments.senders, lockstep,
-                                  before, arguments.resp_port)
-    more, attack, after = attack_once(port, arguments.pid, arguments.seconds, arguments.senders,
-                                      lockstep, before, arguments.resp_port)
-    errors += more
+    errors, usages = [], []
+    for seconds in (WARM_UP_S, arguments.seconds):
+        more, attack, _ = attack_once(port, arguments.pid, seconds, arguments.senders, lockstep,
+                                      before, arguments.resp_port)
+        errors += more
+        time.sleep(TRIM_S)
+        usages.append(Usage(arguments.pid))
+    base, after = usages
     growth = (after.memory - base.memory) / (1 << 20)
     if growth > arguments.growth_mib_max:
         errors.append("memory grew by %.1f MiB" % growth)
