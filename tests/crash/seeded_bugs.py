@@ -209,7 +209,7 @@ BUGS = [
      "bool later = wal_is_long(own->room->wal, env_mono_us(own->core->env)) &&\n"
      "        memtable_flush_when_quiet(own);", "engine/test_engine_garbage"),
     ("scans-leave-deletes-in-the-memtable", "engine/housekeeping.c",
-     "const uint64_t segment_id = segment_to_flush(own);", "const uint64_t segment_id = 0;",
+     "range_compact(own, segment_to_flush(own, false),", "range_compact(own, 0,",
      "engine/test_engine_garbage"),
     ("block-of-another-store", "engine/table_cache.c",
      "cache->guest_id << 32 | file_id", "file_id", "engine/test_engine_shared"),
