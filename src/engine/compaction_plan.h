@@ -135,8 +135,8 @@ bool compaction_older_readable_may_hold(const struct version *version,
                                         const struct compaction_plan *plan,
                                         struct varve_slice user_key);
 
-/* `table` is quarantined. True if the compaction would move entries of `source`, which are older
- * than the table, above it in the output level. Keys that the table may contain must stay below. */
+/* True if `source` is older than the quarantined `table`, but reads would search the compaction's
+ * output first. Keys that the table may contain must then stay out of the output. */
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
                       const struct table *table);
 

@@ -198,8 +198,9 @@ static void expect_no_false_loss(struct trial *t)
     }
 }
 
-/* True if the kill came between a compaction's edit and LIVE, and the damage took the manifest and
- * one of the inputs. The other inputs then count, without the tombstones of that one. */
+/* True if the store was killed after a compaction, before LIVE was updated, and then lost both its
+ * manifest and an input of that compaction. Repair then treats the remaining inputs as live, so
+ * keys that the lost input had deleted may come back. */
 static bool lacks_input(const struct trial *t)
 {
     struct live_list live = {0};
