@@ -10,6 +10,7 @@ title="packages"
 . "$(dirname "$0")/common.sh"
 . "$(dirname "$0")/systems.sh"
 
+command -v systemd-nspawn >/dev/null || fail "systemd-nspawn is missing (package systemd-container)"
 release=${1:-bookworm}
 start_system "$release" packages
 as root sh $varve/config/package.sh /packages >"$layer/build" 2>&1 ||
@@ -36,5 +37,5 @@ ln -s ../life.service "$system/etc/systemd/system/multi-user.target.wants/life.s
 umount "$system/proc" "$system/dev/shm" "$system/dev/pts"
 timeout -k 5 300 systemd-nspawn --directory="$system" --boot --register=no --keep-unit \
     --console=pipe --machine="varve-$$" </dev/null >"$layer/boot" 2>&1
-[ -e "$system/lived" ] || fail "$(tail -30 "$system/life.log" "$layer/boot")"
+[ -e "$system/lived" ] || fail "$(tail -n 30 "$system/life.log" "$layer/boot")"
 shown "on $release: $(grep -c '^+ ' "$system/life.log") steps from installation to purge"
