@@ -57,7 +57,11 @@ packages_of() {
     lint) echo clang-format python3 ;;
     gcc | asan | tsan) echo check python3 curl openssl ;;
     clang) echo check clang python3 ;;
-    api) echo check python3 python3-jsonschema curl openssl ;;
+    api)
+        echo check python3 python3-jsonschema curl openssl
+        # Node.js is installed while other parts run, unless somebody else has to install it.
+        has_node || can_be_root || echo nodejs npm
+        ;;
     install) echo check python3 ;;
     readme) echo python3 curl openssl ;;
     systemd) echo check python3 systemd ;;
