@@ -5,15 +5,18 @@
 #
 #   tests/show/debian.sh [RELEASE/USER...]
 #
-# The default is bookworm and trixie, each with the users root, sudo and plain. Each takes about ten
-# minutes.
+# The default is bookworm and trixie, each with the users root, sudo and plain. SUITE holds the
+# arguments of tests/run.sh: each system takes about five minutes with quick (the default), and a
+# quarter of an hour with all. SHOW_LOGS names a directory that keeps the logs of the suites.
 title="Debian"
 . "$(dirname "$0")/common.sh"
 . "$(dirname "$0")/systems.sh"
 
-# install_for COMMAND: prints the command that root has to run according to COMMAND.
+suite="tests/run.sh ${SUITE:-quick}"
+
+# install_for COMMAND: installs the packages that COMMAND asks root for.
 install_for() {
-    as visitor BUILD_DIR="$folder" sh "$varve/$1" >"$layer/refusal" 2>&1 &&
+    as visitor BUILD_DIR="$folder" sh -c "sh $varve/$1" >"$layer/refusal" 2>&1 &&
         fail "$one: packages are missing, and $1 did not say so"
     line=$(sed -n 's/^apt-get install //p' "$layer/refusal")
     [ -n "$line" ] || fail "$one: $(cat "$layer/refusal")"
@@ -36,7 +39,7 @@ for one; do
     */plain)
         folder=/tmp/varve
         install_for config/quickstart.sh
-        install_for tests/run.sh
+        install_for "$suite"
         ;;
     esac
     begin=$(date +%s)
@@ -45,11 +48,15 @@ for one; do
         chroot --userspec="$user:$user" "$system" sh $varve/config/quickstart.sh \
         >"$layer/quickstart" 2>&1 || fail "$one: $(tail -20 "$layer/quickstart")"
     served=$(date +%s)
-    as $user BUILD_DIR="$folder" sh $varve/tests/run.sh >"$layer/suite" 2>&1
+    as $user BUILD_DIR="$folder" sh -c "sh $varve/$suite" >"$layer/suite" 2>&1
+    if [ -n "${SHOW_LOGS:-}" ]; then
+        mkdir -p "$SHOW_LOGS/$one" &&
+            cp "$layer/suite" "$system$folder"/build-log/*.log "$SHOW_LOGS/$one"
+    fi
     last=$(tail -n 1 "$layer/suite")
     echo "$last" | grep -Eq "^[1-9][0-9]* passed, 0 failed, [0-9]+ skipped\$" ||
         fail "$one: $(tail -70 "$layer/suite")"
     echo "$one: quickstart twice in $((served - begin)) s," \
-        "the suite in $(($(date +%s) - served)) s: $last"
+        "$suite in $(($(date +%s) - served)) s: $last"
 done
 shown "both README commands on $*"

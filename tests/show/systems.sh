@@ -37,6 +37,8 @@ start_system() {
         mount -t tmpfs tmpfs "$system/dev/shm" &&
         mount --bind "$roots/archives" "$system/var/cache/apt/archives" || fail "cannot mount"
     cp /etc/resolv.conf "$system/etc/resolv.conf"
+    # The system uses the host's network, so npm has to trust the same authorities.
+    [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"
     git clone -q "$root" "$system$varve" || fail "git clone"
 }
 
@@ -45,7 +47,8 @@ as() {
     who=$1
     shift
     chroot --userspec="$who:$who" "$system" \
-        env -i HOME=/tmp PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
+        env -i HOME=/tmp PATH=/usr/sbin:/usr/bin:/sbin:/bin \
+        ${NODE_EXTRA_CA_CERTS:+NODE_EXTRA_CA_CERTS=/etc/host-ca.pem} "$@"
 }
 
 # install PACKAGE...: installs packages as root.
