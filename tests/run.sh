@@ -449,8 +449,8 @@ VARVE_SEED=${VARVE_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 export VARVE_SEED
 
 # shellcheck disable=SC2046,SC2086 # lists of names
-install_packages $build_packages $(for part in $chosen; do packages_of "$part"; done | sort -u) ||
-    exit 1
+install_packages $build_packages \
+    $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
 if is_chosen api; then
     install_prometheus
 fi
