@@ -3,23 +3,25 @@
 # of engine.sh and http.sh. Both are built, and run side by side in turns of 10 ms (turns.py). So
 # times are twice as long as usual and rates half as high, but their ratios are steady.
 #
-#   sh tests/bench/before.sh COMMIT [engine|service]
+#   sh tests/bench/before.sh COMMIT [engine|threads|service]
 #
-# The engine's WORKLOADS use NUM (600,000) keys and THREADS (1) threads. The service's use KEYS
-# (20,000) keys and each of CONNECTIONS (1 32 256). There are ROUNDS (5) rounds. BEFORE_BUILD names
-# a finished build of COMMIT. Prints Markdown tables of medians; a ratio above 1 means that this
-# tree is faster. With HEAD as COMMIT the ratios show the noise that is left.
+# The engine's WORKLOADS use NUM (600,000) keys, and one thread or each of THREADS (2 4). The
+# service's KINDS (requests.lua) use KEYS (20,000) keys and each of CONNECTIONS (1 32 256 1024).
+# There are ROUNDS (5) rounds. BEFORE_BUILD names a finished build of COMMIT. Prints Markdown tables
+# of medians; a ratio above 1 means that this tree is faster. With HEAD as COMMIT the ratios show
+# the noise that is left. Takes a quarter of an hour.
 title="comparison with the commit before"
 . "$(dirname "$0")/../show/common.sh"
 
 commit=${1:?name the commit to compare with}
 num=${NUM:-600000}
-threads=${THREADS:-1}
 rounds=${ROUNDS:-5}
 # Short workloads are repeated, because one build may reach them a little before the other.
 missing=readmissing,readmissing,readmissing scans=readseq,readseq,readseq,readseq,readseq
-workloads=${WORKLOADS:-fillsync,fillsync,fillsync,fillseq,fillrandom,filluniquerandom,overwrite,$(
+syncs=fillsync,fillsync,fillsync
+alone=${WORKLOADS:-$syncs,fillseq,fillrandom,filluniquerandom,overwrite,$(
     )readrandom,$missing,$scans,seekrandom,compact,readrandom,readhot,readhot,$scans}
+together=${WORKLOADS:-$syncs,filluniquerandom,readrandom,readwhilewriting}
 
 # table FILE TITLE [OPTION...]
 table() {
@@ -62,16 +64,28 @@ engine_note() {
     rm -rf "$work/$1.db"
     sed -E 's/.*"workload": ?"([^"]*)".*"us_per_op": ?([0-9.e+-]*).*/\1 \2/' "$work/$1.out" |
         while read -r workload us; do
-            note engine "$workload${compacted:-}" "$1" "$us"
+            note "engine-$threads" "$workload${compacted:-}" "$1" "$us"
             [ "$workload" != compact ] || compacted=", compacted"
         done
 }
 
-compare_engine() {
+# compare_workloads THREADS WORKLOADS
+compare_workloads() {
+    threads=$1 workloads=$2
     for round in $(seq "$rounds"); do
         pair engine_start engine_note
     done
-    table engine "microseconds per operation" --less-is-better
+    table "engine-$threads" "microseconds per operation; threads: $threads" --less-is-better
+}
+
+compare_engine() {
+    compare_workloads 1 "$alone"
+}
+
+compare_threads() {
+    for count in ${THREADS:-2 4}; do
+        compare_workloads "$count" "$together"
+    done
 }
 
 service_start() {
@@ -107,11 +121,13 @@ compare_service() {
         pair service_start true
     done
     for round in $(seq "$rounds"); do
-        for clients in ${CONNECTIONS:-1 32 256}; do
-            for kind in ${KINDS:-put batch get}; do
+        for clients in ${CONNECTIONS:-1 32 256 1024}; do
+            for kind in ${KINDS:-put batch get get-raw}; do
                 pair service_start service_note
             done
         done
+        clients=1 kind=scan
+        pair service_start service_note
     done
     table rates "requests per second; connections"
     table costs "microseconds of the server's processor time per request" --less-is-better
@@ -128,6 +144,6 @@ else
         ninja -C "$work/before"; } >"$work/build.log" 2>&1 || fail "the build of $commit"
 fi
 echo "Medians of $rounds rounds (minimum–maximum)."
-for part in ${2:-engine service}; do
+for part in ${2:-engine threads service}; do
     "compare_$part"
 done

@@ -57,6 +57,10 @@ kinds["varved-get-raw"] = function(number)
     return wrk.format("GET", "/kv/" .. name(number) .. "?raw")
 end
 
+kinds["varved-scan"] = function()
+    return wrk.format("GET", "/kv/range", { Accept = "application/x-ndjson" })
+end
+
 kinds["varved-batch"] = function(number, bytes, keys)
     local ops = {}
     for i = 1, BATCH_OPS do
