@@ -82,7 +82,7 @@ void clients_on_connection(void *context, struct MHD_Connection *mhd_connection,
                            void **socket_context, enum MHD_ConnectionNotificationCode code)
 {
     struct event_loop *loop = context;
-    loop->moved = true;
+    event_loop_note_progress(loop);
     if (code == MHD_CONNECTION_NOTIFY_STARTED)
         begin(loop, mhd_connection, socket_context);
     else

@@ -16,6 +16,12 @@
  * expensive. libmicrohttpd may close a lingering connection; its request then exists without a
  * connection until the store has delivered the commit.
  *
+ * Sleeping in the daemon: a poll before the daemon's own epoll_wait is a fourth system call for
+ * each request of a single client. So a busy loop that expects nothing in its mailbox lets the
+ * daemon do the waiting, if it has too few connections to fill the array of events. Then the
+ * daemon's first callback updates the time and the settings (event_loop_note_progress). A signal to
+ * the mailbox does not end this sleep, so it is short.
+ *
  * An iteration of the loop: sleep unless there is work, take what was delivered, run the daemon,
  * submit all writes of the iteration in one step, and call on_tick twice a second.
  */
@@ -43,6 +49,8 @@
 #define SLEEP_MS 250
 #define LINGER_TURNS 32u
 #define DRAIN_SLEEP_MS 20
+#define DAEMON_SLEEP_MS 20
+#define DAEMON_SLEEP_CONNECTIONS_MAX 100u /* libmicrohttpd's array has 128 events */
 #define TICK_MS 500u
 
 uint64_t event_loop_clock_us(void)
@@ -55,6 +63,23 @@ uint64_t event_loop_clock_us(void)
 uint64_t event_loop_clock_ms(void)
 {
     return event_loop_clock_us() / 1000;
+}
+
+/* Updates what may have changed while the loop slept. */
+static void refresh(struct event_loop *loop)
+{
+    loop->is_stale = false;
+    loop->now_us = event_loop_clock_us();
+    loop->now_ms = loop->now_us / 1000;
+    atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
+    service_follow_settings(loop->service, &loop->settings);
+}
+
+void event_loop_note_progress(struct event_loop *loop)
+{
+    loop->moved = true;
+    if (loop->is_stale)
+        refresh(loop);
 }
 
 void event_loop_lend(struct event_loop *loop, struct event_loop_wait *wait)
@@ -146,15 +171,38 @@ static bool has_more_to_do(struct event_loop *loop)
            MHD_get_timeout(loop->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
 }
 
-static void run_daemon(struct event_loop *loop)
+/* The daemon sleeps for up to `sleep_ms` if it has nothing to do. */
+static void run_daemon(struct event_loop *loop, int sleep_ms)
 {
+    loop->is_stale = sleep_ms > 0;
     loop->resumed = false;
     loop->moved = false;
     const uint64_t serial = loop->serial;
-    MHD_run(loop->daemon);
+    MHD_run_wait(loop->daemon, sleep_ms);
+    if (loop->is_stale)
+        refresh(loop);
     mailbox_submit(&loop->mailbox);
     /* While several requests were served, others have probably arrived: a poll would be wasted. */
     loop->wakes_again = loop->resumed || loop->serial - serial > 1 || has_more_to_do(loop);
+}
+
+static bool may_sleep_in_daemon(const struct event_loop *loop)
+{
+    return loop->moved && !loop->quiesced && loop->waiting == loop->half_closed.count == 0 &&
+           loop->connections.count <= DAEMON_SLEEP_CONNECTIONS_MAX;
+}
+
+static void sleep_and_serve(struct event_loop *loop)
+{
+    if (may_sleep_in_daemon(loop)) {
+        run_daemon(loop, DAEMON_SLEEP_MS);
+        return;
+    }
+    if (!loop->wakes_again)
+        sleep_for_events(loop);
+    refresh(loop);
+    take_delivered(loop);
+    run_daemon(loop, 0);
 }
 
 static void tick(struct event_loop *loop)
@@ -170,7 +218,7 @@ static void quiesce(struct event_loop *loop)
 {
     struct pollfd polled = {.fd = loop->listen_fd, .events = POLLIN};
     for (unsigned i = 0; i < LISTEN_BACKLOG && poll(&polled, 1, 0) > 0; i++)
-        run_daemon(loop);
+        run_daemon(loop, 0);
     int fd = MHD_quiesce_daemon(loop->daemon);
     if (fd >= 0)
         close(fd);
@@ -183,7 +231,7 @@ static void interrupt_waits(struct event_loop *loop)
 {
     struct varve_db *db = service_db(loop->service);
     uint64_t until_ms = atomic_load_explicit(&loop->patient_until_ms, memory_order_relaxed);
-    if (loop->waiting > 0 && loop->now_ms >= until_ms && db != NULL)
+    if (loop->waiting > loop->now_ms >= until_ms && db != NULL)
         varve_interrupt(db);
 }
 
@@ -203,14 +251,7 @@ static void *loop_main(void *context)
     struct event_loop *loop = context;
     bool ended = false;
     while (!ended) {
-        if (!loop->wakes_again)
-            sleep_for_events(loop);
-        loop->now_us = event_loop_clock_us();
-        loop->now_ms = loop->now_us / 1000;
-        atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
-        service_follow_settings(loop->service, &loop->settings);
-        take_delivered(loop);
-        run_daemon(loop);
+        sleep_and_serve(loop);
         half_closed_read(&loop->half_closed, loop->now_ms,
                          loop->settings->config.request_timeout_ms);
         tick(loop);

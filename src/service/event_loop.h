@@ -81,6 +81,7 @@ struct event_loop {
     uint64_t now_us;           /* time of this iteration, or of its last response */
     uint64_t now_ms;           /* time of this iteration */
     uint64_t ticked_ms;        /* when on_tick was last called */
+    bool is_stale;             /* the daemon may have slept since time and settings were read */
     bool resumed;              /* a wait has ended since the last run of the daemon */
     bool moved;                /* the daemon's last run did more than call lingering requests */
     bool wakes_again;          /* the daemon has to run again at once */
@@ -116,6 +117,10 @@ MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
  * are interrupted (varve_interrupt), so that there is time to respond. Any thread. */
 void event_loop_drain(struct event_loop *loop, uint64_t patient_until_ms, uint64_t until_ms);
 void event_loop_join(struct event_loop *loop);
+
+/* Each of libmicrohttpd's callbacks in event_loop_calls calls this before it uses the loop's time
+ * or settings, except on_request for a request that lingers. */
+void event_loop_note_progress(struct event_loop *loop);
 
 /* Registers that the wait's write request now belongs to the store or another thread, which
  * delivers it to the loop exactly once. The loop does not end before that. */

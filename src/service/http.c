@@ -152,7 +152,7 @@ static bool skip_cookies(struct MHD_Connection *connection)
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
 {
     struct event_loop *loop = context;
-    loop->moved = true;
+    event_loop_note_progress(loop);
     struct connection *peer =
         MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
     if (peer == NULL || target == NULL || !skip_cookies(connection))
@@ -251,7 +251,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         event_loop_linger_on(exchange->loop, &exchange->wait);
         return MHD_YES;
     }
-    exchange->loop->moved = true;
+    event_loop_note_progress(exchange->loop);
     switch (exchange->phase) {
     case EXCHANGE_NEW:
         return begin(exchange, method, version);
@@ -306,7 +306,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     struct event_loop *loop = context;
     struct exchange *done = *exchange;
     *exchange = NULL;
-    loop->moved = true;
+    event_loop_note_progress(loop);
     if (done == NULL)
         return;
     if (done->response.streams)

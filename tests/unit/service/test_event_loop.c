@@ -28,6 +28,7 @@ static int client;
 static struct event_loop_wait request_wait;
 static bool request_lingers;
 static unsigned request_calls;
+static const struct settings *request_settings;
 
 static sem_t waits, drains;
 static atomic_bool is_delivered, ended_early;
@@ -39,6 +40,8 @@ static void on_connection(void *context, struct MHD_Connection *connection, void
 
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
 {
+    event_loop_note_progress(loop);
+    request_settings = loop->settings;
     request_wait = (struct event_loop_wait){.connection = connection};
     lifecycle_begin(&request_wait.life);
     request_calls = 0;
@@ -65,7 +68,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         event_loop_linger_on(loop, &request_wait);
         return MHD_YES;
     }
-    loop->moved = true;
+    event_loop_note_progress(loop);
     if (++request_calls == 1)
         return MHD_YES;
     if (request_calls == 3)
@@ -82,7 +85,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
 static void on_completed(void *context, struct MHD_Connection *connection, void **request,
                          enum MHD_RequestTerminationCode reason)
 {
-    loop->moved = true;
+    event_loop_note_progress(loop);
     (void)event_loop_close(loop, &request_wait, false);
 }
 
@@ -211,6 +214,29 @@ START_TEST(test_delayed_request_continues)
 }
 END_TEST
 
+/* After a response the loop sleeps in the daemon. A request may rarely arrive just after the loop
+ * has woken up for another reason, so not all of them have to see the change. */
+START_TEST(test_request_sees_settings_changed_during_sleep)
+{
+    int seen = 0;
+    request_lingers = true;
+    start();
+    for (int i = 0; i < REQUESTS; i++) {
+        struct settings *settings = NULL;
+        usleep(1000);
+        must_ok(settings_load(&config, &settings, NULL));
+        service_set_settings(&service, settings);
+        ask();
+        seen += request_settings == settings;
+        deliver();
+        expect_response();
+    }
+    event_loop_drain(loop, 0, 1);
+    stop();
+    ck_assert_int_gt(seen, REQUESTS / 2);
+}
+END_TEST
+
 /* The loop waits for a write that still uses the request's memory, even after the drain timeout. */
 START_TEST(test_end_waits_for_delivery)
 {
@@ -231,6 +257,8 @@ int main(void)
     const struct test_entry tests[] = {
         {"suspended_request_continues", test_suspended_request_continues},
         {"delayed_request_continues", test_delayed_request_continues},
+        {"request_sees_settings_changed_during_sleep",
+         test_request_sees_settings_changed_during_sleep},
         {"end_waits_for_delivery", test_end_waits_for_delivery},
     };
     return SUPPORT_RUN("event_loop", tests);
