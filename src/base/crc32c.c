@@ -122,7 +122,7 @@ static inline uint32_t carry(carry_table table, uint32_t crc)
 }
 
 /* Processes three lanes from `at` on. Inlined, so that `lane` is a constant. */
-CRC_TARGET static inline __attribute__((always_inline)) uint32_t
+__attribute__((always_inline)) CRC_TARGET static inline uint32_t
 raw_three(uint32_t crc, const uint8_t *at, size_t lane, carry_table table)
 {
     uint32_t crc1 = 0;

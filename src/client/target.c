@@ -29,13 +29,13 @@ static enum varve_status add_name(struct varve_client *client, const char *name)
 
 static enum varve_status append_percent(struct buf *out, struct varve_slice bytes)
 {
+    static const uint8_t hex[] = "0123456789ABCDEF";
     enum varve_status status = buf_reserve(out, 3 * bytes.size);
     for (size_t i = 0; status == VARVE_OK && i < bytes.size; i++) {
         uint8_t byte = bytes.data[i];
         bool is_plain = (byte >= '0' && byte <= '9') || (byte >= 'A' && byte <= 'Z') ||
                         (byte >= 'a' && byte <= 'z') || (byte != 0 && strchr("-._~/:", byte));
-        const uint8_t escape[] = {'%', (uint8_t) "0123456789ABCDEF"[byte >> 4],
-                                  (uint8_t) "0123456789ABCDEF"[byte & 0xf]};
+        const uint8_t escape[] = {'%', hex[byte >> 4], hex[byte & 0xf]};
         status = is_plain ? buf_append_byte(out, byte) : buf_append(out, escape, sizeof escape);
     }
     return status;

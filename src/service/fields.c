@@ -38,7 +38,7 @@ static const struct {
 #undef FIELD_NAME
 };
 
-#define MARK(size, first) ((uint8_t)((size)*8 + ((first) | 0x20)))
+#define MARK(size, first) ((uint8_t)(8 * (size) + ((first) | 0x20)))
 static const uint8_t marks[FIELD_COUNT] = {
 #define FIELD_MARK(name, text, once) MARK(sizeof text - 1, text[0]),
     FIELD_MAP(FIELD_MARK)

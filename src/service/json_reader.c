@@ -139,20 +139,18 @@ bool json_member_is(const struct json_member *member, const char *text)
 struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
                                       bool is_operation)
 {
-#define KNOWN(name, in_put)                                                                        \
-    {                                                                                              \
-#name, sizeof #name - 1, in_put, offsetof(struct json_members, name)                       \
-    }
+#define MEMBER(name) #name, sizeof #name - 1, offsetof(struct json_members, name)
     static const struct {
         const char *name;
         size_t size;
-        bool in_put; /* also a member of a PUT body */
         size_t offset;
+        bool in_put; /* also a member of a PUT body */
     } known[] = {
-        KNOWN(value, true), KNOWN(op, false),      KNOWN(key, false),      KNOWN(key64, false),
-        KNOWN(ttl, true),   KNOWN(encoding, true), KNOWN(revision, false), KNOWN(expires_at, false),
+        {MEMBER(value), true},     {MEMBER(op), false},         {MEMBER(key), false},
+        {MEMBER(key64), false},    {MEMBER(ttl), true},         {MEMBER(encoding), true},
+        {MEMBER(revision), false}, {MEMBER(expires_at), false},
     };
-#undef KNOWN
+#undef MEMBER
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
         if (name.size == known[i].size && (is_operation || known[i].in_put) &&
             memcmp(name.data, known[i].name, name.size) == 0)

@@ -50,8 +50,9 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
 
 static enum MHD_Result respond(struct MHD_Connection *connection)
 {
+    static char body[] = "done";
     struct MHD_Response *response =
-        MHD_create_response_from_buffer(4, (void *)(uintptr_t) "done", MHD_RESPMEM_PERSISTENT);
+        MHD_create_response_from_buffer(4, body, MHD_RESPMEM_PERSISTENT);
     must(response != NULL);
     enum MHD_Result result = MHD_queue_response(connection, MHD_HTTP_OK, response);
     MHD_destroy_response(response);
