@@ -10,7 +10,6 @@
  *
  * Every batch also writes its own number to one key, which tells n.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,7 +24,7 @@
 #include "model.h"
 #include "must.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define STORE "/store"
 #define COUNTER_KEY "counter"
@@ -396,22 +395,11 @@ static uint64_t number_from(const char *name, uint64_t standard)
     return text != NULL && *text != '\0' ? strtoull(text, NULL, 10) : standard;
 }
 
-START_TEST(power_cut_at_every_operation)
+TEST(power_cut_at_every_operation)
 {
     uint64_t seed = number_from("VARVE_SEED", 20240229);
     uint64_t scripts = budget_choose(1, 1, 4);
     for (uint64_t i = 0; i < scripts; i++)
         script_whole(seed + i, budget_choose(500, 1400, 1600), (unsigned)budget_choose(1, 1, 4),
                      (unsigned)budget_choose(400, 400, 100));
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("power-cut");
-    TCase *scripts = tcase_create("scripts");
-    tcase_set_timeout(scripts, 0);
-    tcase_add_test(scripts, power_cut_at_every_operation);
-    suite_add_tcase(suite, scripts);
-    return run_suite(suite);
 }

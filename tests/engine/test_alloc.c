@@ -4,7 +4,6 @@
  * calls of the store fails. The call that needed the memory must return the failure. No data may be
  * lost, invented or leaked, and the same call must succeed when it is repeated.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,8 +12,8 @@
 #include "budget.h"
 #include "engine/repair.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 static struct {
@@ -362,7 +361,7 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     return allocations.calls;
 }
 
-START_TEST(every_allocation_fails_once)
+TEST_LOOP(every_allocation_fails_once, 0, 4)
 {
     static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
                                                        script_run_salvaged, script_run_repaired};
@@ -375,15 +374,4 @@ START_TEST(every_allocation_fails_once)
         run_once(scripts[_i], k);
     printf("%" PRIu64 " of %" PRIu64 " allocations failed\n", done, calls);
     ck_assert_uint_gt(calls, 100);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-alloc");
-    TCase *scripts = tcase_create("scripts");
-    tcase_set_timeout(scripts, 0);
-    tcase_add_loop_test(scripts, every_allocation_fails_once, 0, 4);
-    suite_add_tcase(suite, scripts);
-    return run_suite(suite);
 }

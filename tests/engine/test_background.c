@@ -2,7 +2,6 @@
  * Compactions that fail, that find damage, and that are requested while writers continue. They end,
  * report the reason, and are retried later.
  */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -10,8 +9,8 @@
 #include "fault_env.h"
 #include "must.h"
 #include "os/sync.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define LETTERS 26
 #define STEPS_MAX 50 /* far more than the number of jobs */
@@ -111,7 +110,7 @@ static const struct {
 };
 
 /* A failed compaction would fail again at once, so it is retried after a delay. */
-START_TEST(failed_compactions_are_retried_later)
+TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT(failures))
 {
     struct world world;
     struct model model = {0};
@@ -142,10 +141,9 @@ START_TEST(failed_compactions_are_retried_later)
     world_deinit(&world);
     model_deinit(&model);
 }
-END_TEST
 
 /* A manual compaction ends, even if each step adds a new run to level 0. */
-START_TEST(manual_compaction_ends_beside_writers)
+TEST_LOOP(manual_compaction_ends_beside_writers, 0, 2)
 {
     struct world world;
     world_init(&world);
@@ -163,11 +161,10 @@ START_TEST(manual_compaction_ends_beside_writers)
     ck_assert_uint_gt(level0_runs(world.db), 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A manual compaction that nobody waits for includes the memtable, even if its flush fails at
  * first. */
-START_TEST(manual_compaction_includes_the_memtable)
+TEST(manual_compaction_includes_the_memtable)
 {
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.sst",
@@ -193,10 +190,9 @@ START_TEST(manual_compaction_includes_the_memtable)
     rig_expect(world.db, "m", "new");
     world_deinit(&world);
 }
-END_TEST
 
 /* A store with seven levels that is reopened with four still compacts the seventh. */
-START_TEST(existing_levels_stay_in_use)
+TEST(existing_levels_stay_in_use)
 {
     struct world world;
     world_init(&world);
@@ -219,19 +215,4 @@ START_TEST(existing_levels_stay_in_use)
     ck_assert_uint_eq(after.levels[deepest].entries, LETTERS);
     ck_assert_uint_eq(after.tables, after.levels[deepest].tables);
     world_deinit(&world);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-background");
-    TCase *tests = tcase_create("background");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, failed_compactions_are_retried_later, 0,
-                        sizeof failures / sizeof failures[0]);
-    tcase_add_loop_test(tests, manual_compaction_ends_beside_writers, 0, 2);
-    tcase_add_test(tests, manual_compaction_includes_the_memtable);
-    tcase_add_test(tests, existing_levels_stay_in_use);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

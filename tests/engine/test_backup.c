@@ -2,7 +2,6 @@
  * A restored backup equals the store at the time of the backup. Unfinished and damaged backups are
  * rejected with an error that names the file.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,8 +18,8 @@
 #include "fault_env.h"
 #include "format/backup_list.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define BACKUP "/backup"
@@ -82,7 +81,7 @@ static void fixture_deinit(struct fixture *f)
     crash_env_free(f->crash);
 }
 
-START_TEST(test_restores_what_was_backed_up)
+TEST(test_restores_what_was_backed_up)
 {
     struct fixture f;
     struct varve_backup_info info = {0}, again = {0};
@@ -113,7 +112,6 @@ START_TEST(test_restores_what_was_backed_up)
     model_deinit(&then);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The paths of a backup's files. */
 struct file_paths {
@@ -176,7 +174,7 @@ static void file_lengthen(struct env *env, const char *path, uint64_t bytes)
 
 /* Sizes are checked before files are read, so this simulates a file that is truncated in
  * between. */
-START_TEST(test_file_that_shrinks_while_read)
+TEST(test_file_that_shrinks_while_read)
 {
     struct fixture f;
     uint32_t crc = 0;
@@ -192,9 +190,8 @@ START_TEST(test_file_that_shrinks_while_read)
     ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", 1, NULL, &crc), VARVE_EXISTS);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_rejects_a_damaged_file)
+TEST(test_rejects_a_damaged_file)
 {
     struct fixture f;
     struct file_paths files = {0};
@@ -231,10 +228,9 @@ START_TEST(test_rejects_a_damaged_file)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Beyond the sealed length the segment contains old frames from before it was recycled. */
-START_TEST(test_segment_is_checked_up_to_its_sealed_length)
+TEST(test_segment_is_checked_up_to_its_sealed_length)
 {
     struct fixture f;
     struct file_paths files = {0};
@@ -255,9 +251,8 @@ START_TEST(test_segment_is_checked_up_to_its_sealed_length)
     copy_expect(f.env, RESTORED, &f.model, f.revision);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_rejects_other_directories)
+TEST(test_rejects_other_directories)
 {
     struct fixture f;
     struct varve_error error = {0};
@@ -270,12 +265,11 @@ START_TEST(test_rejects_other_directories)
 
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The target can be a mount point, which exists already and cannot be replaced. If any call
  * fails, the directory must not open as a store until it is complete, and the next attempt
  * must succeed. */
-START_TEST(test_restores_into_an_empty_directory)
+TEST(test_restores_into_an_empty_directory)
 {
     struct fixture f;
     struct varve_error error = {0};
@@ -317,11 +311,10 @@ START_TEST(test_restores_into_an_empty_directory)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Opening a backup would change its files, so it would no longer match its list. Only after the
  * list was removed can it be opened. */
-START_TEST(test_is_not_opened_as_a_store)
+TEST(test_is_not_opened_as_a_store)
 {
     struct fixture f;
     struct varve_error error = {0};
@@ -343,10 +336,9 @@ START_TEST(test_is_not_opened_as_a_store)
     ck_assert_int_eq(varve_close(opened), VARVE_OK);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Damage in the store is found when the backup is made, not when it is restored. */
-START_TEST(test_finds_damage_during_the_backup)
+TEST(test_finds_damage_during_the_backup)
 {
     struct fixture f;
     struct varve_error error = {0};
@@ -378,7 +370,6 @@ START_TEST(test_finds_damage_during_the_backup)
     ck_assert_int_eq(varve_close(restored), VARVE_OK);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A power cut at any time during backup or restore leaves a complete result or none. */
 struct cut_check {
@@ -409,7 +400,7 @@ static void cut_hook(void *context)
     }
 }
 
-START_TEST(test_power_cuts)
+TEST(test_power_cuts)
 {
     struct fixture f;
     struct varve_backup_info info = {0};
@@ -445,10 +436,9 @@ START_TEST(test_power_cuts)
     fault_env_free(fault);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A power cut at any time during a removal leaves the complete backup, or none with that name. */
-START_TEST(test_removal)
+TEST(test_removal)
 {
     struct fixture f;
     struct varve_error error = {0};
@@ -475,7 +465,6 @@ START_TEST(test_removal)
     ck_assert_uint_ge(check.found, 2);
     fixture_deinit(&f);
 }
-END_TEST
 
 static const char list_text[] = "varve-backup 1 revision=9 time_ms=8 files=4\n"
                                 "000003.sst 10 0000000a\n"
@@ -497,7 +486,7 @@ static enum varve_status list_try(const char *body)
 }
 
 /* Lists with a valid checksum are still refused if their text is not canonical. */
-START_TEST(test_rejects_lists_that_are_not_canonical)
+TEST(test_rejects_lists_that_are_not_canonical)
 {
     static const struct {
         const char *from, *to;
@@ -543,10 +532,9 @@ START_TEST(test_rejects_lists_that_are_not_canonical)
     struct backup_list list = {0};
     ck_assert_int_eq(backup_list_decode(varve_slice_str(newer), &list), VARVE_CORRUPT);
 }
-END_TEST
 
 /* The list is valid, but it belongs to other files. */
-START_TEST(test_rejects_a_list_of_another_revision)
+TEST(test_rejects_a_list_of_another_revision)
 {
     struct fixture f;
     struct buf text = {0};
@@ -565,11 +553,10 @@ START_TEST(test_rejects_a_list_of_another_revision)
     buf_deinit(&text);
     fixture_deinit(&f);
 }
-END_TEST
 
 #define LOAD_BACKUPS 10
 
-START_TEST(test_under_load)
+TEST(test_under_load)
 {
     struct tmpdir dir;
     struct varve_options options;
@@ -601,27 +588,4 @@ START_TEST(test_under_load)
     }
     copy_load_free(load);
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("backup");
-    TCase *tests = tcase_create("backup");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, test_restores_what_was_backed_up);
-    tcase_add_test(tests, test_file_that_shrinks_while_read);
-    tcase_add_test(tests, test_rejects_a_damaged_file);
-    tcase_add_test(tests, test_segment_is_checked_up_to_its_sealed_length);
-    tcase_add_test(tests, test_rejects_other_directories);
-    tcase_add_test(tests, test_is_not_opened_as_a_store);
-    tcase_add_test(tests, test_restores_into_an_empty_directory);
-    tcase_add_test(tests, test_finds_damage_during_the_backup);
-    tcase_add_test(tests, test_power_cuts);
-    tcase_add_test(tests, test_removal);
-    tcase_add_test(tests, test_rejects_lists_that_are_not_canonical);
-    tcase_add_test(tests, test_rejects_a_list_of_another_revision);
-    tcase_add_test(tests, test_under_load);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

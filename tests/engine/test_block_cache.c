@@ -1,6 +1,5 @@
 /* The block cache: which blocks it keeps and evicts, that pinned blocks stay valid, and
  * concurrent use. */
-#include <check.h>
 #include <pthread.h>
 #include <stdlib.h>
 
@@ -8,6 +7,7 @@
 #include "format/filename.h"
 #include "os/pages.h"
 #include "prng.h"
+#include "suite.h"
 #include "table_files.h"
 
 #define SHARDS 16u
@@ -104,7 +104,7 @@ static struct block_cache_stats stats_of(struct fixture *f)
     return stats;
 }
 
-START_TEST(second_fetch_hits)
+TEST(second_fetch_hits)
 {
     struct fixture f;
     set_up(&f, ROOMY_BYTES);
@@ -128,9 +128,8 @@ START_TEST(second_fetch_hits)
     ck_assert_uint_eq(stats.evictions, 0);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(blocks_not_admitted)
+TEST(blocks_not_admitted)
 {
     struct fixture f;
     set_up(&f, ROOMY_BYTES);
@@ -143,9 +142,8 @@ START_TEST(blocks_not_admitted)
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(budget_is_kept)
+TEST(budget_is_kept)
 {
     struct fixture f;
     const size_t budget = SHARDS * 4 * BLOCK_BYTES_MAX;
@@ -170,10 +168,9 @@ START_TEST(budget_is_kept)
     }
     tear_down(&f);
 }
-END_TEST
 
 /* A frequently used block survives a scan of others. */
-START_TEST(second_chance)
+TEST(second_chance)
 {
     struct fixture f;
     set_up(&f, SHARDS * 8 * BLOCK_BYTES_MAX);
@@ -190,11 +187,10 @@ START_TEST(second_chance)
     ck_assert_uint_eq(misses, 1);
     tear_down(&f);
 }
-END_TEST
 
 /* A repeated scan of more blocks than fit still hits many of them, although each block is the least
  * recently used one when it is needed again. */
-START_TEST(loop_over_more_than_fits)
+TEST(loop_over_more_than_fits)
 {
     struct fixture f;
     set_up(&f, SHARDS * 8 * BLOCK_BYTES_MAX);
@@ -209,10 +205,9 @@ START_TEST(loop_over_more_than_fits)
     ck_assert_uint_gt(stats.hits, f.block_count);
     tear_down(&f);
 }
-END_TEST
 
 /* Blocks are served even if all memory is pinned, or if there is none for a block. */
-START_TEST(memory_exhausted)
+TEST(memory_exhausted)
 {
     static const size_t budgets[] = {0, SHARDS * 100, SHARDS * 2 * BLOCK_BYTES_MAX};
     for (size_t b = 0; b < sizeof budgets / sizeof *budgets; b++) {
@@ -231,9 +226,8 @@ START_TEST(memory_exhausted)
         tear_down(&f);
     }
 }
-END_TEST
 
-START_TEST(charges_reduce_the_capacity)
+TEST(charges_reduce_the_capacity)
 {
     struct fixture f;
     const int64_t budget = SHARDS * 16 * BLOCK_BYTES_MAX;
@@ -259,7 +253,6 @@ START_TEST(charges_reduce_the_capacity)
     ck_assert_uint_gt(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
-END_TEST
 
 static void fetch_all(struct fixture *f)
 {
@@ -272,7 +265,7 @@ static void fetch_all(struct fixture *f)
 
 /* If indexes and filters exceed the cache's budget, an eighth of the cache remains for blocks, as
  * long as the total memory budget allows it. */
-START_TEST(charges_beyond_the_budget)
+TEST(charges_beyond_the_budget)
 {
     struct fixture f;
     const int64_t budget = SHARDS * 64 * BLOCK_BYTES_MAX;
@@ -303,9 +296,8 @@ START_TEST(charges_beyond_the_budget)
     ck_assert(!block_cache_tables_are_over(f.cache, 0));
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(failed_read_is_not_cached)
+TEST(failed_read_is_not_cached)
 {
     struct fixture f;
     set_up(&f, ROOMY_BYTES);
@@ -319,7 +311,6 @@ START_TEST(failed_read_is_not_cached)
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
-END_TEST
 
 enum { THREADS = 4, FETCHES = 4000, HELD = 6 };
 
@@ -356,7 +347,7 @@ static void *work(void *context)
     return NULL;
 }
 
-START_TEST(threads)
+TEST(threads)
 {
     struct fixture f;
     set_up(&f, SHARDS * 6 * BLOCK_BYTES_MAX);
@@ -377,28 +368,4 @@ START_TEST(threads)
     ck_assert_uint_eq(stats.charged_bytes, 0);
     ck_assert_uint_gt(stats.evictions, 0);
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("block_cache");
-    TCase *tests = tcase_create("block_cache");
-    tcase_set_timeout(tests, 120);
-    tcase_add_test(tests, second_fetch_hits);
-    tcase_add_test(tests, blocks_not_admitted);
-    tcase_add_test(tests, budget_is_kept);
-    tcase_add_test(tests, second_chance);
-    tcase_add_test(tests, loop_over_more_than_fits);
-    tcase_add_test(tests, memory_exhausted);
-    tcase_add_test(tests, charges_reduce_the_capacity);
-    tcase_add_test(tests, charges_beyond_the_budget);
-    tcase_add_test(tests, failed_read_is_not_cached);
-    tcase_add_test(tests, threads);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

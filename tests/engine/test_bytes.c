@@ -10,7 +10,6 @@
  *   not show that this commit was synced.
  * A wrong value, a missing key or an additional key is never correct.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,8 +19,8 @@
 #include "crash_env.h"
 #include "format/wal_reader.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define COMMITS_MAX 160
 #define TABLE_COMMITS 60
@@ -319,7 +318,7 @@ static void bytes_expect_whole(struct bytes *bytes)
     crash_env_free(image);
 }
 
-START_TEST(a_closed_store)
+TEST(a_closed_store)
 {
     struct bytes bytes;
     struct prng prng = prng_make(11);
@@ -332,9 +331,8 @@ START_TEST(a_closed_store)
     ck_assert_uint_eq(bytes.cut, 0);
     bytes_deinit(&bytes);
 }
-END_TEST
 
-START_TEST(a_store_after_a_crash)
+TEST(a_store_after_a_crash)
 {
     struct bytes bytes;
     struct prng prng = prng_make(12);
@@ -349,16 +347,4 @@ START_TEST(a_store_after_a_crash)
     bytes_try_all(&bytes);
     ck_assert_uint_gt(bytes.cut, budget_choose(10, 50, 50));
     bytes_deinit(&bytes);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-bytes");
-    TCase *stores = tcase_create("stores");
-    tcase_set_timeout(stores, 0);
-    tcase_add_test(stores, a_closed_store);
-    tcase_add_test(stores, a_store_after_a_crash);
-    suite_add_tcase(suite, stores);
-    return run_suite(suite);
 }

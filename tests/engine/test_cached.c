@@ -2,7 +2,6 @@
  * Non-blocking reads: they return what is in memtables, the block cache or the page cache.
  * Otherwise they report that they would block, and read nothing.
  */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -12,8 +11,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "format/sstable_reader.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 static struct crash_env *crash;
 static struct fault_env *fault;
@@ -61,7 +60,7 @@ static void page_cache_set(bool cold)
 
 /* Zeros need few bytes on disk but take long to decompress. The search for a missing key opens the
  * table without reading a block. */
-START_TEST(large_blocks_would_block)
+TEST_LOOP(large_blocks_would_block, 0, 3)
 {
     static uint8_t value[4 * SSTABLE_INLINE_BLOCK_BYTES];
     const size_t sizes[] = {1, sizeof value, sizeof value};
@@ -80,9 +79,8 @@ START_TEST(large_blocks_would_block)
     ck_assert_uint_eq(found.data.size, sizes[_i]);
     varve_value_release(&found);
 }
-END_TEST
 
-START_TEST(memtable_reads_never_block)
+TEST(memtable_reads_never_block)
 {
     page_cache_set(true);
     rig_put(db, "k", "v", VARVE_SYNC_OFF);
@@ -91,9 +89,8 @@ START_TEST(memtable_reads_never_block)
     ck_assert_int_eq(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL), VARVE_OK);
     ck_assert_int_eq(cached("k"), VARVE_NOT_FOUND);
 }
-END_TEST
 
-START_TEST(cold_blocks_would_block)
+TEST(cold_blocks_would_block)
 {
     put_and_flush();
     page_cache_set(true);
@@ -105,18 +102,16 @@ START_TEST(cold_blocks_would_block)
     rig_expect(db, "k", "v"); /* blocks, and adds the block to the cache */
     ck_assert_int_eq(cached("k"), VARVE_OK);
 }
-END_TEST
 
-START_TEST(blocks_in_the_page_cache_are_read)
+TEST(blocks_in_the_page_cache_are_read)
 {
     put_and_flush();
     rig_expect(db, "l", NULL);
     page_cache_set(false);
     ck_assert_int_eq(cached("k"), VARVE_OK);
 }
-END_TEST
 
-START_TEST(gets_that_would_block_are_not_counted)
+TEST(gets_that_would_block_are_not_counted)
 {
     struct varve_stats stats = {0};
     put_and_flush();
@@ -125,7 +120,6 @@ START_TEST(gets_that_would_block_are_not_counted)
     varve_stats_read(db, &stats);
     ck_assert_uint_eq(stats.gets, 0);
 }
-END_TEST
 
 static struct varve_write_request *delivered;
 
@@ -135,7 +129,7 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
 }
 
 /* Writes in an asynchronous list must not wait for the disk. A single asynchronous write may. */
-START_TEST(conditions_that_would_block_write_nothing)
+TEST(conditions_that_would_block_write_nothing)
 {
     static const uint64_t first = 1;
     struct varve_check check = {varve_slice_str("k"), VARVE_CHECK_IS, &first, 1};
@@ -158,19 +152,8 @@ START_TEST(conditions_that_would_block_write_nothing)
     rig_expect(db, "k", NULL);
     varve_batch_free(request.batch);
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("cached");
-    TCase *reads = tcase_create("reads");
-    tcase_add_checked_fixture(reads, store_open, store_close);
-    tcase_add_test(reads, memtable_reads_never_block);
-    tcase_add_loop_test(reads, large_blocks_would_block, 0, 3);
-    tcase_add_test(reads, cold_blocks_would_block);
-    tcase_add_test(reads, blocks_in_the_page_cache_are_read);
-    tcase_add_test(reads, gets_that_would_block_are_not_counted);
-    tcase_add_test(reads, conditions_that_would_block_write_nothing);
-    suite_add_tcase(suite, reads);
-    return run_suite(suite);
+    return suite_run(store_open, store_close);
 }

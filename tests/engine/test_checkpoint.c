@@ -2,7 +2,6 @@
  * A checkpoint contains exactly the store at the revision that it reports, whatever happens
  * meanwhile. Failures and power cuts during a checkpoint do no harm.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,8 +15,8 @@
 #include "engine/verify.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define COPY "/copy"
@@ -50,7 +49,7 @@ static void fill_everywhere(struct copy_fixture *f)
     ck_assert_uint_eq(atomic_load(&f->db->core.figures.waiting_memtables), 2);
 }
 
-START_TEST(test_equals_the_store)
+TEST(test_equals_the_store)
 {
     struct copy_fixture f;
     struct model then = {0};
@@ -72,9 +71,8 @@ START_TEST(test_equals_the_store)
     model_deinit(&then);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_of_an_empty_store)
+TEST(test_of_an_empty_store)
 {
     struct copy_fixture f;
     uint64_t revision = 1;
@@ -84,7 +82,6 @@ START_TEST(test_of_an_empty_store)
     copy_expect(f.env, COPY, &f.model, 0);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 /* Flushes the full memtable before the checkpoint selects its files. */
 static void flush_now(void *context)
@@ -95,7 +92,7 @@ static void flush_now(void *context)
         ck_assert_int_eq(flush_oldest(&f->db->room, &f->db->sweep, &flushed), VARVE_OK);
 }
 
-START_TEST(test_without_a_live_segment)
+TEST(test_without_a_live_segment)
 {
     struct copy_fixture f;
     uint64_t revision = 0;
@@ -119,7 +116,6 @@ START_TEST(test_without_a_live_segment)
     copy_expect(f.env, COPY, &f.model, revision);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 /* Writes, flushes and compacts until the version contains none of the previous tables. */
 static void replace_all_tables(void *context)
@@ -129,7 +125,7 @@ static void replace_all_tables(void *context)
     ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
 }
 
-START_TEST(test_tables_stay_until_they_are_linked)
+TEST(test_tables_stay_until_they_are_linked)
 {
     struct copy_fixture f;
     struct model then = {0};
@@ -159,9 +155,8 @@ START_TEST(test_tables_stay_until_they_are_linked)
     model_deinit(&then);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_is_independent_of_recycled_segments)
+TEST(test_is_independent_of_recycled_segments)
 {
     struct copy_fixture f;
     struct model then = {0};
@@ -186,10 +181,9 @@ START_TEST(test_is_independent_of_recycled_segments)
     model_deinit(&then);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 /* store_verify distinguishes damage from what a crash leaves and the next open repairs. */
-START_TEST(test_verify_distinguishes_a_crash_from_damage)
+TEST(test_verify_distinguishes_a_crash_from_damage)
 {
     struct copy_fixture f;
     struct varve_verify_report report = {0};
@@ -232,7 +226,6 @@ START_TEST(test_verify_distinguishes_a_crash_from_damage)
     ck_assert_int_eq(store_verify(env, "/empty", NULL, NULL, NULL, NULL), VARVE_NOT_FOUND);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 static void checkpoint_refused(struct copy_fixture *f, const char *path, enum varve_status expected)
 {
@@ -241,7 +234,7 @@ static void checkpoint_refused(struct copy_fixture *f, const char *path, enum va
     ck_assert_uint_eq(revision, 77);
 }
 
-START_TEST(test_rejects_an_existing_name)
+TEST(test_rejects_an_existing_name)
 {
     struct copy_fixture f;
     struct env_lock *lock = NULL;
@@ -275,9 +268,8 @@ START_TEST(test_rejects_an_existing_name)
     copy_expect(f.env, "/other", &f.model, f.revision);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_copies_where_it_cannot_link)
+TEST(test_copies_where_it_cannot_link)
 {
     struct copy_fixture f;
     struct model then = {0};
@@ -305,7 +297,6 @@ START_TEST(test_copies_where_it_cannot_link)
     model_deinit(&then);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 /* Each call fails once. No part of the checkpoint remains, and the store continues, or is read-only
  * if its own log failed. */
@@ -336,7 +327,7 @@ static bool fail_call(uint64_t at, enum varve_status failure)
     return reached;
 }
 
-START_TEST(test_failure_leaves_no_files)
+TEST_LOOP(test_failure_leaves_no_files, 0, 2)
 {
     const enum varve_status failures[] = {VARVE_IO, VARVE_NO_SPACE};
     const uint64_t stride = budget_choose(6, 1, 1);
@@ -345,7 +336,6 @@ START_TEST(test_failure_leaves_no_files)
         at += stride;
     ck_assert_uint_gt(at, 20);
 }
-END_TEST
 
 /* Context of the checks after a power cut. */
 struct cut_check {
@@ -408,7 +398,7 @@ static void cut_hook(void *context)
         image_check(check, CRASH_CUT_RANDOM, false);
 }
 
-START_TEST(test_power_cuts)
+TEST(test_power_cuts)
 {
     struct copy_fixture f;
     copy_fixture_init(&f);
@@ -431,11 +421,10 @@ START_TEST(test_power_cuts)
     ck_assert_uint_gt(check.found, 2);
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 #define LOAD_CHECKPOINTS 10
 
-START_TEST(test_under_load)
+TEST(test_under_load)
 {
     struct tmpdir dir;
     struct varve_options options;
@@ -468,25 +457,4 @@ START_TEST(test_under_load)
     copy_load_free(load);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("checkpoint");
-    TCase *tests = tcase_create("checkpoint");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, test_equals_the_store);
-    tcase_add_test(tests, test_of_an_empty_store);
-    tcase_add_test(tests, test_without_a_live_segment);
-    tcase_add_test(tests, test_tables_stay_until_they_are_linked);
-    tcase_add_test(tests, test_is_independent_of_recycled_segments);
-    tcase_add_test(tests, test_verify_distinguishes_a_crash_from_damage);
-    tcase_add_test(tests, test_rejects_an_existing_name);
-    tcase_add_test(tests, test_copies_where_it_cannot_link);
-    tcase_add_loop_test(tests, test_failure_leaves_no_files, 0, 2);
-    tcase_add_test(tests, test_power_cuts);
-    tcase_add_test(tests, test_under_load);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,15 +2,14 @@
  * The wall clock is changed while keys expire. Each key must live as long as requested, and a key
  * that was read as expired must not reappear.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdatomic.h>
 
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define START_S 1800000000ull
 #define HOUR_S 3600ull
@@ -137,7 +136,7 @@ static const struct {
 };
 
 /* The clock is wrong for a second and then right again, while reads and writes continue. */
-START_TEST(clock_step_that_is_corrected)
+TEST_LOOP(clock_step_that_is_corrected, 0, COUNT(steps))
 {
     struct world world;
     struct varve_stats stats;
@@ -168,10 +167,9 @@ START_TEST(clock_step_that_is_corrected)
     }
     world_deinit(&world);
 }
-END_TEST
 
 /* The write is the first operation after the clock step. */
-START_TEST(first_write_after_a_clock_step)
+TEST_LOOP(first_write_after_a_clock_step, 0, COUNT(steps))
 {
     struct world world;
     world_init(&world, START_S);
@@ -182,10 +180,9 @@ START_TEST(first_write_after_a_clock_step)
     }
     world_deinit(&world);
 }
-END_TEST
 
 /* Store time does not run ahead if the clock jumps back and forth. */
-START_TEST(clock_that_jumps_back_and_forth)
+TEST(clock_that_jumps_back_and_forth)
 {
     struct world world;
     world_init(&world, START_S);
@@ -202,10 +199,9 @@ START_TEST(clock_that_jumps_back_and_forth)
     expect_left(&world, "k", 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A device without a clock battery starts in 1970 each time and sets its clock later. */
-START_TEST(device_without_a_clock_battery)
+TEST(device_without_a_clock_battery)
 {
     struct world world;
     world_init(&world, 100);
@@ -230,11 +226,10 @@ START_TEST(device_without_a_clock_battery)
     }
     world_deinit(&world);
 }
-END_TEST
 
 /* A store of an older version that accepted any clock: its time is ten years ahead, and nothing
  * records that. */
-START_TEST(old_store_with_time_far_ahead)
+TEST(old_store_with_time_far_ahead)
 {
     struct world world;
     world_init(&world, START_S);
@@ -253,11 +248,10 @@ START_TEST(old_store_with_time_far_ahead)
     expect_left(&world, "k", 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A key that expired by a clock step and was read as absent stays absent, even if the process
  * dies without another write and the clock is corrected. */
-START_TEST(keys_read_as_expired_stay_absent)
+TEST(keys_read_as_expired_stay_absent)
 {
     struct world world;
     const struct varve_snapshot *snapshot = NULL;
@@ -280,11 +274,10 @@ START_TEST(keys_read_as_expired_stay_absent)
     expect_left(&world, "k", 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A batch that is written twice, and a batch whose expiry was computed before the clock was
  * corrected. */
-START_TEST(expiries_of_batches_in_flight)
+TEST(expiries_of_batches_in_flight)
 {
     struct world world;
     struct varve_batch *batch = NULL;
@@ -313,7 +306,6 @@ START_TEST(expiries_of_batches_in_flight)
         expect_left(&world, *key, 0);
     world_deinit(&world);
 }
-END_TEST
 
 #define READERS 4u
 #define READS 100000u
@@ -341,7 +333,7 @@ static void *clock_reader(void *context)
 
 /* Store time never goes back for any thread, with the real clocks and, for _i == 1, while
  * another thread keeps setting one. */
-START_TEST(store_time_is_monotonic_for_all_threads)
+TEST_LOOP(store_time_is_monotonic_for_all_threads, 0, 2)
 {
     struct fault_env *fault = fault_env_new(env_posix());
     struct env *env = fault_env_env(fault);
@@ -366,22 +358,4 @@ START_TEST(store_time_is_monotonic_for_all_threads)
     ck_assert_uint_le(readers.latest, most_ms);
     store_clock_deinit(&readers.clock);
     fault_env_free(fault);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("clock");
-    TCase *tests = tcase_create("clock");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, clock_step_that_is_corrected, 0, sizeof steps / sizeof steps[0]);
-    tcase_add_loop_test(tests, first_write_after_a_clock_step, 0, sizeof steps / sizeof steps[0]);
-    tcase_add_test(tests, clock_that_jumps_back_and_forth);
-    tcase_add_test(tests, device_without_a_clock_battery);
-    tcase_add_test(tests, old_store_with_time_far_ahead);
-    tcase_add_test(tests, keys_read_as_expired_stay_absent);
-    tcase_add_test(tests, expiries_of_batches_in_flight);
-    tcase_add_loop_test(tests, store_time_is_monotonic_for_all_threads, 0, 2);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

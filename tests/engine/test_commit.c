@@ -2,7 +2,6 @@
  * Tests group commit without a store. The environment is a memtable and a log that is only text.
  * Each case lists the submitted requests, the written frames, and the result of each request.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,7 +15,7 @@
 #include "engine/core.h"
 #include "engine/stall.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define MEMBERS_MAX 8u
 #define BASE 10u /* the last sequence before the test */
@@ -262,7 +261,7 @@ static const struct {
     {"a?b c", "[c][a]", "1 2 ", .flushes = 100},
 };
 
-START_TEST(group_commit)
+TEST_LOOP(group_commit, 0, COUNT(cases))
 {
     struct world *world = must_calloc(1, sizeof *world);
     world_open(world, true);
@@ -280,7 +279,6 @@ START_TEST(group_commit)
     world_close(world);
     free(world);
 }
-END_TEST
 
 static struct varve_write_request queued[QUEUED_MAX];
 
@@ -299,7 +297,7 @@ static void queue_fill(struct world *world)
     ck_assert_uint_gt(count, QUEUE_BYTES / 32);
 }
 
-START_TEST(a_full_queue_is_busy)
+TEST(a_full_queue_is_busy)
 {
     struct world *world = must_calloc(1, sizeof *world);
     struct varve_write_request after = {0};
@@ -319,7 +317,6 @@ START_TEST(a_full_queue_is_busy)
     world_close(world);
     free(world);
 }
-END_TEST
 
 struct writer {
     pthread_t thread;
@@ -352,7 +349,7 @@ static void *write_often(void *context)
     return NULL;
 }
 
-START_TEST(callers_become_leaders_in_turn)
+TEST(callers_become_leaders_in_turn)
 {
     struct world *world = must_calloc(1, sizeof *world);
     struct writer writers[4] = {0};
@@ -373,10 +370,9 @@ START_TEST(callers_become_leaders_in_turn)
     world_close(world);
     free(world);
 }
-END_TEST
 
 /* Housekeeping also notices what happens to the files of a store that nobody uses. */
-START_TEST(idle_commit_thread_does_housekeeping)
+TEST(idle_commit_thread_does_housekeeping)
 {
     struct world *world = must_calloc(1, sizeof *world);
     world_open(world, false);
@@ -387,17 +383,4 @@ START_TEST(idle_commit_thread_does_housekeeping)
         sleep_us(1000);
     world_close(world);
     free(world);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-commit");
-    TCase *tests = tcase_create("commit");
-    tcase_add_loop_test(tests, group_commit, 0, sizeof cases / sizeof cases[0]);
-    tcase_add_test(tests, a_full_queue_is_busy);
-    tcase_add_test(tests, callers_become_leaders_in_turn);
-    tcase_add_test(tests, idle_commit_thread_does_housekeeping);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -4,7 +4,6 @@
  * executed, while compaction style, number of levels and mode change. After every step the first
  * entry that a lookup finds must be the newest entry of the key.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,8 +14,8 @@
 #include "engine/compaction_plan.h"
 #include "engine/merge.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define TEXT_BYTES 512
 
@@ -156,7 +155,7 @@ static const struct {
     {LEVELED, DUE, "1/2/2:a-f*9 1/2/3:g-k*9 2/1/1:e-h*9", "1/2:2 2/1:1 -> 2/1 size"},
 };
 
-START_TEST(scripts_of_plans)
+TEST_LOOP(scripts_of_plans, 0, COUNT(scripts))
 {
     struct compaction_policy policy = policy_make((enum varve_compaction)scripts[_i].style,
                                                   (enum compaction_mode)scripts[_i].mode);
@@ -170,7 +169,6 @@ START_TEST(scripts_of_plans)
     compaction_plan_deinit(&plan);
     version_unref(version);
 }
-END_TEST
 
 /* The expected compaction debt with the policy above. Level 0 counts above 6 runs. The tiers count
  * from 24,000 bytes above 25 % of the last level, up to twice that. */
@@ -190,7 +188,7 @@ static const struct {
     {LEVELED, "1/3/3:a-k*900 3/1/1:a-k*100", 0, 0},
 };
 
-START_TEST(compaction_debt_of_versions)
+TEST_LOOP(compaction_debt_of_versions, 0, COUNT(debts))
 {
     struct compaction_policy policy =
         policy_make((enum varve_compaction)debts[_i].style, COMPACTION_DUE);
@@ -200,7 +198,6 @@ START_TEST(compaction_debt_of_versions)
                   "%s: %u and %u", debts[_i].version, debt.level0_percent, debt.tiers_percent);
     version_unref(version);
 }
-END_TEST
 
 /* The simulated tree. */
 #define LETTERS 20u
@@ -415,7 +412,7 @@ static void tree_run(uint64_t seed, bool changes, struct tree *total)
     free(tree.tables);
 }
 
-START_TEST(simulated_trees)
+TEST_LOOP(simulated_trees, 0, 2)
 {
     uint64_t seed = rig_number("VARVE_SEED", 1), runs = budget_choose(20, 60, 20000);
     struct tree total = {0};
@@ -426,17 +423,4 @@ START_TEST(simulated_trees)
     ck_assert_uint_gt(total.merges, 1000);
     ck_assert_uint_gt(total.moves, 10);
     ck_assert_uint_gt(total.dropped, 100);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-compaction");
-    TCase *plans = tcase_create("plans");
-    tcase_set_timeout(plans, 0);
-    tcase_add_loop_test(plans, scripts_of_plans, 0, sizeof scripts / sizeof scripts[0]);
-    tcase_add_loop_test(plans, compaction_debt_of_versions, 0, sizeof debts / sizeof debts[0]);
-    tcase_add_loop_test(plans, simulated_trees, 0, 2);
-    suite_add_tcase(suite, plans);
-    return run_suite(suite);
 }

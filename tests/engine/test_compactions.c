@@ -1,5 +1,4 @@
 /* Compactions without a store, only with the components that they use. */
-#include <check.h>
 #include <stdio.h>
 
 #include "array_iterator.h"
@@ -9,8 +8,8 @@
 #include "engine/merge.h"
 #include "engine/removal.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KEYS 6000u /* more than a compaction processes between two checks for cancellation */
 
@@ -119,7 +118,7 @@ static unsigned table_files(struct parts *p)
 }
 
 /* A cancelled compaction leaves no files, and can be executed again. */
-START_TEST(cancelled_compaction_can_be_repeated)
+TEST(cancelled_compaction_can_be_repeated)
 {
     struct parts p;
     const struct compaction_task task = {.mode = COMPACTION_ON_REQUEST, .manual_sequence = 100};
@@ -141,7 +140,6 @@ START_TEST(cancelled_compaction_can_be_repeated)
     ck_assert_uint_eq(version->levels[0].run_count, 0);
     parts_deinit(&p);
 }
-END_TEST
 
 static const struct {
     const char *first, *second;
@@ -156,7 +154,7 @@ static const struct {
 
 /* A checksum proves that a block was not changed since it was written, not that its content is
  * valid. */
-START_TEST(invalid_entries_are_damage)
+TEST_LOOP(invalid_entries_are_damage, 0, COUNT(unsound))
 {
     struct parts p;
     struct array array = {0};
@@ -171,15 +169,4 @@ START_TEST(invalid_entries_are_damage)
     manifest_edit_deinit(&edit);
     array_deinit(&array);
     parts_deinit(&p);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-compactions");
-    TCase *tests = tcase_create("compactions");
-    tcase_add_test(tests, cancelled_compaction_can_be_repeated);
-    tcase_add_loop_test(tests, invalid_entries_are_damage, 0, sizeof unsound / sizeof unsound[0]);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -5,7 +5,6 @@
  * that change. At the end everything is verified, before and after reopening. Threads use must(),
  * so a failure aborts the program.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <sched.h>
@@ -17,8 +16,8 @@
 #include "crash_env.h"
 #include "must.h"
 #include "os/sync.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define BLOCKING 3u
 #define ASYNC 2u
@@ -431,19 +430,8 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
     free(storm);
 }
 
-START_TEST(concurrent_operations)
+TEST_LOOP(concurrent_operations, 0, 2)
 {
     storm_run(rig_budget_is_long() ? 200000 : 5000,
               _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-concurrent");
-    TCase *storms = tcase_create("storms");
-    tcase_set_timeout(storms, 0);
-    tcase_add_loop_test(storms, concurrent_operations, 0, 2);
-    suite_add_tcase(suite, storms);
-    return run_suite(suite);
 }

@@ -3,7 +3,6 @@
  * a check fails, and that check and commit are atomic, across flushes and between threads.
  * Conditions within one commit group are tested in test_commit.c.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -13,7 +12,7 @@
 #include "crash_env.h"
 #include "engine/db.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define THREADS 6
@@ -60,7 +59,7 @@ static enum varve_status put_if(const char *key, enum varve_check_kind kind, uin
     return varve_write(db, batch, VARVE_SYNC_OFF, ret_revision);
 }
 
-START_TEST(create_replace_and_delete)
+TEST(create_replace_and_delete)
 {
     uint64_t first = 0, second = 0, current = 99;
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &first), VARVE_OK);
@@ -78,9 +77,8 @@ START_TEST(create_replace_and_delete)
     ck_assert_int_eq(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL), VARVE_OK);
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_OK);
 }
-END_TEST
 
-START_TEST(condition_with_a_list_of_revisions)
+TEST(condition_with_a_list_of_revisions)
 {
     uint64_t revision = 0;
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
@@ -94,9 +92,8 @@ START_TEST(condition_with_a_list_of_revisions)
     ck_assert_int_eq(varve_batch_delete(batch, varve_slice_str("k")), VARVE_OK);
     ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
 }
-END_TEST
 
-START_TEST(refused_batch_writes_nothing)
+TEST(refused_batch_writes_nothing)
 {
     struct varve_value value = {0};
     uint64_t revision = 0, after = 0;
@@ -116,9 +113,8 @@ START_TEST(refused_batch_writes_nothing)
         varve_put(db, varve_slice_str("y"), varve_slice_str(""), VARVE_SYNC_OFF, &after), VARVE_OK);
     ck_assert_uint_eq(after, revision + 1); /* a refused batch uses up no sequence */
 }
-END_TEST
 
-START_TEST(conditions_after_flush_compaction_and_reopen)
+TEST(conditions_after_flush_compaction_and_reopen)
 {
     struct varve_options options;
     uint64_t revision = 0;
@@ -133,9 +129,8 @@ START_TEST(conditions_after_flush_compaction_and_reopen)
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_CONFLICT);
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_OK);
 }
-END_TEST
 
-START_TEST(expired_keys_are_absent_for_conditions)
+TEST(expired_keys_are_absent_for_conditions)
 {
     uint64_t revision = 0;
     ck_assert_int_eq(
@@ -147,9 +142,8 @@ START_TEST(expired_keys_are_absent_for_conditions)
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_CONFLICT);
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_OK);
 }
-END_TEST
 
-START_TEST(batch_with_only_conditions)
+TEST(batch_with_only_conditions)
 {
     uint64_t revision = 0, judged = 0;
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
@@ -160,22 +154,25 @@ START_TEST(batch_with_only_conditions)
     check_add("k", VARVE_CHECK_IS, revision + 1);
     ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_CONFLICT);
 }
-END_TEST
 
 static struct tmpdir dir;
+static struct varve_db *fixture_db;
 
+/* Until real_close, `db` is a store with threads and real files. */
 static void real_open(size_t memtable_entries)
 {
     struct varve_options options;
     varve_options_init(&options);
     options.memtable_entries = memtable_entries;
     tmpdir_make(&dir);
+    fixture_db = db;
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
 }
 
 static void real_close(void)
 {
     must_ok(varve_close(db));
+    db = fixture_db;
     tmpdir_remove(&dir);
 }
 
@@ -225,7 +222,7 @@ static void *flush_often(void *context)
     return NULL;
 }
 
-START_TEST(increments_by_compare_and_set_are_exact)
+TEST(increments_by_compare_and_set_are_exact)
 {
     pthread_t threads[THREADS], flusher;
     unsigned seeds[THREADS];
@@ -249,7 +246,6 @@ START_TEST(increments_by_compare_and_set_are_exact)
     ck_assert_uint_eq(sum, (uint64_t)THREADS * INCREMENTS);
     real_close();
 }
-END_TEST
 
 /* How often a batch asked for permission to continue reading, and how often it is granted. */
 struct leave {
@@ -278,7 +274,7 @@ static enum varve_status put_under_many(struct leave *leave)
     return varve_write(db, batch, VARVE_SYNC_OFF, NULL);
 }
 
-START_TEST(each_key_is_read_once_and_with_permission)
+TEST(each_key_is_read_once_and_with_permission)
 {
     static const uint8_t value[5000];
     struct varve_value found = {0};
@@ -293,24 +289,8 @@ START_TEST(each_key_is_read_once_and_with_permission)
     ck_assert_uint_eq(enough.asked, 2);
     ck_assert_uint_eq(enough.bytes, sizeof value);
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("conditions");
-    TCase *alone = tcase_create("alone");
-    tcase_add_checked_fixture(alone, store_open, store_close);
-    tcase_add_test(alone, create_replace_and_delete);
-    tcase_add_test(alone, condition_with_a_list_of_revisions);
-    tcase_add_test(alone, refused_batch_writes_nothing);
-    tcase_add_test(alone, conditions_after_flush_compaction_and_reopen);
-    tcase_add_test(alone, expired_keys_are_absent_for_conditions);
-    tcase_add_test(alone, batch_with_only_conditions);
-    tcase_add_test(alone, each_key_is_read_once_and_with_permission);
-    suite_add_tcase(suite, alone);
-    TCase *together = tcase_create("together");
-    tcase_set_timeout(together, 0);
-    tcase_add_test(together, increments_by_compare_and_set_are_exact);
-    suite_add_tcase(suite, together);
-    return run_suite(suite);
+    return suite_run(store_open, store_close);
 }

@@ -2,7 +2,6 @@
  * Slow and interrupted checkpoints and backups: writers do not wait for the target disk, and the
  * next copy removes what a crash left.
  */
-#include <check.h>
 #include <stdio.h>
 
 #include "copy_rig.h"
@@ -11,8 +10,8 @@
 #include "engine/verify.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define COPY "/copy"
 
@@ -71,7 +70,7 @@ static void links_do_not_work(void *context)
     fault_env_set_rule(copying->f.fault, &rule);
 }
 
-START_TEST(test_writes_continue_while_segments_are_copied)
+TEST(test_writes_continue_while_segments_are_copied)
 {
     struct copying copying = {0};
     struct copy_fixture *f = &copying.f;
@@ -99,7 +98,6 @@ START_TEST(test_writes_continue_while_segments_are_copied)
     model_deinit(&copying.then);
     copy_fixture_deinit(f);
 }
-END_TEST
 
 static void make_file(struct env *env, const char *path)
 {
@@ -110,7 +108,7 @@ static void make_file(struct env *env, const char *path)
 
 /* The next copy removes everything next to it that crashes left, whatever its name is, and nothing
  * else. */
-START_TEST(test_removes_interrupted_copies)
+TEST(test_removes_interrupted_copies)
 {
     struct copy_fixture f;
     struct staged_dir other = {0};
@@ -145,7 +143,6 @@ START_TEST(test_removes_interrupted_copies)
     ck_assert(!copy_exists(f.env, "/tuesday.partial"));
     copy_fixture_deinit(&f);
 }
-END_TEST
 
 /* varve_interrupt while a file is copied does not wait for the rest of the file. */
 static void interrupt_copy(void *context)
@@ -169,7 +166,7 @@ static void watch_copy(void *context)
     fault_env_set_rule(f->fault, &rule);
 }
 
-START_TEST(test_interrupt_within_a_file)
+TEST(test_interrupt_within_a_file)
 {
     static uint8_t value[5 << 20];
     struct copy_fixture f;
@@ -195,17 +192,4 @@ START_TEST(test_interrupt_within_a_file)
     ck_assert_uint_lt(stats.copied_bytes, 3 << 20);
     ck_assert(!copy_exists(f.env, COPY ".partial"));
     copy_fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("copying");
-    TCase *tests = tcase_create("copying");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, test_writes_continue_while_segments_are_copied);
-    tcase_add_test(tests, test_removes_interrupted_copies);
-    tcase_add_test(tests, test_interrupt_within_a_file);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -4,7 +4,6 @@
  * conditions become outdated. Another thread flushes, compacts and creates checkpoints. At the end
  * each counter must equal the number of acknowledged increments.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -15,8 +14,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define COUNTERS 6u
 #define ADDERS 6u /* two for each way of writing */
@@ -310,7 +309,7 @@ static void adders_run(struct adder adders[ADDERS], struct varve_db *db)
            conflicts, failures, stats.flushes, stats.compactions, stats.stalls);
 }
 
-START_TEST(counters_equal_acknowledged_increments)
+TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT(forms))
 {
     const struct form *form = &forms[_i];
     const struct fault_rule rule = {.operations = FAULT_READ,
@@ -339,16 +338,4 @@ START_TEST(counters_equal_acknowledged_increments)
         adder_deinit(&adders[a]);
     fault_env_free(fault);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-counters");
-    TCase *tests = tcase_create("counters");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, counters_equal_acknowledged_increments, 0,
-                        sizeof forms / sizeof forms[0]);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Tables that are partly or completely unreadable. Writes continue without limit, the rest of the
  * store is compacted, and each read returns the correct value or reports the damage.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -14,8 +13,8 @@
 #include "engine/core.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS 1500u
@@ -266,7 +265,7 @@ static bool live_with_damage(uint64_t seed, enum varve_compaction style)
 
 static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
 
-START_TEST(test_any_damage)
+TEST_LOOP(test_any_damage, 0, 2)
 {
     uint64_t seed = rig_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
     unsigned found = 0;
@@ -275,10 +274,9 @@ START_TEST(test_any_damage)
     printf("%u of %" PRIu64 " stores had damage that a compaction found\n", found, count);
     ck_assert_uint_gt(found, count / 4);
 }
-END_TEST
 
 /* One block is damaged: its keys cannot be read, all others can. */
-START_TEST(test_one_block)
+TEST_LOOP(test_one_block, 0, 2)
 {
     struct fixture f;
     char path[FILENAME_BYTES_MAX];
@@ -292,7 +290,6 @@ START_TEST(test_one_block)
     ck_assert_uint_lt(expect_reads(&f), 20);
     fixture_deinit(&f);
 }
-END_TEST
 
 static void remove_tables(struct fixture *f)
 {
@@ -306,7 +303,7 @@ static void remove_tables(struct fixture *f)
 
 /* Somebody removes tables of an open store. They are written again while they are open, at the
  * latest by the close. */
-START_TEST(test_removed_tables)
+TEST_LOOP(test_removed_tables, 0, 2)
 {
     struct fixture f;
     fixture_init(&f, 1, styles[_i]);
@@ -324,7 +321,6 @@ START_TEST(test_removed_tables)
     ck_assert_uint_eq(expect_reads(&f), 0);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Reads find damage that no compaction would read. The table is quarantined soon after. */
 static void find_by_reading(enum varve_compaction style, bool scans)
@@ -356,15 +352,14 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     fixture_deinit(&f);
 }
 
-START_TEST(test_found_by_reads)
+TEST_LOOP(test_found_by_reads, 0, 2)
 {
     find_by_reading(styles[_i], false);
     find_by_reading(styles[_i], true);
 }
-END_TEST
 
 /* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
-START_TEST(test_filter)
+TEST_LOOP(test_filter, 0, 2)
 {
     struct fixture f;
     char path[FILENAME_BYTES_MAX];
@@ -385,10 +380,9 @@ START_TEST(test_filter)
     ck_assert_uint_eq(expect_reads(&f), 0);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Reads of a table fail for a while, and then succeed again. */
-START_TEST(test_reads_that_fail_for_a_while)
+TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 {
     struct fixture f;
     char name[32];
@@ -429,11 +423,10 @@ START_TEST(test_reads_that_fail_for_a_while)
     ck_assert_uint_eq(expect_reads(&f), 0);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Each open of a table during compactions fails once, also of outputs. The inputs are kept, and the
  * next compaction finds no entry twice. */
-START_TEST(test_opens_that_fail)
+TEST_LOOP(test_opens_that_fail, 0, 2)
 {
     static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
     struct fixture f;
@@ -457,7 +450,6 @@ START_TEST(test_opens_that_fail)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Makes a store with one table, which contains "key" written by commit number `commits`. Returns
  * the path of the table. */
@@ -478,7 +470,7 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
 }
 
 /* A table with the right number and size that belongs to another store is never read. */
-START_TEST(test_table_of_another_store)
+TEST(test_table_of_another_store)
 {
     struct tmpdir dir;
     char ours[FILENAME_BYTES_MAX], theirs[FILENAME_BYTES_MAX];
@@ -499,7 +491,6 @@ START_TEST(test_table_of_another_store)
     (void)varve_close(db);
     tmpdir_remove(&dir);
 }
-END_TEST
 
 /* Threads write their own keys while tables are damaged. */
 #define WRITERS 3u
@@ -568,7 +559,7 @@ static void expect_writer(const struct writer *writer)
     }
 }
 
-START_TEST(test_damage_under_load)
+TEST_LOOP(test_damage_under_load, 0, 2)
 {
     struct tmpdir dir;
     struct varve_options options;
@@ -598,23 +589,4 @@ START_TEST(test_damage_under_load)
         expect_writer(&writers[i]);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("damage");
-    TCase *tests = tcase_create("damage");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, test_any_damage, 0, 2);
-    tcase_add_loop_test(tests, test_one_block, 0, 2);
-    tcase_add_loop_test(tests, test_removed_tables, 0, 2);
-    tcase_add_loop_test(tests, test_found_by_reads, 0, 2);
-    tcase_add_loop_test(tests, test_filter, 0, 2);
-    tcase_add_loop_test(tests, test_reads_that_fail_for_a_while, 0, 2);
-    tcase_add_loop_test(tests, test_opens_that_fail, 0, 2);
-    tcase_add_test(tests, test_table_of_another_store);
-    tcase_add_loop_test(tests, test_damage_under_load, 0, 2);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -4,7 +4,6 @@
  * and reopenings after a close or a crash, each time with other options. Revisions are compared
  * too. A failure prints the seed; set VARVE_SEED to repeat the run.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,8 +11,8 @@
 #include "budget.h"
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS_FEW 700u
@@ -535,40 +534,25 @@ static uint64_t seed_first(void)
     return rig_number("VARVE_SEED", 20240701);
 }
 
-START_TEST(random_walks_without_threads)
+TEST(random_walks_without_threads)
 {
     uint64_t walks = budget_choose(1, 2, 60), operations = budget_choose(10000, 20000, 30000);
     for (uint64_t i = 0; i < walks; i++)
         walk_in_memory(seed_first() + i, true, operations);
 }
-END_TEST
 
-START_TEST(random_walks_with_threads)
+TEST(random_walks_with_threads)
 {
     uint64_t walks = budget_choose(1, 2, 30);
     for (uint64_t i = 0; i < walks; i++)
         walk_in_memory(seed_first() + 1000 + i, false, budget_choose(10000, 10000, 15000));
 }
-END_TEST
 
-START_TEST(random_walk_on_a_real_file_system)
+TEST(random_walk_on_a_real_file_system)
 {
     struct tmpdir dir = {0};
     tmpdir_make(&dir);
     walk_run(seed_first() + 2000, env_posix(), tmpdir_path(&dir, "store"), false,
              budget_choose(2000, 4000, 50000));
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-db");
-    TCase *walks = tcase_create("walks");
-    tcase_set_timeout(walks, 0);
-    tcase_add_test(walks, random_walks_without_threads);
-    tcase_add_test(walks, random_walks_with_threads);
-    tcase_add_test(walks, random_walk_on_a_real_file_system);
-    suite_add_tcase(suite, walks);
-    return run_suite(suite);
 }

@@ -1,6 +1,5 @@
 /* Iterators of a store, compared with a simple model: random entries, snapshots, bounds and moves;
  * failures; and that skipping many hidden entries needs only a few seeks. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -10,6 +9,7 @@
 #include "engine/memtable.h"
 #include "engine/merge_iterator.h"
 #include "prng.h"
+#include "suite.h"
 #include "unsteady_iterator.h"
 
 #define CHILDREN_MAX 4u
@@ -382,7 +382,7 @@ static void move_randomly(struct fixture *f, int moves)
     }
 }
 
-START_TEST(random_moves)
+TEST(random_moves)
 {
     const uint64_t stride = budget_choose(20, 6, 1);
     for (uint64_t seed = 1 + budget_offset(stride); seed <= 2000; seed += stride) {
@@ -392,10 +392,9 @@ START_TEST(random_moves)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* Moves that pause have the same result in the end, also if other threads free the entries. */
-START_TEST(random_moves_with_pauses)
+TEST(random_moves_with_pauses)
 {
     uint64_t pauses = 0, renewed = 0;
     for (uint64_t seed = 1; seed <= 600; seed++) {
@@ -413,10 +412,9 @@ START_TEST(random_moves_with_pauses)
     ck_assert_uint_gt(pauses, 1500);
     ck_assert_uint_gt(renewed, 5000);
 }
-END_TEST
 
 /* The result stays the same if entries are written between any two steps of a move. */
-START_TEST(random_moves_while_written_to)
+TEST(random_moves_while_written_to)
 {
     struct memtable_pool *pool = NULL;
     struct memory_budget memory;
@@ -438,10 +436,9 @@ START_TEST(random_moves_while_written_to)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* The move that fails and all later ones return the failure, until a seek. */
-START_TEST(failure_persists_until_a_seek)
+TEST(failure_persists_until_a_seek)
 {
     size_t failures = 0;
     const uint64_t stride = budget_choose(5, 1, 1);
@@ -470,9 +467,8 @@ START_TEST(failure_persists_until_a_seek)
     }
     ck_assert_uint_gt(failures, 500 / stride);
 }
-END_TEST
 
-START_TEST(initially_invalid)
+TEST(initially_invalid)
 {
     struct fixture f;
     set_up(&f, 1);
@@ -487,10 +483,9 @@ START_TEST(initially_invalid)
     ck_assert_int_eq(varve_iterator_prev(f.it), VARVE_INVALID);
     tear_down(&f);
 }
-END_TEST
 
 /* A value too short for its expiry is damage, not an absent key. */
-START_TEST(short_expiring_value)
+TEST(short_expiring_value)
 {
     struct fixture f;
     set_up(&f, 1);
@@ -503,7 +498,6 @@ START_TEST(short_expiring_value)
     ck_assert_int_eq(varve_iterator_seek_last(f.it), VARVE_CORRUPT);
     tear_down(&f);
 }
-END_TEST
 
 enum { VERSIONS = 20000 };
 
@@ -520,7 +514,7 @@ static void set_up_versions(struct fixture *f, uint64_t sequence)
     f->moves = 0;
 }
 
-START_TEST(many_versions_are_skipped_by_seeks)
+TEST(many_versions_are_skipped_by_seeks)
 {
     static const uint64_t sequences[] = {2, 3, 100, VERSIONS / 2, VERSIONS, VERSIONS + 2};
     const uint64_t moves_max = 1000; /* moves of the children; far below VERSIONS */
@@ -541,11 +535,10 @@ START_TEST(many_versions_are_skipped_by_seeks)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* Each deleted key is skipped once. A bound also ends a scan among keys that are newer than the
  * snapshot. */
-START_TEST(hidden_keys_are_skipped_once)
+TEST(hidden_keys_are_skipped_once)
 {
     enum { KEYS = 3000 };
     for (int newer = 0; newer < 2; newer++) {
@@ -570,12 +563,11 @@ START_TEST(hidden_keys_are_skipped_once)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* There are many hidden keys between two visible ones: deleted ones, or newer than the snapshot.
  * Each step of a paused move skips a limited number of them, in both directions, and a seek cancels
  * a paused move. */
-START_TEST(hidden_keys_are_skipped_in_steps)
+TEST(hidden_keys_are_skipped_in_steps)
 {
     enum { KEYS = 2000, HIDDEN_MAX = 50, MOVES_MAX = 4 * HIDDEN_MAX };
     struct fixture f;
@@ -616,27 +608,4 @@ START_TEST(hidden_keys_are_skipped_in_steps)
     assert_position(&f, varve_iterator_seek(f.it, varve_slice_str("a")), 0, true);
     ck_assert_int_eq(varve_iterator_resume(f.it), VARVE_INVALID);
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("db_iterator");
-    TCase *tests = tcase_create("db_iterator");
-    tcase_set_timeout(tests, 120);
-    tcase_add_test(tests, random_moves);
-    tcase_add_test(tests, random_moves_with_pauses);
-    tcase_add_test(tests, random_moves_while_written_to);
-    tcase_add_test(tests, failure_persists_until_a_seek);
-    tcase_add_test(tests, initially_invalid);
-    tcase_add_test(tests, short_expiring_value);
-    tcase_add_test(tests, many_versions_are_skipped_by_seeks);
-    tcase_add_test(tests, hidden_keys_are_skipped_once);
-    tcase_add_test(tests, hidden_keys_are_skipped_in_steps);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

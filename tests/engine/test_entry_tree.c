@@ -1,6 +1,5 @@
 /* The entry tree compared with a sorted array: order, seeks and steps back, also for keys that
  * differ only after their prefix or in zero bytes. The reserved memory must suffice. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -9,6 +8,7 @@
 #include "engine/entry_tree.h"
 #include "engine/key_prefix.h"
 #include "prng.h"
+#include "suite.h"
 
 #define CHUNK_BYTES 4096u
 
@@ -114,7 +114,7 @@ static void assert_equals_model(struct fixture *f)
     }
 }
 
-START_TEST(empty)
+TEST_LOOP(empty, 0, EXPECTATIONS)
 {
     struct fixture f;
     set_up(&f, _i);
@@ -125,10 +125,9 @@ START_TEST(empty)
     assert_same(entry_tree_expected(&f.tree), expectations[_i]);
     tear_down(&f);
 }
-END_TEST
 
 /* Short prefixes are padded with zeros, but keys may contain zeros as well. */
-START_TEST(short_keys_and_zero_bytes)
+TEST_LOOP(short_keys_and_zero_bytes, 0, EXPECTATIONS)
 {
     static const char zeros[12] = "a";
     struct fixture f;
@@ -151,9 +150,8 @@ START_TEST(short_keys_and_zero_bytes)
     assert_equals_model(&f);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(versions_newest_first)
+TEST_LOOP(versions_newest_first, 0, EXPECTATIONS)
 {
     struct fixture f;
     set_up(&f, _i);
@@ -165,10 +163,9 @@ START_TEST(versions_newest_first)
     assert_equals_model(&f);
     tear_down(&f);
 }
-END_TEST
 
 /* Ascending keys, which use the remembered leaf, with some jumps. */
-START_TEST(ascending_with_jumps)
+TEST_LOOP(ascending_with_jumps, 0, EXPECTATIONS)
 {
     struct fixture f;
     set_up(&f, _i);
@@ -185,9 +182,8 @@ START_TEST(ascending_with_jumps)
     assert_equals_model(&f);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(random_keys)
+TEST_LOOP(random_keys, 0, EXPECTATIONS)
 {
     for (uint64_t seed = 1; seed <= 20; seed++) {
         struct fixture f;
@@ -205,10 +201,9 @@ START_TEST(random_keys)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* Memory reserved for many entries suffices for all of them, in any order. */
-START_TEST(reserved_memory_suffices)
+TEST_LOOP(reserved_memory_suffices, 0, EXPECTATIONS)
 {
     static uint8_t value[1000];
     struct prng prng = prng_make(3);
@@ -233,12 +228,11 @@ START_TEST(reserved_memory_suffices)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* If no memory is available for nodes, the tree omits entries. They stay in the list, so searches
  * still find all of them, also once memory is available again. Tested with random keys, and with
  * ascending ones from the first leaf on. */
-START_TEST(nodes_without_memory)
+TEST_LOOP(nodes_without_memory, 0, EXPECTATIONS)
 {
     enum { ENTRIES = 3000 };
     const bool is_ordered = _i % 2 != 0;
@@ -268,11 +262,10 @@ START_TEST(nodes_without_memory)
     assert_equals_model(&f);
     tear_down(&f);
 }
-END_TEST
 
 /* The tree learns a longer common prefix only from keys with equal numbers. A key's number is the
  * eight bytes after the assumed prefix. */
-START_TEST(common_prefix_is_learned)
+TEST_LOOP(common_prefix_is_learned, 0, EXPECTATIONS)
 {
     struct fixture f;
     set_up(&f, _i);
@@ -289,7 +282,6 @@ START_TEST(common_prefix_is_learned)
     assert_equals_model(&f);
     tear_down(&f);
 }
-END_TEST
 
 static uint64_t random_number(uint64_t i)
 {
@@ -316,7 +308,7 @@ static const struct order {
 };
 
 /* Nodes are full enough to keep searches short and the tree small. */
-START_TEST(nodes_are_well_filled)
+TEST_LOOP(nodes_are_well_filled, 0, COUNT(orders))
 {
     enum { ENTRIES = 50000, LIST_BYTES = 32 }; /* per entry: link, sizes, key, tag */
     struct fixture f;
@@ -333,27 +325,4 @@ START_TEST(nodes_are_well_filled)
     ck_assert_uint_le(f.arena.used_bytes - used,
                       (size_t)ENTRIES * (LIST_BYTES + orders[_i].bytes_an_entry));
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("entry_tree");
-    TCase *tests = tcase_create("entry_tree");
-    tcase_set_timeout(tests, 60);
-    tcase_add_loop_test(tests, empty, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, short_keys_and_zero_bytes, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, versions_newest_first, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, ascending_with_jumps, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, random_keys, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, reserved_memory_suffices, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, nodes_without_memory, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, common_prefix_is_learned, 0, EXPECTATIONS);
-    tcase_add_loop_test(tests, nodes_are_well_filled, 0, (int)(sizeof orders / sizeof *orders));
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

@@ -3,11 +3,11 @@
  * recorded and undone. Then a search runs, and before each of its loads some of the stores are
  * redone. The search must find everything that was in the tree before the insert, and nothing else
  * except the inserted entries. */
-#include <check.h>
 #include <stdlib.h>
 
 #include "base/hash.h"
 #include "prng.h"
+#include "suite.h"
 
 #include <stdatomic.h>
 
@@ -239,7 +239,7 @@ static uint64_t number_to_seek(struct fixture *f)
     return at < f->count ? f->keys[at] + prng_below(&f->prng, 2) : inserted;
 }
 
-START_TEST(searches_during_inserts)
+TEST_LOOP(searches_during_inserts, 0, 8)
 {
     struct fixture *f = calloc(1, sizeof *f);
     ck_assert_ptr_nonnull(f);
@@ -268,19 +268,4 @@ START_TEST(searches_during_inserts)
     ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns);
     arena_deinit(&f->arena, NULL, 0);
     free(f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("entry_tree_steps");
-    TCase *tests = tcase_create("entry_tree_steps");
-    tcase_set_timeout(tests, 60);
-    tcase_add_loop_test(tests, searches_during_inserts, 0, 8);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

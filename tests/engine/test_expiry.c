@@ -3,7 +3,6 @@
  * from disk by the next compaction, and never visible again. The clock only changes when a test
  * sets it. Seconds count from the start of the test.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,8 +10,8 @@
 
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #include "engine/core.h"
 
@@ -199,7 +198,7 @@ static void expect_counts(struct world *world, uint64_t tables, uint64_t entries
     ck_assert_uint_eq(counts.expiring, expiring);
 }
 
-START_TEST(batches_with_expiries)
+TEST(batches_with_expiries)
 {
     struct world world;
     struct varve_batch *batch = NULL;
@@ -252,7 +251,6 @@ START_TEST(batches_with_expiries)
     varve_batch_free(batch);
     world_deinit(&world);
 }
-END_TEST
 
 /* What happens between a write and a read. */
 enum move { STAY, FLUSH, COMPACT, REOPEN, DIE, CUT, MOVES };
@@ -281,7 +279,7 @@ static void move(struct world *world, enum move how)
 }
 
 /* The smallest and the greatest second work like any other. */
-START_TEST(absent_from_the_expiry_second_on)
+TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
 {
     struct world world;
     world_init(&world);
@@ -301,9 +299,8 @@ START_TEST(absent_from_the_expiry_second_on)
     expect(&world, NULL, "z", "always", 0);
     world_deinit(&world);
 }
-END_TEST
 
-START_TEST(visible_in_older_snapshots)
+TEST(visible_in_older_snapshots)
 {
     struct world world;
     const struct varve_snapshot *early = NULL, *late = NULL;
@@ -335,10 +332,9 @@ START_TEST(visible_in_older_snapshots)
     varve_snapshot_release(world.db, late);
     world_deinit(&world);
 }
-END_TEST
 
 /* The first compaction drops the value. The key is dropped once no older run can contain it. */
-START_TEST(expired_keys_are_dropped_like_tombstones)
+TEST(expired_keys_are_dropped_like_tombstones)
 {
     struct world world;
     world_init(&world);
@@ -369,10 +365,9 @@ START_TEST(expired_keys_are_dropped_like_tombstones)
     expect(&world, NULL, "l", "newer", 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A flush turns expired entries into tombstones and never drops them. */
-START_TEST(flush_keeps_a_tombstone)
+TEST(flush_keeps_a_tombstone)
 {
     struct world world;
     world_init(&world);
@@ -387,7 +382,6 @@ START_TEST(flush_keeps_a_tombstone)
     expect_counts(&world, 0, 0, 0, 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* Writes 100 keys to the last level. Key number i expires at second i + 1. */
 static void garbage_fill(struct world *world)
@@ -409,7 +403,7 @@ static uint64_t garbage_compactions(struct world *world)
     return count;
 }
 
-START_TEST(mostly_expired_tables_are_compacted)
+TEST(mostly_expired_tables_are_compacted)
 {
     struct world world;
     const struct varve_snapshot *snapshot = NULL;
@@ -445,9 +439,8 @@ START_TEST(mostly_expired_tables_are_compacted)
     expect_counts(&world, 0, 0, 0, 0);
     world_deinit(&world);
 }
-END_TEST
 
-START_TEST(idle_store_compacts_expired_entries)
+TEST(idle_store_compacts_expired_entries)
 {
     struct world world;
     world_init(&world);
@@ -465,9 +458,8 @@ START_TEST(idle_store_compacts_expired_entries)
     expect_counts(&world, 0, 0, 0, 0);
     world_deinit(&world);
 }
-END_TEST
 
-START_TEST(clock_set_back)
+TEST_LOOP(clock_set_back, 0, 2 * MOVES)
 {
     struct world world;
     const struct varve_snapshot *snapshot = NULL;
@@ -497,11 +489,10 @@ START_TEST(clock_set_back)
     expect(&world, NULL, "l", "value", 20);
     world_deinit(&world);
 }
-END_TEST
 
 /* Each compaction that evaluates expiry records its time in the manifest, even if nothing is
  * written afterwards. */
-START_TEST(clock_set_back_after_a_compaction)
+TEST(clock_set_back_after_a_compaction)
 {
     struct world world;
     world_init(&world);
@@ -518,10 +509,9 @@ START_TEST(clock_set_back_after_a_compaction)
     expect(&world, NULL, "l", "value", 10);
     world_deinit(&world);
 }
-END_TEST
 
 /* Two writes of a key, with every combination of events between and after them. */
-START_TEST(overwrites_with_and_without_expiry)
+TEST(overwrites_with_and_without_expiry)
 {
     for (unsigned i = 0; i < MOVES * MOVES; i++) {
         struct world world;
@@ -550,9 +540,8 @@ START_TEST(overwrites_with_and_without_expiry)
         world_deinit(&world);
     }
 }
-END_TEST
 
-START_TEST(statistics_of_expiring_entries)
+TEST(statistics_of_expiring_entries)
 {
     struct world world;
     world_init(&world);
@@ -580,10 +569,9 @@ START_TEST(statistics_of_expiring_entries)
     ck_assert_uint_eq(counts_read(&world).expiry_max_s, 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* Many keys, each with its own expiry second, while time passes. */
-START_TEST(many_keys)
+TEST(many_keys)
 {
     uint64_t keys = rig_budget_is_long() ? 1000000 : 20000, alive = 0;
     struct world world;
@@ -625,26 +613,4 @@ START_TEST(many_keys)
     ck_assert_uint_eq(stats.table_bytes, 0);
     varve_batch_free(batch);
     world_deinit(&world);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("expiry");
-    TCase *tests = tcase_create("expiry");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, batches_with_expiries);
-    tcase_add_loop_test(tests, absent_from_the_expiry_second_on, 0, MOVES);
-    tcase_add_test(tests, visible_in_older_snapshots);
-    tcase_add_test(tests, expired_keys_are_dropped_like_tombstones);
-    tcase_add_test(tests, flush_keeps_a_tombstone);
-    tcase_add_test(tests, mostly_expired_tables_are_compacted);
-    tcase_add_test(tests, idle_store_compacts_expired_entries);
-    tcase_add_loop_test(tests, clock_set_back, 0, 2 * MOVES);
-    tcase_add_test(tests, clock_set_back_after_a_compaction);
-    tcase_add_test(tests, overwrites_with_and_without_expiry);
-    tcase_add_test(tests, statistics_of_expiring_entries);
-    tcase_add_test(tests, many_keys);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -9,7 +9,6 @@
  * - A refused write is never visible. Only a write with an unknown outcome may be visible or not.
  * - Reads are never wrong, and continue when writes fail.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,8 +18,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define OPERATIONS 400u
 #define KEYS 60u
@@ -472,14 +471,13 @@ static void runs_of_way(enum varve_status status, bool short_write)
            short_write ? ", half written" : "", runs);
 }
 
-START_TEST(every_file_system_call_fails_once)
+TEST_LOOP(every_file_system_call_fails_once, 0, COUNT(ways))
 {
     runs_of_way(ways[_i].status, ways[_i].short_write);
 }
-END_TEST
 
 /* Few calls preallocate the log, so the runs above rarely choose one of them. */
-START_TEST(failed_preallocation_refuses_the_write)
+TEST(failed_preallocation_refuses_the_write)
 {
     static const uint8_t value[40000];
     const struct fault_rule rule = {.operations = FAULT_WRITE, .at = 1, .status = VARVE_IO};
@@ -495,16 +493,4 @@ START_TEST(failed_preallocation_refuses_the_write)
     db_abandon(db);
     fault_env_free(fault);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-faults");
-    TCase *calls = tcase_create("calls");
-    tcase_set_timeout(calls, 0);
-    tcase_add_loop_test(calls, every_file_system_call_fails_once, 0, sizeof ways / sizeof ways[0]);
-    tcase_add_test(calls, failed_preallocation_refuses_the_write);
-    suite_add_tcase(suite, calls);
-    return run_suite(suite);
 }

@@ -2,15 +2,14 @@
  * Compression and filter size of tables by level. Tables that were only moved to the last level are
  * rewritten in its format when the store is idle.
  */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "crash_env.h"
 #include "format/sstable.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KEYS 400u
 #define LAST (VARVE_LEVELS_MAX - 1)
@@ -113,7 +112,7 @@ static uint64_t compactions_of(struct fixture *f)
     return stats.compactions;
 }
 
-START_TEST(compression_and_filters_by_level)
+TEST_LOOP(compression_and_filters_by_level, 0, 2)
 {
     struct fixture f;
     fixture_init(&f);
@@ -130,9 +129,8 @@ START_TEST(compression_and_filters_by_level)
     expect_form(&f, LAST, _i == 0 ? COMPRESSION_LZ4 : COMPRESSION_ZSTD, 10);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(moved_tables_are_rewritten_when_idle)
+TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
 {
     struct fixture f;
     fixture_init(&f);
@@ -163,9 +161,8 @@ START_TEST(moved_tables_are_rewritten_when_idle)
     rig_expect(f.db, "a", NULL);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(moved_tables_of_the_same_form_stay)
+TEST(moved_tables_of_the_same_form_stay)
 {
     struct fixture f;
     fixture_init(&f);
@@ -181,17 +178,4 @@ START_TEST(moved_tables_of_the_same_form_stay)
     expect_form(&f, LAST, COMPRESSION_NONE, 14); /* more filter bits than needed do no harm */
     ck_assert_uint_eq(compactions_of(&f), 0);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-forms");
-    TCase *tests = tcase_create("forms");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, compression_and_filters_by_level, 0, 2);
-    tcase_add_loop_test(tests, moved_tables_are_rewritten_when_idle, 0, 2);
-    tcase_add_test(tests, moved_tables_of_the_same_form_stay);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

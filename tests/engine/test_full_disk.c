@@ -2,7 +2,6 @@
  * A full disk: the store opens, serves reads, reports why it refuses writes, and accepts them again
  * by itself. It runs on the crash environment, which can also simulate power cuts.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,7 +11,7 @@
 #include "fault_env.h"
 #include "full_disk_rig.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static enum varve_state state_of(struct fixture *f)
 {
@@ -48,7 +47,7 @@ static void remove_free_space(struct fixture *f, uint64_t capacity)
 #define FREE_BYTES ((uint64_t)40 << 10) /* less than the reserve needs */
 #define DELETES 100u
 
-START_TEST(open_on_a_full_disk)
+TEST_LOOP(open_on_a_full_disk, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -79,10 +78,9 @@ START_TEST(open_on_a_full_disk)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* The disk becomes full after a clean close. */
-START_TEST(open_on_a_full_disk_after_a_clean_close)
+TEST_LOOP(open_on_a_full_disk_after_a_clean_close, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -106,11 +104,10 @@ START_TEST(open_on_a_full_disk_after_a_clean_close)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* The log ends with an incomplete frame. The torn tail is removed, but not before there is space to
  * save it. */
-START_TEST(torn_tail_is_saved_once_there_is_space)
+TEST(torn_tail_is_saved_once_there_is_space)
 {
     struct fixture f;
     fixture_init(&f);
@@ -143,10 +140,9 @@ START_TEST(torn_tail_is_saved_once_there_is_space)
     rig_expect(f.db, "c", "3");
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The active segment was in use while the previous one was not sealed yet. */
-START_TEST(two_unsealed_segments)
+TEST_LOOP(two_unsealed_segments, 0, 2)
 {
     struct fixture f;
     uint64_t full = 0;
@@ -185,10 +181,9 @@ START_TEST(two_unsealed_segments)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Power cuts at each operation of an open without space, and of the recovery once there is some. */
-START_TEST(power_cuts_on_a_full_disk)
+TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -247,10 +242,9 @@ START_TEST(power_cuts_on_a_full_disk)
     crash_env_free(base);
     model_deinit(&model);
 }
-END_TEST
 
 /* Deletes succeed while puts are refused, and puts can use the space that the deletes free. */
-START_TEST(deletes_succeed_on_a_full_disk)
+TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -293,11 +287,10 @@ START_TEST(deletes_succeed_on_a_full_disk)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* A process was killed while the reserve was released, and others have used that space. The few
  * free bytes must not be spent on a flush for each delete. */
-START_TEST(deletes_succeed_without_a_reserve)
+TEST_LOOP(deletes_succeed_without_a_reserve, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -317,10 +310,9 @@ START_TEST(deletes_succeed_without_a_reserve)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* Tables are rewritten without entries whose deletes are only in the log. Then the power fails. */
-START_TEST(power_cuts_while_deletes_free_space)
+TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model all = {0};
@@ -373,7 +365,6 @@ START_TEST(power_cuts_while_deletes_free_space)
     crash_env_free(base);
     model_deinit(&all);
 }
-END_TEST
 
 /* States in which the last record of the manifest is written but not synced. */
 struct moments {
@@ -390,7 +381,7 @@ static void moment_keep(void *context)
 
 /* The process dies in such a state, the next open has no space, and then the power fails. The
  * manifest can lose its last record, but the files that it names must exist. */
-START_TEST(orphans_are_removed_after_the_manifest_is_durable)
+TEST_LOOP(orphans_are_removed_after_the_manifest_is_durable, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -434,10 +425,9 @@ START_TEST(orphans_are_removed_after_the_manifest_is_durable)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* Puts and deletes of several callers form one commit group, and each gets its own result. */
-START_TEST(puts_of_a_group_are_refused_individually)
+TEST(puts_of_a_group_are_refused_individually)
 {
     struct fixture f;
     struct model model = {0};
@@ -473,10 +463,9 @@ START_TEST(puts_of_a_group_are_refused_individually)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* One key is overwritten many times. Almost no data is live, so the disk never becomes full. */
-START_TEST(overwrites_need_no_space)
+TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct varve_stats stats = {0};
@@ -505,11 +494,10 @@ START_TEST(overwrites_need_no_space)
     rig_expect(f.db, "one", value);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The disk has no space for the queued writes in addition to a full memtable's log. So the memtable
  * is flushed first. */
-START_TEST(log_leaves_space_for_the_flush)
+TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -528,10 +516,9 @@ START_TEST(log_leaves_space_for_the_flush)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* With enough space segments are kept for reuse, and counted. */
-START_TEST(spare_segments_are_kept_with_enough_space)
+TEST(spare_segments_are_kept_with_enough_space)
 {
     struct fixture f;
     struct varve_stats stats = {0};
@@ -547,27 +534,4 @@ START_TEST(spare_segments_are_kept_with_enough_space)
     ck_assert_uint_gt(stats.wal_segments_recycled, 0);
     ck_assert_uint_ge(stats.wal_spare_bytes, f.options.memtable_bytes);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("full-disk");
-    TCase *tests = tcase_create("full-disk");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, open_on_a_full_disk, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, open_on_a_full_disk_after_a_clean_close, 0, POLICY_COUNT);
-    tcase_add_test(tests, torn_tail_is_saved_once_there_is_space);
-    tcase_add_loop_test(tests, two_unsealed_segments, 0, 2);
-    tcase_add_loop_test(tests, power_cuts_on_a_full_disk, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, deletes_succeed_on_a_full_disk, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, deletes_succeed_without_a_reserve, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, power_cuts_while_deletes_free_space, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, orphans_are_removed_after_the_manifest_is_durable, 0, POLICY_COUNT);
-    tcase_add_test(tests, puts_of_a_group_are_refused_individually);
-    tcase_add_loop_test(tests, overwrites_need_no_space, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, log_leaves_space_for_the_flush, 0, POLICY_COUNT);
-    tcase_add_test(tests, spare_segments_are_kept_with_enough_space);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Threads put and delete their own keys while the disk repeatedly becomes full and gets space
  * again. Each result must be correct, and no thread may wait forever.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -11,8 +10,8 @@
 #include "budget.h"
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define VALUE_BYTES 1000u
 #define DISK_BYTES ((uint64_t)384 << 10)
@@ -99,7 +98,7 @@ static void count_wait(atomic_uint *count, unsigned more)
         sleep_us(1000);
 }
 
-START_TEST(concurrent_callers_on_a_full_disk)
+TEST_LOOP(concurrent_callers_on_a_full_disk, 0, 2)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -140,15 +139,4 @@ START_TEST(concurrent_callers_on_a_full_disk)
         caller_check(db, &callers[i]);
     db_abandon(db);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("full-disk-callers");
-    TCase *tests = tcase_create("callers");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, concurrent_callers_on_a_full_disk, 0, 2);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

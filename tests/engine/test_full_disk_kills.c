@@ -2,7 +2,6 @@
  * A small disk with little live data, and a process that is killed repeatedly, at any write. After
  * each restart a delete must succeed. Memtables can be larger than the free space.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,7 +9,7 @@
 #include "budget.h"
 #include "must.h"
 #include "recovery_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define DISK_BYTES ((uint64_t)768 << 10)
 #define KEYS 150u
@@ -81,7 +80,7 @@ static void live(struct fixture *f, struct prng *prng)
     die(f);
 }
 
-START_TEST(deletes_always_succeed)
+TEST_LOOP(deletes_always_succeed, 0, 2)
 {
     static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED,
                                                    VARVE_COMPACTION_LEVELED};
@@ -107,15 +106,4 @@ START_TEST(deletes_always_succeed)
         }
         fixture_deinit(&f);
     }
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("full_disk_kills");
-    TCase *tests = tcase_create("full_disk_kills");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, deletes_always_succeed, 0, 2);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

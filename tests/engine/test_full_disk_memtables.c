@@ -2,7 +2,6 @@
  * A disk that is full of memtables whose keys are deleted then. Flushes skip these keys, and the
  * store accepts writes again by itself.
  */
-#include <check.h>
 #include <stdlib.h>
 
 #include "engine/core.h"
@@ -11,7 +10,7 @@
 #include "full_disk_rig.h"
 #include "must.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define LARGE_DISK_BYTES ((uint64_t)2 << 20)
 
@@ -26,7 +25,7 @@ static unsigned memtables_fill(struct fixture *f, struct model *model, enum varv
 }
 
 /* The flush of memtables whose keys were deleted later writes nothing. */
-START_TEST(flush_of_deleted_keys_needs_no_space)
+TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
@@ -49,11 +48,10 @@ START_TEST(flush_of_deleted_keys_needs_no_space)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* A flush omits entries that a later batch deletes. If this unsynced batch is lost in a power cut,
  * the omitted entries must not be missing. */
-START_TEST(entries_omitted_by_a_flush_are_durably_deleted)
+TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0}, found = {0};
@@ -83,7 +81,6 @@ START_TEST(entries_omitted_by_a_flush_are_durably_deleted)
     fixture_deinit(&f);
     model_deinit(&model);
 }
-END_TEST
 
 /* Puts values of `bytes` until the disk is full, and deletes all of them. The log fills the disk
  * before there is any table. */
@@ -118,12 +115,11 @@ static void delete_large_values(enum varve_compaction policy, size_t bytes)
     free(value);
 }
 
-START_TEST(large_values_can_be_deleted)
+TEST_LOOP(large_values_can_be_deleted, 0, POLICY_COUNT)
 {
     for (size_t bytes = LARGE_DISK_BYTES / 16; bytes < LARGE_DISK_BYTES / 4; bytes += 14321)
         delete_large_values(policies[_i], bytes);
 }
-END_TEST
 
 static void reserve_release(void *context)
 {
@@ -132,7 +128,7 @@ static void reserve_release(void *context)
 
 /* A refused put uses no space, and neither does one that was admitted before a flush released the
  * reserve. */
-START_TEST(puts_do_not_use_the_reserve)
+TEST(puts_do_not_use_the_reserve)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
@@ -170,18 +166,4 @@ START_TEST(puts_do_not_use_the_reserve)
     db_abandon(db);
     fault_env_free(fault);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("full-disk-memtables");
-    TCase *tests = tcase_create("full-disk-memtables");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT);
-    tcase_add_loop_test(tests, large_values_can_be_deleted, 0, POLICY_COUNT);
-    tcase_add_test(tests, puts_do_not_use_the_reserve);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -3,7 +3,6 @@
  * linker replaces C library functions with those below, and each test names what is missing. The
  * store must work anyway, or the error must name the reason.
  */
-#include <check.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdarg.h>
@@ -16,8 +15,8 @@
 #include <unistd.h>
 
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS 500
@@ -150,7 +149,7 @@ static void store_works(const char *path, const char *copy)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
 }
 
-START_TEST(store_works_without_a_system_call)
+TEST_LOOP(store_works_without_a_system_call, GAP_NONE, GAP_COUNT)
 {
     struct tmpdir dir;
     tmpdir_make(&dir);
@@ -159,10 +158,9 @@ START_TEST(store_works_without_a_system_call)
     gap = GAP_NONE;
     tmpdir_remove(&dir);
 }
-END_TEST
 
 /* For every form of the path the parent directory of the new store is synced. */
-START_TEST(parent_of_a_new_store_is_synced)
+TEST(parent_of_a_new_store_is_synced)
 {
     static const struct {
         const char *before, *path, *parent;
@@ -189,16 +187,4 @@ START_TEST(parent_of_a_new_store_is_synced)
     }
     must(chdir("/") == 0);
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("gaps");
-    TCase *tests = tcase_create("gaps");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, store_works_without_a_system_call, GAP_NONE, GAP_COUNT);
-    tcase_add_test(tests, parent_of_a_new_store_is_synced);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

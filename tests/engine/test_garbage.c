@@ -3,14 +3,13 @@
  * freed while the store is idle or has few writes, without rewriting the same tables again and
  * again. Each test runs with both compaction styles. Time only passes in second_pass().
  */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KEYS 3000u
 #define VALUE_BYTES 200u
@@ -126,7 +125,7 @@ static void expect_live(struct world *world, unsigned keys)
 }
 
 /* The deletes are flushed to tables, or stay in the memtable. */
-START_TEST(deleted_keys_are_compacted)
+TEST_LOOP(deleted_keys_are_compacted, 0, 4)
 {
     struct world world;
     world_init(&world, _i % 2);
@@ -139,9 +138,8 @@ START_TEST(deleted_keys_are_compacted)
     ck_assert_uint_eq(stats_of(&world).table_bytes, 0);
     world_deinit(&world);
 }
-END_TEST
 
-START_TEST(compaction_beside_few_writes)
+TEST_LOOP(compaction_beside_few_writes, 0, 2)
 {
     struct world world;
     world_init(&world, _i);
@@ -155,7 +153,6 @@ START_TEST(compaction_beside_few_writes)
     expect_live(&world, KEYS / 100);
     world_deinit(&world);
 }
-END_TEST
 
 static bool is_skipped_quickly(struct world *world)
 {
@@ -170,7 +167,7 @@ static bool is_skipped_quickly(struct world *world)
 
 /* While the store is busy, a scan that skips many deleted keys triggers their compaction, if they
  * are in tables or in the memtable (`_i` / 2). Without a scan they stay. */
-START_TEST(deleted_keys_skipped_by_scans_are_compacted)
+TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
 {
     struct world world;
     struct varve_iterator *it = NULL;
@@ -205,10 +202,9 @@ START_TEST(deleted_keys_skipped_by_scans_are_compacted)
     ck_assert(!housekeeping_run(&world.db->housekeeping));
     world_deinit(&world);
 }
-END_TEST
 
 /* Values are overwritten with empty ones, so a few bytes hide many. */
-START_TEST(small_values_overwrite_large_ones)
+TEST_LOOP(small_values_overwrite_large_ones, 0, 2)
 {
     struct world world;
     world_init(&world, _i);
@@ -221,10 +217,9 @@ START_TEST(small_values_overwrite_large_ones)
     ck_assert_uint_lt(stats_of(&world).table_bytes, KEYS * 40);
     world_deinit(&world);
 }
-END_TEST
 
 /* `_i` / 2: 0 in an idle store, 1 beside a few writes, 2 by a manual compaction. */
-START_TEST(entries_of_released_snapshots_are_compacted)
+TEST_LOOP(entries_of_released_snapshots_are_compacted, 0, 6)
 {
     struct world world;
     const struct varve_snapshot *snapshots[3];
@@ -257,10 +252,9 @@ START_TEST(entries_of_released_snapshots_are_compacted)
     expect_live(&world, KEYS);
     world_deinit(&world);
 }
-END_TEST
 
 /* Three of four keys live for a minute, the others forever, in the same tables. */
-START_TEST(expired_keys_are_compacted)
+TEST_LOOP(expired_keys_are_compacted, 0, 4)
 {
     struct world world;
     world_init(&world, _i % 2);
@@ -273,7 +267,6 @@ START_TEST(expired_keys_are_compacted)
     expect_live(&world, KEYS / 4);
     world_deinit(&world);
 }
-END_TEST
 
 static void reopen_with_large_memtables(struct world *world)
 {
@@ -286,7 +279,7 @@ static void reopen_with_large_memtables(struct world *world)
 
 /* Only the scan can trigger the flush of these deletes: the memtable is not full and the store is
  * not idle. */
-START_TEST(scans_have_deletes_flushed)
+TEST_LOOP(scans_have_deletes_flushed, 0, 2)
 {
     struct world world;
     struct varve_iterator *it = NULL;
@@ -304,11 +297,10 @@ START_TEST(scans_have_deletes_flushed)
     ck_assert_uint_eq(stats_of(&world).table_bytes, 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* A queue whose consumers keep up. The log contains no more than a few seconds of writes, and an
  * idle store keeps no spare segments. */
-START_TEST(log_size_follows_the_load)
+TEST_LOOP(log_size_follows_the_load, 0, 2)
 {
     struct world world;
     world_init(&world, _i);
@@ -332,10 +324,9 @@ START_TEST(log_size_follows_the_load)
     ck_assert_uint_lt(stats_of(&world).wal_live_bytes + stats_of(&world).wal_spare_bytes, 65536);
     world_deinit(&world);
 }
-END_TEST
 
 /* During a slow flush, writes only wait once the active memtable is full. */
-START_TEST(long_log_stalls_no_writes)
+TEST_LOOP(long_log_stalls_no_writes, 0, 2)
 {
     struct world world;
     world_init(&world, _i);
@@ -348,11 +339,10 @@ START_TEST(long_log_stalls_no_writes)
     ck_assert_uint_eq(stats_of(&world).stalls, 0);
     world_deinit(&world);
 }
-END_TEST
 
 /* Most bytes are in a few large values. These are deleted, overwritten, expire, or stay (`_i` / 2).
  * Nothing is rewritten while a snapshot reads them. */
-START_TEST(large_values_among_small_ones)
+TEST_LOOP(large_values_among_small_ones, 0, 8)
 {
     enum { DELETED, OVERWRITTEN, EXPIRED, LIVE, STEP = 100 };
     static uint8_t large[200000];
@@ -392,24 +382,4 @@ START_TEST(large_values_among_small_ones)
     seconds_pass(&world, 120);
     ck_assert_uint_eq(stats_of(&world).cache_lookups, lookups);
     world_deinit(&world);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("garbage");
-    TCase *tests = tcase_create("garbage");
-    tcase_set_timeout(tests, 120);
-    tcase_add_loop_test(tests, deleted_keys_are_compacted, 0, 4);
-    tcase_add_loop_test(tests, compaction_beside_few_writes, 0, 2);
-    tcase_add_loop_test(tests, deleted_keys_skipped_by_scans_are_compacted, 0, 4);
-    tcase_add_loop_test(tests, small_values_overwrite_large_ones, 0, 2);
-    tcase_add_loop_test(tests, entries_of_released_snapshots_are_compacted, 0, 6);
-    tcase_add_loop_test(tests, expired_keys_are_compacted, 0, 4);
-    tcase_add_loop_test(tests, scans_have_deletes_flushed, 0, 2);
-    tcase_add_loop_test(tests, log_size_follows_the_load, 0, 2);
-    tcase_add_loop_test(tests, long_log_stalls_no_writes, 0, 2);
-    tcase_add_loop_test(tests, large_values_among_small_ones, 0, 8);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

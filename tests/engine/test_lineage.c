@@ -4,7 +4,6 @@
  */
 #include "engine/lineage.h"
 
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -13,8 +12,8 @@
 #include "engine/core.h"
 #include "engine/db.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define BACKUP "/backup"
 #define COPIES 3u
@@ -63,7 +62,7 @@ static void expect_conflict(struct varve_db *db, uint64_t revision)
 
 /* Restored copies (even `_i`), and checkpoints that are opened directly, beside the original
  * store. */
-START_TEST(copies_share_no_revision)
+TEST_LOOP(copies_share_no_revision, 0, 2)
 {
     static const char *const paths[COPIES] = {"/copy0", "/copy1", "/copy2"};
     struct crash_env *crash = crash_env_new(1);
@@ -107,7 +106,6 @@ START_TEST(copies_share_no_revision)
     ck_assert_int_eq(varve_close(origin), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 static enum varve_status name_add(void *context, const char *name)
 {
@@ -136,7 +134,7 @@ static void files_copy(struct env *env, const char *from, const char *to)
 }
 
 /* Copies the files of an open store (even `_i`), or of a closed one. */
-START_TEST(files_copied_with_other_tools)
+TEST_LOOP(files_copied_with_other_tools, 0, 2)
 {
     struct crash_env *crash = crash_env_new(1);
     struct env *env = crash_env_env(crash);
@@ -157,11 +155,10 @@ START_TEST(files_copied_with_other_tools)
     ck_assert_int_eq(varve_close(origin), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* Power cuts at every operation of the first open of a copy and of its first write. For `_i` == 1
  * the disk is full during the open, so the log is kept, and has space again for the write. */
-START_TEST(history_of_a_copy_survives_power_cuts)
+TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
 {
     struct crash_env *base = crash_env_new(1);
     struct varve_db *origin = rig_open(crash_env_env(base), NULL);
@@ -206,11 +203,10 @@ START_TEST(history_of_a_copy_survives_power_cuts)
     }
     crash_env_free(base);
 }
-END_TEST
 
 /* Commits that readers saw before a power cut lost them, and a copy of the files of an open
  * store. */
-START_TEST(revisions_of_lost_commits_are_not_reused)
+TEST(revisions_of_lost_commits_are_not_reused)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
@@ -232,10 +228,9 @@ START_TEST(revisions_of_lost_commits_are_not_reused)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* Removes the history id, which stores of older versions do not have. */
-START_TEST(old_store_gets_a_history_id)
+TEST(old_store_gets_a_history_id)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
@@ -257,11 +252,10 @@ START_TEST(old_store_gets_a_history_id)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* However often a store is restored or crashes, it does not run out of revisions, and JavaScript
  * can represent all of them. */
-START_TEST(revisions_do_not_run_out)
+TEST_LOOP(revisions_do_not_run_out, 0, 3)
 {
     static const uint64_t randoms[] = {0, UINT64_MAX, 0x9e3779b97f4a7c15};
     uint64_t random = randoms[_i], last = 0;
@@ -279,20 +273,4 @@ START_TEST(revisions_do_not_run_out)
     ck_assert_uint_le(last, ENTRY_SEQUENCE_MAX);
     ck_assert_uint_eq(lineage_after_copy(ENTRY_SEQUENCE_MAX, random), ENTRY_SEQUENCE_MAX);
     ck_assert_uint_eq(lineage_after_crash(ENTRY_SEQUENCE_MAX, random), ENTRY_SEQUENCE_MAX);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("lineage");
-    TCase *tests = tcase_create("lineage");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, copies_share_no_revision, 0, 2);
-    tcase_add_loop_test(tests, history_of_a_copy_survives_power_cuts, 0, 2);
-    tcase_add_loop_test(tests, files_copied_with_other_tools, 0, 2);
-    tcase_add_test(tests, revisions_of_lost_commits_are_not_reused);
-    tcase_add_test(tests, old_store_gets_a_history_id);
-    tcase_add_loop_test(tests, revisions_do_not_run_out, 0, 3);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -1,12 +1,11 @@
 /* Applying many edits at once gives the same result as applying them one by one, or the same
  * error. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "engine/manifest_replay.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define TABLES 24
 #define EDITS 400
@@ -84,7 +83,7 @@ static void assert_same(const struct pair *pair)
     buf_deinit(&bytes[1]);
 }
 
-START_TEST(replay_equals_single_edits)
+TEST(replay_equals_single_edits)
 {
     struct pair pair;
     struct manifest_edit edit = {0};
@@ -112,10 +111,9 @@ START_TEST(replay_equals_single_edits)
     assert_same(&pair);
     pair_deinit(&pair);
 }
-END_TEST
 
 /* Each of these edits is refused with an error text. */
-START_TEST(invalid_edits_are_rejected)
+TEST(invalid_edits_are_rejected)
 {
     for (int what = 0; what < 5; what++) {
         struct pair pair;
@@ -149,15 +147,4 @@ START_TEST(invalid_edits_are_rejected)
         manifest_edit_deinit(&edit);
         pair_deinit(&pair);
     }
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-manifest-replay");
-    TCase *tests = tcase_create("manifest-replay");
-    tcase_add_test(tests, replay_equals_single_edits);
-    tcase_add_test(tests, invalid_edits_are_rejected);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

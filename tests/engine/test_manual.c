@@ -2,7 +2,6 @@
  * Manual compactions of a whole store or a key range: they run one after the other, and are
  * cancelled when the store closes.
  */
-#include <check.h>
 #include <pthread.h>
 #include <sched.h>
 #include <stdatomic.h>
@@ -14,8 +13,8 @@
 #include "crash_env.h"
 #include "engine/manual.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define LETTERS 26u
 #define KEYS_A_LETTER 20u
@@ -77,7 +76,7 @@ static size_t tables_above(struct varve_db *db, char letter)
     return count;
 }
 
-START_TEST(compaction_of_a_range)
+TEST_LOOP(compaction_of_a_range, 0, 2)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -112,9 +111,8 @@ START_TEST(compaction_of_a_range)
     model_deinit(&model);
     crash_env_free(crash);
 }
-END_TEST
 
-START_TEST(invalid_ranges_are_rejected)
+TEST(invalid_ranges_are_rejected)
 {
     static const uint8_t long_key[VARVE_KEY_BYTES_MAX + 1];
     struct crash_env *crash = crash_env_new(1);
@@ -130,9 +128,8 @@ START_TEST(invalid_ranges_are_rejected)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
-START_TEST(queue_of_manual_compactions_is_limited)
+TEST(queue_of_manual_compactions_is_limited)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -159,7 +156,6 @@ START_TEST(queue_of_manual_compactions_is_limited)
     ck_assert_uint_eq(crash_env_handles(crash), 0);
     crash_env_free(crash);
 }
-END_TEST
 
 /* A store whose first compaction blocks until the store closes or the test releases it. */
 struct closing_store {
@@ -217,7 +213,7 @@ static void wait_for_rest(struct varve_db *db)
     }
 }
 
-START_TEST(concurrent_manual_compactions)
+TEST(concurrent_manual_compactions)
 {
     struct pair pair = {0};
     struct crash_env *crash = crash_env_new(1);
@@ -252,7 +248,6 @@ START_TEST(concurrent_manual_compactions)
     model_deinit(&model);
     crash_env_free(crash);
 }
-END_TEST
 
 static void run_compactions(struct varve_db *db)
 {
@@ -266,7 +261,7 @@ static void run_compactions(struct varve_db *db)
 }
 
 /* Three workers compact parts of the store and the whole store while threads write. */
-START_TEST(many_by_several_workers)
+TEST_LOOP(many_by_several_workers, 0, 2)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -293,7 +288,6 @@ START_TEST(many_by_several_workers)
     model_deinit(&model);
     crash_env_free(crash);
 }
-END_TEST
 
 /* Two callers wait for the compaction of a store. `ret_model` receives its content. */
 static void merge_begin(struct closing_store *store, struct crash_env *crash,
@@ -334,7 +328,7 @@ static void expect_closed(pthread_t threads[2])
 }
 
 /* Only the waits are interrupted: the store and the compaction continue. */
-START_TEST(interrupt_ends_the_waits)
+TEST(interrupt_ends_the_waits)
 {
     struct closing_store store = {.let_go = false};
     struct crash_env *crash = crash_env_new(1);
@@ -360,9 +354,8 @@ START_TEST(interrupt_ends_the_waits)
     model_deinit(&model);
     crash_env_free(crash);
 }
-END_TEST
 
-START_TEST(close_cancels_manual_compactions)
+TEST(close_cancels_manual_compactions)
 {
     struct closing_store store = {.let_go = false};
     struct crash_env *crash = crash_env_new(1);
@@ -379,21 +372,4 @@ START_TEST(close_cancels_manual_compactions)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-manual");
-    TCase *tests = tcase_create("manual");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, compaction_of_a_range, 0, 2);
-    tcase_add_test(tests, invalid_ranges_are_rejected);
-    tcase_add_test(tests, queue_of_manual_compactions_is_limited);
-    tcase_add_test(tests, concurrent_manual_compactions);
-    tcase_add_loop_test(tests, many_by_several_workers, 0, 2);
-    tcase_add_test(tests, close_cancels_manual_compactions);
-    tcase_add_test(tests, interrupt_ends_the_waits);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

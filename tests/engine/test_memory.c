@@ -1,7 +1,6 @@
 /* The memory budget: its accounting, that each part of a store is charged and returns everything,
  * and what is freed first when memory is short. The test runs background jobs itself, so all runs
  * are equal. */
-#include <check.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -10,13 +9,13 @@
 #include "engine/memory_budget.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KIB(n) ((size_t)(n) << 10)
 #define MIB(n) ((size_t)(n) << 20)
 
-START_TEST(budget_accounting)
+TEST(budget_accounting)
 {
     struct memory_budget memory;
     _Atomic size_t queued = 0;
@@ -49,7 +48,6 @@ START_TEST(budget_accounting)
         memory_budget_charge(&memory, (enum memory_kind)kind, -(10 << kind));
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* 1 MiB of cache, memtables of 256 KiB in chunks of 32 KiB, and a budget of which 90 % is 3.6
  * MiB. */
@@ -104,7 +102,7 @@ static size_t kinds_sum(const struct varve_stats *stats)
 
 /* Each counter grows and shrinks with the memory that it counts. Closing a store asserts that
  * all are 0. */
-START_TEST(counters_of_each_kind)
+TEST(counters_of_each_kind)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -143,10 +141,9 @@ START_TEST(counters_of_each_kind)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* A pinned block outlives its table, and is charged to the cache until then. */
-START_TEST(pinned_blocks_of_dropped_tables)
+TEST(pinned_blocks_of_dropped_tables)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -167,11 +164,10 @@ START_TEST(pinned_blocks_of_dropped_tables)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* varve_value_pinned_bytes returns how much memory a value keeps in use: all memtables, or its
  * block. */
-START_TEST(pinned_bytes_of_a_value)
+TEST(pinned_bytes_of_a_value)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -193,7 +189,6 @@ START_TEST(pinned_bytes_of_a_value)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* Runs background jobs until there are none left. */
 static void settle(struct varve_db *db)
@@ -212,7 +207,7 @@ static struct varve_iterator *pin(struct varve_db *db)
 /* Idle iterators keep memtables in memory until 90 % of the budget is used. Then the active
  * memtable is flushed early, and above the limit new iterators are refused. The store continues
  * however much memory iterators pin, and returns to normal when they move or pause. */
-START_TEST(pinned_memtables)
+TEST(pinned_memtables)
 {
     enum { PINS = 24 };
     struct crash_env *crash = crash_env_new(1);
@@ -278,10 +273,9 @@ START_TEST(pinned_memtables)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* If flushes are slow, writes wait for them above the limit, but not below it. */
-START_TEST(writes_wait_for_flushes)
+TEST(writes_wait_for_flushes)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -307,10 +301,9 @@ START_TEST(writes_wait_for_flushes)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* A full cache shrinks first: no memtable is flushed early because of it. */
-START_TEST(cache_shrinks_first)
+TEST(cache_shrinks_first)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -343,7 +336,6 @@ START_TEST(cache_shrinks_first)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 #define LONG_KEY_BYTES 400u
 #define LONG_KEYS_ALIKE 16u
@@ -397,7 +389,7 @@ static void get_all_long(struct varve_db *db)
 /* The indexes and filters of all tables need more memory than the cache has. If the budget has
  * memory for them, no get has to open a table. If not, tables are partitioned, and stay open
  * too. */
-START_TEST(indexes_larger_than_the_cache)
+TEST(indexes_larger_than_the_cache)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *calls = fault_env_new(crash_env_env(crash));
@@ -434,10 +426,9 @@ START_TEST(indexes_larger_than_the_cache)
     fault_env_free(calls);
     crash_env_free(crash);
 }
-END_TEST
 
 /* If other parts use the remaining memory, writes close tables instead of flushing early. */
-START_TEST(tables_are_closed_when_memory_is_short)
+TEST(tables_are_closed_when_memory_is_short)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -471,7 +462,6 @@ START_TEST(tables_are_closed_when_memory_is_short)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 static size_t together_bytes(const struct varve_options *options)
 {
@@ -483,7 +473,7 @@ static size_t together_bytes(const struct varve_options *options)
 }
 
 /* Blocks and tables may use 64 MiB more than the cache size, as far as the budget allows it. */
-START_TEST(limit_of_blocks_and_tables)
+TEST(limit_of_blocks_and_tables)
 {
     struct varve_options options;
     varve_options_init(&options);
@@ -495,9 +485,8 @@ START_TEST(limit_of_blocks_and_tables)
     options.memory_budget_bytes = MIB(700);
     ck_assert_uint_eq(together_bytes(&options), MIB(256));
 }
-END_TEST
 
-START_TEST(too_small_budgets_are_rejected)
+TEST(too_small_budgets_are_rejected)
 {
     struct varve_options options;
     struct varve_error error = {0};
@@ -513,10 +502,9 @@ START_TEST(too_small_budgets_are_rejected)
     options.memory_budget_bytes = 1;
     ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);
 }
-END_TEST
 
 /* The default budget is the sum of what all parts may use, so nothing is flushed early. */
-START_TEST(default_budget)
+TEST(default_budget)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -528,7 +516,6 @@ START_TEST(default_budget)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 static uint64_t clock_us;
 
@@ -540,7 +527,7 @@ static uint64_t clock_read(struct env *env)
 
 /* The memory of several memtables is kept for reuse, but only that of one memtable if the store is
  * idle. */
-START_TEST(spare_chunks_are_freed_when_idle)
+TEST(spare_chunks_are_freed_when_idle)
 {
     const uint64_t idle_us = 5000000;
     struct crash_env *crash = crash_env_new(1);
@@ -565,27 +552,4 @@ START_TEST(spare_chunks_are_freed_when_idle)
     ck_assert_uint_ge(stats_of(db).memory_memtable_bytes, KIB(256));
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("memory");
-    TCase *tests = tcase_create("memory");
-    tcase_set_timeout(tests, 120);
-    tcase_add_test(tests, budget_accounting);
-    tcase_add_test(tests, counters_of_each_kind);
-    tcase_add_test(tests, pinned_blocks_of_dropped_tables);
-    tcase_add_test(tests, pinned_bytes_of_a_value);
-    tcase_add_test(tests, pinned_memtables);
-    tcase_add_test(tests, writes_wait_for_flushes);
-    tcase_add_test(tests, cache_shrinks_first);
-    tcase_add_test(tests, indexes_larger_than_the_cache);
-    tcase_add_test(tests, tables_are_closed_when_memory_is_short);
-    tcase_add_test(tests, limit_of_blocks_and_tables);
-    tcase_add_test(tests, too_small_budgets_are_rejected);
-    tcase_add_test(tests, default_budget);
-    tcase_add_test(tests, spare_chunks_are_freed_when_idle);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

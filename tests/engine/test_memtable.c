@@ -1,12 +1,12 @@
 /* Memtables: lookups, counters, the memory pool, and concurrent readers, which must see each
  * published entry completely and in order. */
-#include <check.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 
 #include "engine/memtable.h"
 #include "prng.h"
+#include "suite.h"
 
 #define CHUNK_BYTES (64u << 10)
 #define FILTER_BYTES 4096u
@@ -31,7 +31,7 @@ static enum varve_status get(struct memtable *memtable, struct varve_slice key, 
                         ret_value);
 }
 
-START_TEST(gets_and_counters)
+TEST(gets_and_counters)
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);
@@ -74,10 +74,9 @@ START_TEST(gets_and_counters)
     memory_budget_deinit(&memory);
     memtable_pool_free(NULL);
 }
-END_TEST
 
 /* An iterator keeps the memtable alive and returns entries that are added meanwhile. */
-START_TEST(iterator_holds_a_reference)
+TEST(iterator_holds_a_reference)
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);
@@ -109,10 +108,9 @@ START_TEST(iterator_holds_a_reference)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* The next memtable reuses the chunks, but starts empty. */
-START_TEST(recycled_chunks_start_empty)
+TEST(recycled_chunks_start_empty)
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);
@@ -134,11 +132,10 @@ START_TEST(recycled_chunks_start_empty)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* While the second chunk of a memtable is filled, the third one is allocated, but no more. This
  * does not happen for a small memtable, or if memory is short. */
-START_TEST(chunks_are_allocated_ahead)
+TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
 {
     const bool short_of_memory = _i == 1;
     struct memtable_pool *pool = NULL;
@@ -193,11 +190,10 @@ START_TEST(chunks_are_allocated_ahead)
         memory_budget_charge(&memory, MEMORY_READS, -(int64_t)CHUNK_BYTES);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* Chunks that readers release are freed while the store is idle, and kept again once it is written
  * to. */
-START_TEST(idle_pool_frees_chunks)
+TEST(idle_pool_frees_chunks)
 {
     static uint8_t value[1000];
     struct memtable_pool *pool = NULL;
@@ -226,10 +222,9 @@ START_TEST(idle_pool_frees_chunks)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* After one reservation a whole commit group fits, and uses at most the reserved memory. */
-START_TEST(reserve_for_many)
+TEST(reserve_for_many)
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);
@@ -255,11 +250,10 @@ START_TEST(reserve_for_many)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 /* The filter has no false negatives, also in reused memory. With two bytes per entry, at most one
  * in fifty is a false positive. */
-START_TEST(filter_has_no_false_negatives)
+TEST(filter_has_no_false_negatives)
 {
     enum { KEYS_THERE = FILTER_BYTES / 2, KEYS_ABSENT = 10 * KEYS_THERE };
     struct memtable_pool *pool = NULL;
@@ -287,7 +281,6 @@ START_TEST(filter_has_no_false_negatives)
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
-END_TEST
 
 enum { ENTRIES = 20000, READERS = 3, KEY_BYTES = 24 };
 
@@ -372,7 +365,7 @@ static void *read_concurrently(void *context)
     return NULL;
 }
 
-START_TEST(concurrent_readers_and_a_writer)
+TEST_LOOP(concurrent_readers_and_a_writer, 0, COUNT(workloads))
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);
@@ -399,27 +392,4 @@ START_TEST(concurrent_readers_and_a_writer)
     memtable_unref(shared.memtable);
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("memtable");
-    TCase *tests = tcase_create("memtable");
-    tcase_set_timeout(tests, 120);
-    tcase_add_test(tests, gets_and_counters);
-    tcase_add_test(tests, iterator_holds_a_reference);
-    tcase_add_test(tests, recycled_chunks_start_empty);
-    tcase_add_loop_test(tests, chunks_are_allocated_ahead, 0, 2);
-    tcase_add_test(tests, idle_pool_frees_chunks);
-    tcase_add_test(tests, reserve_for_many);
-    tcase_add_test(tests, filter_has_no_false_negatives);
-    tcase_add_loop_test(tests, concurrent_readers_and_a_writer, 0,
-                        (int)(sizeof workloads / sizeof *workloads));
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

@@ -1,12 +1,12 @@
 /* Merging iterators compared with one sorted array of all entries: random moves in both
  * directions, children of all sizes, and children that fail. */
-#include <check.h>
 #include <stdlib.h>
 
 #include "array_iterator.h"
 #include "budget.h"
 #include "engine/merge_iterator.h"
 #include "prng.h"
+#include "suite.h"
 
 #define CHILDREN_MAX 9u
 
@@ -97,7 +97,7 @@ static size_t move(struct fixture *f, size_t at)
     return array_lower_bound(&f->all, key);
 }
 
-START_TEST(random_moves)
+TEST(random_moves)
 {
     const uint64_t stride = budget_choose(10, 3, 1);
     for (uint64_t seed = 1 + budget_offset(stride); seed <= 1000; seed += stride) {
@@ -111,10 +111,9 @@ START_TEST(random_moves)
         tear_down(&f);
     }
 }
-END_TEST
 
 /* If a child fails, the merging iterator fails until a seek succeeds in all children. */
-START_TEST(failing_children)
+TEST(failing_children)
 {
     size_t failures = 0;
     const uint64_t stride = budget_choose(5, 1, 1);
@@ -143,10 +142,9 @@ START_TEST(failing_children)
     }
     ck_assert_uint_gt(failures, 300 / stride);
 }
-END_TEST
 
 /* The same if the seek of one child fails while all others are at entries. */
-START_TEST(each_child_failing_a_seek)
+TEST(each_child_failing_a_seek)
 {
     struct array parts[5] = {{0}};
     struct entry_iterator *children[5];
@@ -177,9 +175,8 @@ START_TEST(each_child_failing_a_seek)
     for (size_t i = 0; i < 5; i++)
         array_deinit(&parts[i]);
 }
-END_TEST
 
-START_TEST(no_children_and_one_child)
+TEST(no_children_and_one_child)
 {
     struct entry_iterator *it = NULL;
     ck_assert_int_eq(merge_iterator_new(NULL, 0, &it), VARVE_OK);
@@ -194,10 +191,9 @@ START_TEST(no_children_and_one_child)
     ck_assert_ptr_eq(it, child);
     entry_iterator_free(it);
 }
-END_TEST
 
 /* A forward scan moves each child once per entry. */
-START_TEST(forward_scan_moves_each_child_once)
+TEST(forward_scan_moves_each_child_once)
 {
     struct fixture f;
     set_up(&f, 11, false);
@@ -208,23 +204,4 @@ START_TEST(forward_scan_moves_each_child_once)
     ck_assert_uint_eq(entries, f.all.count);
     ck_assert_uint_eq(f.moves, f.all.count + f.count);
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("merge_iterator");
-    TCase *tests = tcase_create("merge_iterator");
-    tcase_set_timeout(tests, 60);
-    tcase_add_test(tests, random_moves);
-    tcase_add_test(tests, failing_children);
-    tcase_add_test(tests, each_child_failing_a_seek);
-    tcase_add_test(tests, no_children_and_one_child);
-    tcase_add_test(tests, forward_scan_moves_each_child_once);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

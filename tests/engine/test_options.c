@@ -1,6 +1,5 @@
 /* Limits, errors and options of a store; and that a running store recovers by itself from a lack of
  * disk space or file descriptors. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,8 +12,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 static struct varve_slice bytes_make(void *memory, size_t size)
@@ -23,7 +22,7 @@ static struct varve_slice bytes_make(void *memory, size_t size)
     return varve_slice_of(memory, size);
 }
 
-START_TEST(sizes_of_keys_and_values)
+TEST(sizes_of_keys_and_values)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -67,7 +66,6 @@ START_TEST(sizes_of_keys_and_values)
     crash_env_free(crash);
     free(large);
 }
-END_TEST
 
 static void ignore(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
@@ -75,7 +73,7 @@ static void ignore(struct varve_write_receiver *receiver, struct varve_write_req
     (void)list;
 }
 
-START_TEST(invalid_batches_are_rejected)
+TEST(invalid_batches_are_rejected)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_options options;
@@ -119,9 +117,8 @@ START_TEST(invalid_batches_are_rejected)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
-START_TEST(closing_store_refuses_writes)
+TEST(closing_store_refuses_writes)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
@@ -139,7 +136,6 @@ START_TEST(closing_store_refuses_writes)
     db_abandon(db);
     crash_env_free(crash);
 }
-END_TEST
 
 static enum varve_status try_open(const char *path, const struct varve_options *options)
 {
@@ -153,7 +149,7 @@ static enum varve_status try_open(const char *path, const struct varve_options *
     return status;
 }
 
-START_TEST(options_of_opening)
+TEST(options_of_opening)
 {
     struct tmpdir dir = {0};
     struct varve_options options;
@@ -198,10 +194,9 @@ START_TEST(options_of_opening)
     ck_assert_int_eq(varve_destroy(path, &error), VARVE_NOT_FOUND);
     tmpdir_remove(&dir);
 }
-END_TEST
 
 /* Destroying a store does not remove unrelated files. */
-START_TEST(destroy_keeps_unrelated_files)
+TEST(destroy_keeps_unrelated_files)
 {
     struct tmpdir dir = {0};
     tmpdir_make(&dir);
@@ -215,9 +210,8 @@ START_TEST(destroy_keeps_unrelated_files)
     ck_assert_int_eq(try_open(path, NULL), VARVE_OK);
     tmpdir_remove(&dir);
 }
-END_TEST
 
-START_TEST(options_out_of_range_are_rejected)
+TEST(options_out_of_range_are_rejected)
 {
     struct varve_options options;
     struct varve_error error = {0};
@@ -237,9 +231,8 @@ START_TEST(options_out_of_range_are_rejected)
     options.compaction = (enum varve_compaction)77;
     ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);
 }
-END_TEST
 
-START_TEST(statistics_are_plausible)
+TEST(statistics_are_plausible)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
@@ -271,10 +264,9 @@ START_TEST(statistics_are_plausible)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
-END_TEST
 
 /* The disk is full during flushes, and then has space again. The store notices that by itself. */
-START_TEST(store_with_threads_recovers_from_a_full_disk)
+TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
@@ -318,7 +310,6 @@ START_TEST(store_with_threads_recovers_from_a_full_disk)
     fault_env_free(fault);
     crash_env_free(crash);
 }
-END_TEST
 
 #define DESCRIPTORS 80u
 #define TABLES_LEAST DESCRIPTORS
@@ -346,7 +337,7 @@ static void get_table(struct varve_db *db, unsigned i)
 
 /* There are more tables than file descriptors. The store leaves some descriptors to the rest of the
  * process. */
-START_TEST(few_descriptors)
+TEST(few_descriptors)
 {
     struct tmpdir dir;
     struct rlimit before = {0};
@@ -372,23 +363,4 @@ START_TEST(few_descriptors)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     must(setrlimit(RLIMIT_NOFILE, &before) == 0);
     tmpdir_remove(&dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-options");
-    TCase *limits = tcase_create("limits");
-    tcase_set_timeout(limits, 0);
-    tcase_add_test(limits, sizes_of_keys_and_values);
-    tcase_add_test(limits, invalid_batches_are_rejected);
-    tcase_add_test(limits, closing_store_refuses_writes);
-    tcase_add_test(limits, options_of_opening);
-    tcase_add_test(limits, destroy_keeps_unrelated_files);
-    tcase_add_test(limits, options_out_of_range_are_rejected);
-    tcase_add_test(limits, statistics_are_plausible);
-    tcase_add_test(limits, few_descriptors);
-    tcase_add_loop_test(limits, store_with_threads_recovers_from_a_full_disk, 0, 3);
-    suite_add_tcase(suite, limits);
-    return run_suite(suite);
 }

@@ -16,7 +16,6 @@
  *
  * A failure prints its sequence. Set VARVE_ORDER to repeat only this one: "tiered pa f pa f m".
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -26,8 +25,8 @@
 #include "budget.h"
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define STEPS_MAX 8
 #define STEPS_LONG_UNMERGED 5
@@ -529,25 +528,12 @@ static void orders_of(const struct style *style)
         orders_all(style, STEPS_LONG_UNMERGED, false);
 }
 
-START_TEST(tiered)
+TEST(tiered)
 {
     orders_of(&styles[0]);
 }
-END_TEST
 
-START_TEST(leveled)
+TEST(leveled)
 {
     orders_of(&styles[1]);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("orders");
-    TCase *tests = tcase_create("orders");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, tiered);
-    tcase_add_test(tests, leveled);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -1,5 +1,4 @@
 /* A store with several times more index and filter than cache. Long keys make the index large. */
-#include <check.h>
 #include <pthread.h>
 #include <string.h>
 
@@ -7,8 +6,8 @@
 #include "engine/table_cache.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define MIB(n) ((size_t)(n) << 20)
 #define KEYS 30000u
@@ -102,7 +101,7 @@ static uint64_t get_random(uint64_t seed, unsigned count, bool missing)
     return (fault_env_read_bytes(fault) - before) / count;
 }
 
-START_TEST(bytes_per_get)
+TEST(bytes_per_get)
 {
     store_open(MIB(1), 100);
     (void)get_random(1, GETS, false);
@@ -118,11 +117,10 @@ START_TEST(bytes_per_get)
     ck_assert_uint_eq(get_random(4, 10, false), 0);
     must_ok(varve_close(db));
 }
-END_TEST
 
 /* Opening a table reads only its partition map, even if the index would fit. With these keys the
  * map is a sixteenth of the index. */
-START_TEST(more_tables_than_may_be_open)
+TEST(more_tables_than_may_be_open)
 {
     store_open(MIB(16), 16);
     ck_assert_uint_ge(stats_now().tables, 32);
@@ -130,9 +128,8 @@ START_TEST(more_tables_than_may_be_open)
     ck_assert_uint_le(get_random(2, GETS, false), GET_BYTES_MAX + 14000);
     must_ok(varve_close(db));
 }
-END_TEST
 
-START_TEST(scans_read_ahead)
+TEST(scans_read_ahead)
 {
     struct varve_iterator *it = NULL;
     uint64_t seen = 0;
@@ -149,7 +146,6 @@ START_TEST(scans_read_ahead)
     ck_assert_uint_eq(stats_now().memory_read_bytes, 0);
     must_ok(varve_close(db));
 }
-END_TEST
 
 /* Leaves the oldest table open and partitioned, with nothing of it in the cache. The newest ones
  * are resident, because the scan opens them first and pins them. */
@@ -163,7 +159,7 @@ static void open_by_a_scan(void)
     varve_iterator_free(it);
 }
 
-START_TEST(pinned_tables_make_room_later)
+TEST(pinned_tables_make_room_later)
 {
     open_by_a_scan();
     ck_assert_uint_gt(stats_now().memory_table_bytes, MIB(1));
@@ -172,10 +168,9 @@ START_TEST(pinned_tables_make_room_later)
     ck_assert_uint_lt(stats_now().memory_table_bytes, MIB(1));
     must_ok(varve_close(db));
 }
-END_TEST
 
 /* The read of the filter, of the index, or of the data would block. */
-START_TEST(non_blocking_gets)
+TEST_LOOP(non_blocking_gets, 1, 4)
 {
     open_by_a_scan();
     const uint64_t reads = fault_env_calls(fault, FAULT_READ);
@@ -188,10 +183,9 @@ START_TEST(non_blocking_gets)
     fault_env_set_rule(fault, NULL);
     must_ok(varve_close(db));
 }
-END_TEST
 
 /* Each of these reads returns damaged data in turn. A get only survives damage to the filter. */
-START_TEST(damaged_reads)
+TEST_LOOP(damaged_reads, 1, 4)
 {
     open_by_a_scan();
     fault_env_set_rule(fault, &(struct fault_rule){.operations = FAULT_READ,
@@ -203,10 +197,9 @@ START_TEST(damaged_reads)
     fault_env_set_rule(fault, NULL);
     must_ok(varve_close(db));
 }
-END_TEST
 
 /* Compactions load the whole filter of a table in quarantine. */
-START_TEST(whole_filters_are_charged)
+TEST(whole_filters_are_charged)
 {
     struct table_handle *handle = NULL;
     open_by_a_scan();
@@ -223,7 +216,6 @@ START_TEST(whole_filters_are_charged)
     table_cache_release(db->tables, handle);
     must_ok(varve_close(db));
 }
-END_TEST
 
 static void others_take(int64_t bytes)
 {
@@ -237,7 +229,7 @@ static void *reader_run(void *seed)
     return NULL;
 }
 
-START_TEST(room_comes_and_goes)
+TEST(room_comes_and_goes)
 {
     store_open(MIB(12), 100);
     (void)get_random(1, GETS, false);
@@ -258,22 +250,11 @@ START_TEST(room_comes_and_goes)
     ck_assert_uint_eq(stats_now().memory_table_bytes, resident);
     must_ok(varve_close(db));
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("partitions");
-    TCase *tests = tcase_create("partitions");
-    tcase_set_timeout(tests, 120);
-    tcase_add_unchecked_fixture(tests, store_make, store_free);
-    tcase_add_test(tests, bytes_per_get);
-    tcase_add_test(tests, more_tables_than_may_be_open);
-    tcase_add_test(tests, scans_read_ahead);
-    tcase_add_test(tests, pinned_tables_make_room_later);
-    tcase_add_loop_test(tests, non_blocking_gets, 1, 4);
-    tcase_add_loop_test(tests, damaged_reads, 1, 4);
-    tcase_add_test(tests, whole_filters_are_charged);
-    tcase_add_test(tests, room_comes_and_goes);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
+    store_make();
+    int code = suite_run(NULL, NULL);
+    store_free();
+    return code;
 }

@@ -6,7 +6,6 @@
  * Simulated stores (plan_sim.h) are compacted until no compaction is due, also with several
  * compactions at a time that end in any order.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,8 +16,8 @@
 #include "must.h"
 #include "plan_sim.h"
 #include "plan_text.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 struct script {
     const char *name, *version, *policy, *plan;
@@ -125,23 +124,20 @@ static void sims(enum sim_history history)
     ck_assert_uint_gt(moves, 0);
 }
 
-START_TEST(simulated_stores_with_any_history)
+TEST(simulated_stores_with_any_history)
 {
     sims(SIM_ORDINARY);
 }
-END_TEST
 
-START_TEST(simulated_stores_of_any_shape)
+TEST(simulated_stores_of_any_shape)
 {
     sims(SIM_ANY_SHAPE);
 }
-END_TEST
 
-START_TEST(simulated_stores_with_damaged_tables)
+TEST(simulated_stores_with_damaged_tables)
 {
     sims(SIM_DAMAGED);
 }
-END_TEST
 
 /* Concurrent compactions. */
 #define SIM_COMPACTIONS 3u
@@ -229,17 +225,15 @@ static void walks(bool damaged)
     ck_assert_uint_gt(total.over_one_another, count / 10);
 }
 
-START_TEST(concurrent_compactions)
+TEST(concurrent_compactions)
 {
     walks(false);
 }
-END_TEST
 
-START_TEST(concurrent_compactions_with_damage)
+TEST(concurrent_compactions_with_damage)
 {
     walks(true);
 }
-END_TEST
 
 /* Which compactions may run together with the first one. */
 static const struct script beside[] = {
@@ -293,12 +287,11 @@ static void beside_check(const struct script *script)
     free(words);
 }
 
-START_TEST(plans_beside_a_running_compaction)
+TEST(plans_beside_a_running_compaction)
 {
     for (size_t i = 0; i < sizeof beside / sizeof beside[0]; i++)
         beside_check(&beside[i]);
 }
-END_TEST
 
 static const struct script scripts[] = {
     {"an empty store", "", "", "nothing"},
@@ -510,25 +503,8 @@ static const struct script scripts[] = {
      "garbage: L2 r1 d-f -> L2 r1 128"},
 };
 
-START_TEST(all_scripts)
+TEST(all_scripts)
 {
     for (size_t i = 0; i < sizeof scripts / sizeof scripts[0]; i++)
         script_check(&scripts[i]);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("planner");
-    TCase *tests = tcase_create("planner");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, all_scripts);
-    tcase_add_test(tests, simulated_stores_with_any_history);
-    tcase_add_test(tests, simulated_stores_of_any_shape);
-    tcase_add_test(tests, simulated_stores_with_damaged_tables);
-    tcase_add_test(tests, plans_beside_a_running_compaction);
-    tcase_add_test(tests, concurrent_compactions);
-    tcase_add_test(tests, concurrent_compactions_with_damage);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * A store runs out of space while its clients continue to write. Once there is space it accepts
  * writes again, and the failed attempts leave no files behind.
  */
-#include <check.h>
 #include <dirent.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -14,7 +13,7 @@
 #include "fault_env.h"
 #include "must.h"
 #include "os/sync.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define WRITES_UNDER_FAULT 300
@@ -138,7 +137,7 @@ static void expect_no_leftovers(struct rig *rig)
     ck_assert_uint_eq(files_count(rig, "manifest-"), 1);
 }
 
-START_TEST(flushes_continue_once_there_is_space)
+TEST(flushes_continue_once_there_is_space)
 {
     struct rig rig;
     const struct fault_rule rule = {.operations = FAULT_OPEN,
@@ -152,9 +151,8 @@ START_TEST(flushes_continue_once_there_is_space)
     expect_no_leftovers(&rig);
     rig_deinit(&rig);
 }
-END_TEST
 
-START_TEST(manifest_continues_once_there_is_space)
+TEST(manifest_continues_once_there_is_space)
 {
     struct rig rig;
     const struct fault_rule rule = {.operations = FAULT_WRITE,
@@ -168,9 +166,8 @@ START_TEST(manifest_continues_once_there_is_space)
     expect_no_leftovers(&rig);
     rig_deinit(&rig);
 }
-END_TEST
 
-START_TEST(read_only_store_refuses_compactions)
+TEST(read_only_store_refuses_compactions)
 {
     struct rig rig;
     const struct fault_rule rule = {
@@ -187,17 +184,4 @@ START_TEST(read_only_store_refuses_compactions)
     varve_batch_free(rig.batch);
     fault_env_free(rig.fault);
     tmpdir_remove(&rig.dir);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("recovers");
-    TCase *space = tcase_create("space");
-    tcase_set_timeout(space, 0);
-    tcase_add_test(space, flushes_continue_once_there_is_space);
-    tcase_add_test(space, manifest_continues_once_there_is_space);
-    tcase_add_test(space, read_only_store_refuses_compactions);
-    suite_add_tcase(suite, space);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Which logs an open accepts, which it rejects, and what it leaves behind: one case for each rule
  * of "Recovery" in DESIGN.md about segments, revisions and time.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,9 +13,9 @@
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
-START_TEST(torn_tail_is_saved_and_removed)
+TEST(torn_tail_is_saved_and_removed)
 {
     struct fixture f;
     struct search lost = {0};
@@ -47,9 +46,8 @@ START_TEST(torn_tail_is_saved_and_removed)
     buf_deinit(&lost.content);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(damage_of_synced_frames_is_rejected)
+TEST(damage_of_synced_frames_is_rejected)
 {
     struct fixture f;
     fixture_init(&f);
@@ -66,10 +64,9 @@ START_TEST(damage_of_synced_frames_is_rejected)
     rig_expect(f.db, "b", "2");
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The last frame is synced, which only a sync marker after it can prove. */
-START_TEST(sync_marker_proves_damage_at_the_end)
+TEST(sync_marker_proves_damage_at_the_end)
 {
     for (int marked = 0; marked < 2; marked++) {
         struct fixture f;
@@ -94,11 +91,10 @@ START_TEST(sync_marker_proves_damage_at_the_end)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
 /* A segment that was truncated after a frame looks as if the log ended there. But it is shorter
  * than any new segment. */
-START_TEST(truncated_segment_is_rejected)
+TEST(truncated_segment_is_rejected)
 {
     struct fixture f;
     fixture_init(&f);
@@ -111,10 +107,9 @@ START_TEST(truncated_segment_is_rejected)
     expect_refused(&f, VARVE_CORRUPT, segment_path(id), end);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Small and large values, which recovery handles differently, in several segments and tables. */
-START_TEST(values_of_all_sizes_are_recovered)
+TEST(values_of_all_sizes_are_recovered)
 {
     static char value[8000];
     struct fixture f;
@@ -142,7 +137,6 @@ START_TEST(values_of_all_sizes_are_recovered)
     ck_assert_uint_gt(stats.levels[0].tables, 1);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A store that died with three live segments: two sealed, one active. */
 static uint64_t three_segments(struct fixture *f)
@@ -158,7 +152,7 @@ static uint64_t three_segments(struct fixture *f)
     return first;
 }
 
-START_TEST(missing_segment_is_rejected)
+TEST(missing_segment_is_rejected)
 {
     for (uint64_t i = 0; i < 3; i++) {
         struct fixture f;
@@ -175,9 +169,8 @@ START_TEST(missing_segment_is_rejected)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
-START_TEST(sealed_segment_must_be_complete)
+TEST(sealed_segment_must_be_complete)
 {
     for (int cut = 0; cut < 2; cut++) {
         struct fixture f;
@@ -194,7 +187,6 @@ START_TEST(sealed_segment_must_be_complete)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
 enum damage { FRAME_DAMAGED, HEADER_DAMAGED, SEGMENT_MISSING, LAST_SEGMENT_DAMAGED, DAMAGES };
 
@@ -253,7 +245,7 @@ static void file_account(void *context, const char *path, struct varve_slice con
 /* Salvage opens the store without the damaged write; point-in-time also drops the writes after it.
  * Both work read-only first, any number of times, and then permanently. Nothing is removed that was
  * not copied. */
-START_TEST(damaged_log_can_be_salvaged)
+TEST_LOOP(damaged_log_can_be_salvaged, 0, 2 * DAMAGES)
 {
     struct fixture f;
     struct search report = {0};
@@ -293,11 +285,10 @@ START_TEST(damaged_log_can_be_salvaged)
     rig_expect(f.db, "b", "new");
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Whenever the power fails during this recovery, the damaged part is still in the log or in lost/,
  * and nothing else is lost. */
-START_TEST(salvage_survives_power_cuts)
+TEST_LOOP(salvage_survives_power_cuts, 0, 2)
 {
     struct fixture base;
     bool done = false;
@@ -327,7 +318,6 @@ START_TEST(salvage_survives_power_cuts)
     }
     fixture_deinit(&base);
 }
-END_TEST
 
 /* A call fails, or a read returns a changed byte, during this recovery or during a read-only open.
  * The open may fail with a reason, but the next one must still find everything else. */
@@ -357,7 +347,7 @@ static void failure_try(const struct fixture *base, const struct fault_rule *rul
     fixture_deinit(&f);
 }
 
-START_TEST(salvage_survives_failures)
+TEST_LOOP(salvage_survives_failures, 0, 2)
 {
     static const struct fault_rule rules[] = {
         {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_IO},
@@ -375,9 +365,8 @@ START_TEST(salvage_survives_failures)
     }
     fixture_deinit(&base);
 }
-END_TEST
 
-START_TEST(segments_are_replayed_in_order)
+TEST(segments_are_replayed_in_order)
 {
     struct fixture f;
     three_segments(&f);
@@ -394,9 +383,8 @@ START_TEST(segments_are_replayed_in_order)
     fixture_deinit(&g);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(segments_after_the_next_must_be_empty)
+TEST(segments_after_the_next_must_be_empty)
 {
     struct fixture f;
     fixture_init(&f);
@@ -420,9 +408,8 @@ START_TEST(segments_after_the_next_must_be_empty)
     expect_refused(&f, VARVE_CORRUPT, text, 0);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(store_time_does_not_go_back)
+TEST(store_time_does_not_go_back)
 {
     for (int clean = 0; clean < 2; clean++) {
         struct crash_env *crash = crash_env_new(1);
@@ -451,10 +438,9 @@ START_TEST(store_time_does_not_go_back)
         crash_env_free(crash);
     }
 }
-END_TEST
 
 /* A checkpoint can have a hard link to the segment, so its content must not change. */
-START_TEST(linked_segment_is_not_recycled)
+TEST(linked_segment_is_not_recycled)
 {
     struct fixture f;
     struct search before = {0}, after = {0};
@@ -487,10 +473,9 @@ START_TEST(linked_segment_is_not_recycled)
     buf_deinit(&after.content);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A value contains a complete old frame of the segment, and the frame with this value is torn. */
-START_TEST(forged_frame_in_a_value_is_not_replayed)
+TEST(forged_frame_in_a_value_is_not_replayed)
 {
     struct fixture f;
     struct search segment = {0};
@@ -528,10 +513,9 @@ START_TEST(forged_frame_in_a_value_is_not_replayed)
     buf_deinit(&segment.content);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Readers may have seen frames that a power cut lost. Their revisions are not used again. */
-START_TEST(revisions_are_never_used_again)
+TEST(revisions_are_never_used_again)
 {
     struct fixture f;
     uint64_t seen = 0, revision = 0;
@@ -557,10 +541,9 @@ START_TEST(revisions_are_never_used_again)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* After a clean close there is no gap in the revisions. */
-START_TEST(revisions_are_contiguous_after_a_close)
+TEST(revisions_are_contiguous_after_a_close)
 {
     struct fixture f;
     uint64_t before = 0, after = 0;
@@ -577,30 +560,4 @@ START_TEST(revisions_are_contiguous_after_a_close)
         ck_assert_uint_eq(after, before + 1);
     }
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-recovery");
-    TCase *rules = tcase_create("rules");
-    tcase_add_test(rules, torn_tail_is_saved_and_removed);
-    tcase_add_test(rules, damage_of_synced_frames_is_rejected);
-    tcase_add_test(rules, sync_marker_proves_damage_at_the_end);
-    tcase_add_test(rules, truncated_segment_is_rejected);
-    tcase_add_test(rules, values_of_all_sizes_are_recovered);
-    tcase_add_test(rules, missing_segment_is_rejected);
-    tcase_add_test(rules, sealed_segment_must_be_complete);
-    tcase_add_loop_test(rules, damaged_log_can_be_salvaged, 0, 2 * DAMAGES);
-    tcase_add_loop_test(rules, salvage_survives_power_cuts, 0, 2);
-    tcase_add_loop_test(rules, salvage_survives_failures, 0, 2);
-    tcase_add_test(rules, segments_are_replayed_in_order);
-    tcase_add_test(rules, segments_after_the_next_must_be_empty);
-    tcase_add_test(rules, store_time_does_not_go_back);
-    tcase_add_test(rules, linked_segment_is_not_recycled);
-    tcase_add_test(rules, forged_frame_in_a_value_is_not_replayed);
-    tcase_add_test(rules, revisions_are_never_used_again);
-    tcase_add_test(rules, revisions_are_contiguous_after_a_close);
-    suite_add_tcase(suite, rules);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Which states of manifest, CURRENT and tables an open accepts, and which it rejects: one case for
  * each rule of "Recovery" in DESIGN.md about them; and interrupted creations of stores.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,11 +10,11 @@
 #include "format/manifest_log.h"
 #include "must.h"
 #include "recovery_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
 /* The last record of the manifest is a compaction. Without it the manifest names tables that were
  * removed. */
-START_TEST(truncated_manifest_with_missing_files_is_rejected)
+TEST(truncated_manifest_with_missing_files_is_rejected)
 {
     struct fixture f;
     struct search manifest = {0};
@@ -32,11 +31,10 @@ START_TEST(truncated_manifest_with_missing_files_is_rejected)
     buf_deinit(&manifest.content);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The last record is a flush. Without it the segment is still there, and the flushed table is an
  * orphan. */
-START_TEST(truncated_manifest_leaves_orphans)
+TEST(truncated_manifest_leaves_orphans)
 {
     struct fixture f;
     struct search manifest = {0}, table = {0}, lost = {0};
@@ -64,11 +62,10 @@ START_TEST(truncated_manifest_leaves_orphans)
     buf_deinit(&lost.content);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The second record is a WAL rotation. If the manifest ended there, it would only name existing
  * files. Only the record after it distinguishes damage from a torn tail. */
-START_TEST(manifest_damaged_in_the_middle_is_rejected)
+TEST(manifest_damaged_in_the_middle_is_rejected)
 {
     struct fixture f;
     struct search manifest = {0};
@@ -89,9 +86,8 @@ START_TEST(manifest_damaged_in_the_middle_is_rejected)
     buf_deinit(&manifest.content);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(missing_current_beside_data_is_rejected)
+TEST(missing_current_beside_data_is_rejected)
 {
     struct fixture f;
     fixture_init(&f);
@@ -107,10 +103,9 @@ START_TEST(missing_current_beside_data_is_rejected)
     expect_refused(&f, VARVE_CORRUPT, "CURRENT", 0);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Power cuts at each operation of creating a store. The next open creates it again. */
-START_TEST(interrupted_creation_is_repeated)
+TEST(interrupted_creation_is_repeated)
 {
     uint64_t cuts = 0;
     for (uint64_t k = 0;; k++) {
@@ -139,7 +134,6 @@ START_TEST(interrupted_creation_is_repeated)
     }
     ck_assert_uint_gt(cuts, 24);
 }
-END_TEST
 
 /* Creates two tables with the same keys and different values. */
 static void two_tables(struct fixture *f, struct search tables[2])
@@ -190,7 +184,7 @@ static void salvage(struct fixture *f, const char *path, struct varve_slice cont
     rig_expect(f->db, "b", "1");
 }
 
-START_TEST(exchanged_tables_are_rejected)
+TEST(exchanged_tables_are_rejected)
 {
     for (int what = 0; what < 4; what++) {
         struct fixture f;
@@ -218,19 +212,4 @@ START_TEST(exchanged_tables_are_rejected)
         buf_deinit(&tables[1].content);
         fixture_deinit(&f);
     }
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-recovery-files");
-    TCase *rules = tcase_create("rules");
-    tcase_add_test(rules, truncated_manifest_with_missing_files_is_rejected);
-    tcase_add_test(rules, truncated_manifest_leaves_orphans);
-    tcase_add_test(rules, manifest_damaged_in_the_middle_is_rejected);
-    tcase_add_test(rules, missing_current_beside_data_is_rejected);
-    tcase_add_test(rules, interrupted_creation_is_repeated);
-    tcase_add_test(rules, exchanged_tables_are_rejected);
-    suite_add_tcase(suite, rules);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * All states that a WAL rotation can leave on disk, and how an open handles them; see "WAL
  * rotation" in DESIGN.md. store_verify must come to the same result as the open.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -14,7 +13,7 @@
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
 /* Writes until the WAL is rotated. No job seals the full segment. */
 static void fill_segment(struct fixture *f)
@@ -51,7 +50,7 @@ static void frame_damage(struct fixture *f, uint64_t segment, size_t n)
     ck_assert(crash_env_flip_byte(f->crash, segment_path(segment), offset + 50, 1));
 }
 
-START_TEST(both_segments_are_replayed)
+TEST(both_segments_are_replayed)
 {
     struct fixture f;
     struct varve_stats stats = {0};
@@ -73,10 +72,9 @@ START_TEST(both_segments_are_replayed)
     ck_assert_uint_eq(stats.recovery_truncated_frames, 0);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* With n = 1 the full segment keeps its first frame, with n = 0 none. */
-START_TEST(frames_after_a_lost_end_are_dropped)
+TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
 {
     struct fixture f;
     struct varve_stats stats = {0};
@@ -119,9 +117,8 @@ START_TEST(frames_after_a_lost_end_are_dropped)
     rig_expect(f.db, "e", "5");
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(torn_tail_of_the_next_segment_is_removed)
+TEST(torn_tail_of_the_next_segment_is_removed)
 {
     struct fixture f;
     fixture_init(&f);
@@ -139,11 +136,10 @@ START_TEST(torn_tail_of_the_next_segment_is_removed)
     rig_expect(f.db, "c", NULL);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The frames of the next segment do not continue the log. They are saved, so no data is lost
  * silently. */
-START_TEST(next_segment_with_a_torn_start_is_removed)
+TEST(next_segment_with_a_torn_start_is_removed)
 {
     struct fixture f;
     struct varve_stats stats = {0};
@@ -169,11 +165,10 @@ START_TEST(next_segment_with_a_torn_start_is_removed)
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 1);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The manifest lost the record of the seal, so the segment seems unsealed. But the next segment
  * contains the information that it was synced. */
-START_TEST(synced_next_segment_without_a_seal_is_rejected)
+TEST(synced_next_segment_without_a_seal_is_rejected)
 {
     struct fixture f;
     struct search manifest = {0};
@@ -191,9 +186,8 @@ START_TEST(synced_next_segment_without_a_seal_is_rejected)
     expect_refused(&f, VARVE_CORRUPT, segment_path(id + 1), 0);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(frames_after_the_sealed_end_are_rejected)
+TEST(frames_after_the_sealed_end_are_rejected)
 {
     struct fixture f;
     struct wal_writer writer = {0};
@@ -216,10 +210,9 @@ START_TEST(frames_after_the_sealed_end_are_rejected)
     rig_expect(f.db, "a", "1");
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Synced writes survive, whichever segment they are in and whatever was not synced before them. */
-START_TEST(synced_write_seals_the_full_segment_first)
+TEST(synced_write_seals_the_full_segment_first)
 {
     struct fixture f;
     fixture_init(&f);
@@ -236,10 +229,9 @@ START_TEST(synced_write_seals_the_full_segment_first)
     crash_env_free(image);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The background job after a rotation creates the next segment, which is empty after a crash. */
-START_TEST(next_segment_is_created_ahead)
+TEST(next_segment_is_created_ahead)
 {
     struct fixture f;
     fixture_init(&f);
@@ -265,7 +257,6 @@ START_TEST(next_segment_is_created_ahead)
     rig_expect(f.db, "c", "3");
     fixture_deinit(&f);
 }
-END_TEST
 
 static enum varve_status try_put(struct varve_db *db, const char *key)
 {
@@ -273,7 +264,7 @@ static enum varve_status try_put(struct varve_db *db, const char *key)
 }
 
 /* Whichever error the sync returns, the store becomes read-only and reports it. */
-START_TEST(failed_sync_of_the_full_segment)
+TEST(failed_sync_of_the_full_segment)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
@@ -296,11 +287,10 @@ START_TEST(failed_sync_of_the_full_segment)
     fault_env_free(fault);
     crash_env_free(crash);
 }
-END_TEST
 
 /* The disk becomes full within a frame, and for the manifest too. No other frame is written until a
  * seal defines where the segment ends. */
-START_TEST(no_frame_follows_a_torn_frame)
+TEST(no_frame_follows_a_torn_frame)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
@@ -340,7 +330,6 @@ START_TEST(no_frame_follows_a_torn_frame)
     db_abandon(db);
     crash_env_free(image);
 }
-END_TEST
 
 static void fill_segment_meanwhile(void *context)
 {
@@ -352,7 +341,7 @@ static void fill_segment_meanwhile(void *context)
 
 /* While a flush waits until its edit is durable, writers continue with another memtable and
  * segment. The flush publishes its table concurrently. */
-START_TEST(rotation_does_not_wait_for_an_edit)
+TEST(rotation_does_not_wait_for_an_edit)
 {
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
@@ -385,24 +374,4 @@ START_TEST(rotation_does_not_wait_for_an_edit)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     fault_env_free(fault);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-recovery_switch");
-    TCase *tests = tcase_create("between the rotation and the seal");
-    tcase_add_test(tests, both_segments_are_replayed);
-    tcase_add_loop_test(tests, frames_after_a_lost_end_are_dropped, 0, 2);
-    tcase_add_test(tests, torn_tail_of_the_next_segment_is_removed);
-    tcase_add_test(tests, next_segment_with_a_torn_start_is_removed);
-    tcase_add_test(tests, synced_next_segment_without_a_seal_is_rejected);
-    tcase_add_test(tests, frames_after_the_sealed_end_are_rejected);
-    tcase_add_test(tests, synced_write_seals_the_full_segment_first);
-    tcase_add_test(tests, next_segment_is_created_ahead);
-    tcase_add_test(tests, failed_sync_of_the_full_segment);
-    tcase_add_test(tests, no_frame_follows_a_torn_frame);
-    tcase_add_test(tests, rotation_does_not_wait_for_an_edit);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

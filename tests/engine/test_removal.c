@@ -1,6 +1,5 @@
 /* Files of replaced tables are removed from disk, but not by the thread that drops the last
  * reference. */
-#include <check.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -12,7 +11,7 @@
 #include "engine/db.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define POLL_NS 1000000
@@ -105,7 +104,7 @@ static struct varve_iterator *two_compacted_tables(struct fixture *f)
     return it;
 }
 
-START_TEST(worker_removes_replaced_tables)
+TEST(worker_removes_replaced_tables)
 {
     static struct fixture f;
     set_up(&f, VARVE_OK);
@@ -119,9 +118,8 @@ START_TEST(worker_removes_replaced_tables)
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(close_removes_replaced_tables)
+TEST(close_removes_replaced_tables)
 {
     for (int round = 0; round < 20; round++) {
         static struct fixture f;
@@ -133,9 +131,8 @@ START_TEST(close_removes_replaced_tables)
         tear_down(&f);
     }
 }
-END_TEST
 
-START_TEST(store_without_threads_removes_tables_at_once)
+TEST(store_without_threads_removes_tables_at_once)
 {
     static struct fixture f;
     set_up(&f, VARVE_OK);
@@ -145,9 +142,8 @@ START_TEST(store_without_threads_removes_tables_at_once)
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(next_open_removes_leftover_tables)
+TEST(next_open_removes_leftover_tables)
 {
     static struct fixture f;
     set_up(&f, VARVE_IO);
@@ -161,18 +157,4 @@ START_TEST(next_open_removes_leftover_tables)
     ck_assert_uint_eq(files(&f), 1);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-removal");
-    TCase *tests = tcase_create("removal");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, worker_removes_replaced_tables);
-    tcase_add_test(tests, close_removes_replaced_tables);
-    tcase_add_test(tests, store_without_threads_removes_tables_at_once);
-    tcase_add_test(tests, next_open_removes_leftover_tables);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -3,7 +3,6 @@
  * and recovery mode salvage must give these back, and their reports must name the others.
  * VARVE_STORES sets the number of damaged stores.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -15,7 +14,7 @@
 #include "format/wal.h"
 #include "must.h"
 #include "repair_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define LOSSES_MAX 64u
 #define FILES_MAX 256u
@@ -434,7 +433,7 @@ static void scene_run(uint64_t seed)
     scene_free(scene);
 }
 
-START_TEST(damaged_stores_match_the_model)
+TEST(damaged_stores_match_the_model)
 {
     uint64_t stores = rig_number("VARVE_STORES", budget_choose(30, 120, 20000));
     for (uint64_t seed = rig_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
@@ -450,10 +449,9 @@ START_TEST(damaged_stores_match_the_model)
     printf("%u more with a manifest cut after a record: only their content was compared\n",
            totals.old_manifests);
 }
-END_TEST
 
 /* The header of the last frame is whole, so its sequence is known, but it does not end the loss. */
-START_TEST(a_damaged_last_frame_is_named)
+TEST(a_damaged_last_frame_is_named)
 {
     struct scene *scene = scene_new(2);
     const struct scene_entry *last = &scene->entries[scene->entry_count - 1];
@@ -471,10 +469,9 @@ START_TEST(a_damaged_last_frame_is_named)
     crash_env_free(t.disk);
     scene_free(scene);
 }
-END_TEST
 
 /* A power cut or a full disk at each step, with (_i = 0) and without a manifest. */
-START_TEST(an_interrupted_repair_can_be_repeated)
+TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
 {
     struct scene *scene = scene_new(2);
     struct prng prng = prng_make(1);
@@ -514,11 +511,10 @@ START_TEST(an_interrupted_repair_can_be_repeated)
     crash_env_free(t.disk);
     scene_free(scene);
 }
-END_TEST
 
 /* A reader keeps the table with the put, and no table is left that records the delete. Without
  * LIVE (_i = 1) the key is back, and the report must warn of that. */
-START_TEST(a_compaction_without_output_keeps_keys_deleted)
+TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
 {
     struct crash_env *disk = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(disk), NULL);
@@ -540,10 +536,9 @@ START_TEST(a_compaction_without_output_keeps_keys_deleted)
     must_ok(varve_close(db));
     crash_env_free(disk);
 }
-END_TEST
 
 /* Store time is in the manifest, in frames and in the properties of tables. */
-START_TEST(keys_expire_if_no_file_tells_the_time)
+TEST(keys_expire_if_no_file_tells_the_time)
 {
     struct crash_env *disk = crash_env_new(1);
     struct trial t = {.env = crash_env_env(disk)};
@@ -555,10 +550,9 @@ START_TEST(keys_expire_if_no_file_tells_the_time)
     must_ok(varve_close(db));
     crash_env_free(disk);
 }
-END_TEST
 
 /* A flush may have its id, but not its edit yet, when a compaction writes LIVE. */
-START_TEST(a_table_that_is_being_written_is_live)
+TEST(a_table_that_is_being_written_is_live)
 {
     struct crash_env *disk = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(disk), NULL);
@@ -575,10 +569,9 @@ START_TEST(a_table_that_is_being_written_is_live)
     buf_deinit(&bytes);
     crash_env_free(disk);
 }
-END_TEST
 
 /* Each sector of a table and of a segment in turn cannot be read. */
-START_TEST(unreadable_sectors_are_damage)
+TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
 {
     struct scene *scene = scene_new(2);
     struct scene_file file = scene->entries[_i == 0 ? 0 : scene->entry_count - 1].file;
@@ -618,21 +611,4 @@ START_TEST(unreadable_sectors_are_damage)
     }
     free(name);
     scene_free(scene);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("repair");
-    TCase *model = tcase_create("model"), *cases = tcase_create("cases");
-    tcase_add_test(model, damaged_stores_match_the_model);
-    tcase_add_loop_test(cases, an_interrupted_repair_can_be_repeated, 0, 2);
-    tcase_add_test(cases, a_damaged_last_frame_is_named);
-    tcase_add_loop_test(cases, a_compaction_without_output_keeps_keys_deleted, 0, 2);
-    tcase_add_test(cases, keys_expire_if_no_file_tells_the_time);
-    tcase_add_test(cases, a_table_that_is_being_written_is_live);
-    tcase_add_loop_test(cases, unreadable_sectors_are_damage, 0, 2);
-    suite_add_tcase(suite, model);
-    suite_add_tcase(suite, cases);
-    return run_suite(suite);
 }

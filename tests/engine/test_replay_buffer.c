@@ -1,12 +1,11 @@
 /* The buffer returns the entries of a replay in key order, with their values. */
-#include <check.h>
 #include <stdlib.h>
 
 #include "crash_env.h"
 #include "engine/replay_buffer.h"
 #include "must.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define LOG "/log"
 #define ENTRIES 3000
@@ -126,7 +125,7 @@ static void tear_down(struct fixture *f)
     crash_env_free(f->crash);
 }
 
-START_TEST(entries_in_order)
+TEST(entries_in_order)
 {
     static struct fixture f;
     struct prng prng = prng_make(3);
@@ -149,10 +148,9 @@ START_TEST(entries_in_order)
     ck_assert_int_eq(replay_buffer_log(&f.buffer, f.env, "/none"), VARVE_NOT_FOUND);
     tear_down(&f);
 }
-END_TEST
 
 /* If the log no longer contains a value, the scan fails instead of returning something else. */
-START_TEST(changed_value_fails_the_scan)
+TEST(changed_value_fails_the_scan)
 {
     for (int cut = 0; cut < 2; cut++) {
         static struct fixture f;
@@ -174,15 +172,4 @@ START_TEST(changed_value_fails_the_scan)
         entry_iterator_free(it);
         tear_down(&f);
     }
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-replay-buffer");
-    TCase *tests = tcase_create("replay-buffer");
-    tcase_add_test(tests, entries_in_order);
-    tcase_add_test(tests, changed_value_fails_the_scan);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

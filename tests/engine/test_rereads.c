@@ -10,7 +10,6 @@
  * - The writes of refused requests are never visible.
  * - A conflict reports a revision that the key really had.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -23,8 +22,8 @@
 #include "engine/batch.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KEYS 6u
 #define ROUNDS 14u
@@ -322,7 +321,7 @@ static const struct {
     {"damaged reads", VARVE_OK, FAULT_READ_DAMAGED},
 };
 
-START_TEST(every_table_read_fails_once)
+TEST_LOOP(every_table_read_fails_once, 0, COUNT(ways))
 {
     struct fault_rule rule = {.operations = FAULT_READ,
                               .pattern = "*.sst",
@@ -352,15 +351,4 @@ START_TEST(every_table_read_fails_once)
     printf("%s: %" PRIu64 " reads, %" PRIu64 " runs, %" PRIu64
            " requests read their keys again, %" PRIu64 " conflicts, %" PRIu64 " failures\n",
            ways[_i].name, calls, runs, sum.rereads, sum.conflicts, sum.failed);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-rereads");
-    TCase *tests = tcase_create("rereads");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, every_table_read_fails_once, 0, sizeof ways / sizeof ways[0]);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Snapshots and iterators do not change, whatever is written, flushed, compacted or moved. What no
  * snapshot needs is removed from disk, and a compaction drops a tombstone only if it hides nothing.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,8 +9,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 struct fixture {
     struct crash_env *crash;
@@ -94,7 +93,7 @@ static void turn_over(struct fixture *f, unsigned rounds)
     }
 }
 
-START_TEST(snapshots_do_not_change)
+TEST_LOOP(snapshots_do_not_change, 0, 2)
 {
     struct fixture f;
     const struct varve_snapshot *snapshots[5] = {NULL};
@@ -120,9 +119,8 @@ START_TEST(snapshots_do_not_change)
         model_deinit(&models[i]);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(entries_of_released_snapshots_are_dropped)
+TEST(entries_of_released_snapshots_are_dropped)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
@@ -140,10 +138,9 @@ START_TEST(entries_of_released_snapshots_are_dropped)
     ck_assert_uint_le(entries_of(&f), 100);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A snapshot keeps one version of each key, however many are written after it. */
-START_TEST(versions_between_snapshots_are_dropped)
+TEST(versions_between_snapshots_are_dropped)
 {
     enum { SNAPSHOTS = 70, KEYS = 100 }; /* more snapshots than a compaction tracks individually */
     struct fixture f;
@@ -171,11 +168,10 @@ START_TEST(versions_between_snapshots_are_dropped)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* An older iterator returns the old content, although all its tables were compacted or moved. Their
  * files are removed before the iterator is freed. */
-START_TEST(iterators_outlive_compactions)
+TEST(iterators_outlive_compactions)
 {
     struct fixture f;
     fixture_init(&f);
@@ -212,10 +208,9 @@ START_TEST(iterators_outlive_compactions)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A table is moved to a lower level and then compacted, before an older iterator has opened it. */
-START_TEST(moved_table_stays_for_older_iterators)
+TEST(moved_table_stays_for_older_iterators)
 {
     struct fixture f;
     struct varve_iterator *it = NULL;
@@ -234,9 +229,8 @@ START_TEST(moved_table_stays_for_older_iterators)
     ck_assert_uint_eq(stats_of(&f).tables, 1);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(values_stay_valid_after_a_delete)
+TEST(values_stay_valid_after_a_delete)
 {
     struct fixture f;
     struct varve_value in_memory = {0}, in_table = {0};
@@ -257,11 +251,10 @@ START_TEST(values_stay_valid_after_a_delete)
     rig_expect(f.db, "t", NULL);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A tombstone is kept while an older table may contain its key. It is dropped together with that
  * entry. */
-START_TEST(tombstones_are_dropped_when_nothing_is_below)
+TEST(tombstones_are_dropped_when_nothing_is_below)
 {
     struct fixture f;
     fixture_init(&f);
@@ -282,21 +275,4 @@ START_TEST(tombstones_are_dropped_when_nothing_is_below)
     ck_assert_uint_eq(stats_of(&f).tables, 0);
     rig_expect(f.db, "b", NULL);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-snapshot");
-    TCase *moments = tcase_create("moments");
-    tcase_set_timeout(moments, 0);
-    tcase_add_loop_test(moments, snapshots_do_not_change, 0, 2);
-    tcase_add_test(moments, entries_of_released_snapshots_are_dropped);
-    tcase_add_test(moments, versions_between_snapshots_are_dropped);
-    tcase_add_test(moments, iterators_outlive_compactions);
-    tcase_add_test(moments, moved_table_stays_for_older_iterators);
-    tcase_add_test(moments, values_stay_valid_after_a_delete);
-    tcase_add_test(moments, tombstones_are_dropped_when_nothing_is_below);
-    suite_add_tcase(suite, moments);
-    return run_suite(suite);
 }

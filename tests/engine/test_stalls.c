@@ -10,7 +10,6 @@
  *
  * A failure prints its sequence. Set VARVE_ORDER to repeat only this one: "tiered 4 wcw".
  */
-#include <check.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -23,8 +22,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define STEPS_MAX 8u
 #define WRITES_AFTER 8u /* each fills a memtable: far more than fit into level 0 */
@@ -227,7 +226,7 @@ static bool order_from_environment(const struct style *style)
     return true;
 }
 
-START_TEST(every_sequence_of_steps)
+TEST_LOOP(every_sequence_of_steps, 0, COUNT(styles))
 {
     const struct style *style = &styles[_i];
     if (order_from_environment(style))
@@ -237,7 +236,6 @@ START_TEST(every_sequence_of_steps)
     orders_run(style, 4, budget_choose(37, 7, 1));
     orders_run(style, 7, budget_choose(100003, 10007, 11)); /* primes: no step is omitted */
 }
-END_TEST
 
 /* Reads of tables block until the test releases them. */
 struct hold {
@@ -320,7 +318,7 @@ static void wait_for_stall(struct varve_db *db, struct hold *hold)
 
 /* While a writer waits for level 0 and the compaction is blocked, flushes and checkpoints continue.
  * varve_interrupt ends the wait, for a program that wants to close the store. */
-START_TEST(stalled_writer_blocks_nothing_else)
+TEST(stalled_writer_blocks_nothing_else)
 {
     struct hold hold;
     struct varve_options options;
@@ -346,7 +344,6 @@ START_TEST(stalled_writer_blocks_nothing_else)
     fault_env_free(fault);
     crash_env_free(crash);
 }
-END_TEST
 
 /* A list of writes, each with its own commit group, which together exceed a memtable. */
 #define QUEUED 40u
@@ -400,7 +397,7 @@ static struct varve_db *queue_store(struct env *env, size_t level0_trigger, size
 }
 
 /* Closing commits all queued writes, however often it has to wait for level 0. */
-START_TEST(close_commits_stalled_writes)
+TEST(close_commits_stalled_writes)
 {
     struct queue_rig rig;
     struct crash_env *crash = crash_env_new(1);
@@ -412,11 +409,10 @@ START_TEST(close_commits_stalled_writes)
     queue_deinit(&rig);
     crash_env_free(crash);
 }
-END_TEST
 
 /* A flush moved the key of one conditional write to a table, so the write must read it again, and
  * the disk does not respond. All other writes are committed meanwhile, and this one afterwards. */
-START_TEST(blocked_condition_delays_no_other_write)
+TEST(blocked_condition_delays_no_other_write)
 {
     const uint64_t absent = 0;
     struct hold hold;
@@ -445,18 +441,4 @@ START_TEST(blocked_condition_delays_no_other_write)
     hold_deinit(&hold);
     fault_env_free(fault);
     crash_env_free(crash);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-stalls");
-    TCase *tests = tcase_create("stalls");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, every_sequence_of_steps, 0, sizeof styles / sizeof styles[0]);
-    tcase_add_test(tests, stalled_writer_blocks_nothing_else);
-    tcase_add_test(tests, close_commits_stalled_writes);
-    tcase_add_test(tests, blocked_condition_delays_no_other_write);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -2,7 +2,6 @@
  * Statistics of small stores whose content is known exactly: the number and reason of compactions,
  * and amplification.
  */
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,8 +9,8 @@
 #include "budget.h"
 #include "crash_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 
 #define KEYS 200u
 #define MISSING 1000u
@@ -78,7 +77,7 @@ static uint64_t compaction_count(const struct varve_stats *stats)
     return count;
 }
 
-START_TEST(statistics_of_an_empty_store)
+TEST(statistics_of_an_empty_store)
 {
     struct fixture f;
     fixture_init(&f, 10);
@@ -92,9 +91,8 @@ START_TEST(statistics_of_an_empty_store)
     ck_assert_double_eq(stats.amplification.false_positives, 0);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(compactions_by_level_and_reason)
+TEST(compactions_by_level_and_reason)
 {
     struct fixture f;
     size_t manual = reason_find("manual");
@@ -126,7 +124,6 @@ START_TEST(compactions_by_level_and_reason)
                             (written + (double)after.wal_bytes) / in, 1e-9);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Runs all jobs. Returns the number of bytes that the largest compaction has read. */
 static uint64_t largest_compaction(const struct fixture *f)
@@ -142,7 +139,7 @@ static uint64_t largest_compaction(const struct fixture *f)
 
 /* Random overwrites that are spread over all tables of the last level. Even then no compaction may
  * include the whole store, because it would temporarily need that much additional space. */
-START_TEST(no_compaction_includes_the_whole_store)
+TEST(no_compaction_includes_the_whole_store)
 {
     enum { NUMBERS = 40000, EVERY = 100 };
     const unsigned writes = (unsigned)budget_choose(80000, 200000, 200000);
@@ -169,9 +166,8 @@ START_TEST(no_compaction_includes_the_whole_store)
                   "a compaction of %" PRIu64 " of %" PRIu64 " bytes", largest, stats.table_bytes);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(moves_do_not_count_as_compactions)
+TEST(moves_do_not_count_as_compactions)
 {
     struct fixture f;
     fixture_init(&f, 10);
@@ -187,9 +183,8 @@ START_TEST(moves_do_not_count_as_compactions)
     ck_assert_double_eq(after.amplification.write, before.amplification.write);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(space_amplification)
+TEST(space_amplification)
 {
     struct fixture f;
     fixture_init(&f, 10);
@@ -216,7 +211,6 @@ START_TEST(space_amplification)
     ck_assert_double_gt(stats.amplification.space, 1);
     fixture_deinit(&f);
 }
-END_TEST
 
 static void get_missing(struct fixture *f, unsigned count)
 {
@@ -229,7 +223,7 @@ static void get_missing(struct fixture *f, unsigned count)
     }
 }
 
-START_TEST(runs_and_blocks_of_a_get)
+TEST(runs_and_blocks_of_a_get)
 {
     struct fixture f;
     fixture_init(&f, 0); /* without filters each table is searched */
@@ -252,9 +246,8 @@ START_TEST(runs_and_blocks_of_a_get)
     ck_assert_uint_eq(stats_of(&f).get_blocks, 151);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(filters_avoid_block_reads)
+TEST_LOOP(filters_avoid_block_reads, 0, 2)
 {
     struct fixture f;
     size_t bits = _i == 0 ? 10 : 1;
@@ -273,7 +266,6 @@ START_TEST(filters_avoid_block_reads)
         ck_assert_double_lt(stats.amplification.false_positives, 0.03);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Stores with write stalls, whose clock the test controls. */
 struct stall_fixture {
@@ -340,7 +332,7 @@ static void run_add(struct stall_fixture *f)
     ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
 }
 
-START_TEST(level_0_slows_writes)
+TEST(level_0_slows_writes)
 {
     struct stall_fixture f;
     stall_fixture_init(&f, 4, 28); /* the compaction debt counts from 8 to 28 runs */
@@ -375,7 +367,6 @@ START_TEST(level_0_slows_writes)
                      "no longer stalled: the stall lasted 64999 ms, and writes waited for 0 ms\n");
     stall_fixture_deinit(&f);
 }
-END_TEST
 
 /* While a stalled writer waits for a job, the statistics show that it waits. */
 static struct stall_fixture *waiting;
@@ -387,7 +378,7 @@ static void note_waiting(void *context, enum varve_log_level level, const char *
         expect_stall(waiting, VARVE_STALL_STOPPED, VARVE_STALL_BY_MEMTABLES, 0);
 }
 
-START_TEST(memtables_stop_writes)
+TEST(memtables_stop_writes)
 {
     struct stall_fixture f;
     static char value[60 << 10];
@@ -405,7 +396,6 @@ START_TEST(memtables_stop_writes)
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     stall_fixture_deinit(&f);
 }
-END_TEST
 
 /* What opening certain files returns, and the resulting statistics. */
 static struct {
@@ -461,7 +451,7 @@ static void count_refusals(void *context, enum varve_log_level level, const char
     *(unsigned *)context += strstr(text, "writes are refused") != NULL;
 }
 
-START_TEST(refused_writes_are_reported)
+TEST(refused_writes_are_reported)
 {
     struct stall_fixture f;
     unsigned logged = 0;
@@ -508,9 +498,8 @@ START_TEST(refused_writes_are_reported)
     expect_writes(&f, VARVE_OK, VARVE_OK);
     stall_fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(waiting_writes_are_reported)
+TEST(waiting_writes_are_reported)
 {
     struct stall_fixture f;
     opening_fixture_init(&f, 60, 1000);
@@ -523,7 +512,6 @@ START_TEST(waiting_writes_are_reported)
     opening.looked_at = NULL;
     stall_fixture_deinit(&f);
 }
-END_TEST
 
 static size_t delivered_count;
 static void count_delivered(struct varve_write_receiver *receiver, struct varve_write_request *list)
@@ -535,57 +523,35 @@ static void count_delivered(struct varve_write_receiver *receiver, struct varve_
 }
 
 /* Each commit group takes 7 s, and the last write waits for all of them. */
-START_TEST(writes_waiting_in_the_queue_are_reported)
+TEST(writes_waiting_in_the_queue_are_reported)
 {
-    enum { COUNT = 12 };
+    enum { REQUESTS = 12 };
     struct stall_fixture f;
     static char value[60 << 10];
     struct varve_write_receiver receiver = {.deliver = count_delivered};
-    struct varve_write_request requests[COUNT] = {0};
+    struct varve_write_request requests[REQUESTS] = {0};
     opening_fixture_init(&f, 60, 1000);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     f.options.group_bytes = 64 << 10;
     f.db = rig_open(crash_env_env(f.crash), &f.options);
-    for (size_t i = 0; i < COUNT; i++) {
+    for (size_t i = 0; i < REQUESTS; i++) {
         ck_assert_int_eq(varve_batch_new(&requests[i].batch), VARVE_OK);
         ck_assert_int_eq(varve_batch_put(requests[i].batch, varve_slice_str("key"),
                                          varve_slice_of(value, sizeof value)),
                          VARVE_OK);
         requests[i].receiver = &receiver;
-        requests[i].next = i + 1 < COUNT ? &requests[i + 1] : NULL;
+        requests[i].next = i + 1 < REQUESTS ? &requests[i + 1] : NULL;
     }
     opening.suffix = ".wal";
     opening.flags = ENV_OPEN_WRITE;
     opening.looked_at = f.db;
     delivered_count = 0;
     varve_write_async_list(f.db, requests);
-    ck_assert_uint_eq(delivered_count, COUNT);
+    ck_assert_uint_eq(delivered_count, REQUESTS);
     ck_assert_uint_ge(opening.seen_wait_ms, 14000);
     opening.looked_at = NULL;
-    for (size_t i = 0; i < COUNT; i++)
+    for (size_t i = 0; i < REQUESTS; i++)
         varve_batch_free(requests[i].batch);
     expect_writes(&f, VARVE_OK, VARVE_OK);
     stall_fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("engine-stats");
-    TCase *tests = tcase_create("stats");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, statistics_of_an_empty_store);
-    tcase_add_test(tests, compactions_by_level_and_reason);
-    tcase_add_test(tests, no_compaction_includes_the_whole_store);
-    tcase_add_test(tests, moves_do_not_count_as_compactions);
-    tcase_add_test(tests, space_amplification);
-    tcase_add_test(tests, runs_and_blocks_of_a_get);
-    tcase_add_loop_test(tests, filters_avoid_block_reads, 0, 2);
-    tcase_add_test(tests, level_0_slows_writes);
-    tcase_add_test(tests, memtables_stop_writes);
-    tcase_add_test(tests, refused_writes_are_reported);
-    tcase_add_test(tests, waiting_writes_are_reported);
-    tcase_add_test(tests, writes_waiting_in_the_queue_are_reported);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

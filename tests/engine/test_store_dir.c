@@ -3,7 +3,6 @@
  * program forks, closes its standard streams or changes its working directory, and directories of
  * other engines are opened as stores. On the real file system, except for the last tests.
  */
-#include <check.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -19,8 +18,8 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS 400 /* enough for a few flushes and log segments */
@@ -111,7 +110,7 @@ static int child_end(pid_t child)
     return WEXITSTATUS(how);
 }
 
-START_TEST(renamed_store_keeps_working)
+TEST(renamed_store_keeps_working)
 {
     struct varve_db *first = open_store(in_dir("data"));
     fill(first, 'a');
@@ -131,9 +130,8 @@ START_TEST(renamed_store_keeps_working)
     ck_assert_int_eq(count(first, 'a') + count(first, 'c'), 2 * KEYS);
     close_store(first);
 }
-END_TEST
 
-START_TEST(relative_path_after_a_change_of_directory)
+TEST(relative_path_after_a_change_of_directory)
 {
     char before[4096];
     must(getcwd(before, sizeof before) != NULL && chdir(dir.path) == 0);
@@ -152,9 +150,8 @@ START_TEST(relative_path_after_a_change_of_directory)
     ck_assert_int_eq(try_open(in_dir("store"), &db, NULL), VARVE_LOCKED);
     close_store(db);
 }
-END_TEST
 
-START_TEST(removed_lock_file_still_excludes_others)
+TEST(removed_lock_file_still_excludes_others)
 {
     struct varve_db *second = NULL;
     struct varve_db *db = open_store(in_dir("store"));
@@ -170,7 +167,6 @@ START_TEST(removed_lock_file_still_excludes_others)
     close_store(db);
     close_store(open_store(in_dir("store")));
 }
-END_TEST
 
 static void note_line(void *context, enum varve_log_level level, const char *text)
 {
@@ -195,7 +191,7 @@ static struct varve_db *open_and_change(const char *name, const char *shell, cha
     return db;
 }
 
-START_TEST(removed_and_moved_files_are_reported)
+TEST(removed_and_moved_files_are_reported)
 {
     char log_text[600];
     struct varve_db *db = open_and_change("quiet", "true", log_text);
@@ -226,7 +222,6 @@ START_TEST(removed_and_moved_files_are_reported)
     ck_assert_int_eq(varve_delete(db, varve_slice_str("a"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
     db_abandon(db);
 }
-END_TEST
 
 static void ignore(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
@@ -281,7 +276,7 @@ static int child_calls(struct varve_db *db, struct varve_iterator *it, struct va
     return varve_close(db) == VARVE_CLOSED ? 0 : 101;
 }
 
-START_TEST(forked_child_is_refused)
+TEST(forked_child_is_refused)
 {
     struct varve_value value = {0};
     struct varve_iterator *it = NULL;
@@ -308,11 +303,10 @@ START_TEST(forked_child_is_refused)
     ck_assert_int_eq(count(db, 'a') + count(db, 'b'), 2 * KEYS);
     close_store(db);
 }
-END_TEST
 
 /* A child process that outlives its parent has the parent's descriptors. It must block neither a
  * close nor the next open after the parent's death. */
-START_TEST(forked_child_holds_no_lock)
+TEST(forked_child_holds_no_lock)
 {
     int ready[2], hold[2];
     char byte = 0;
@@ -344,11 +338,10 @@ START_TEST(forked_child_holds_no_lock)
     close(ready[0]);
     close(ready[1]);
 }
-END_TEST
 
 /* A daemon closes its standard streams, but still prints. No file of the store may have the
  * descriptor number of such a stream. */
-START_TEST(standard_streams_never_reach_store_files)
+TEST(standard_streams_never_reach_store_files)
 {
     pid_t child = fork();
     if (child == 0) {
@@ -376,10 +369,9 @@ START_TEST(standard_streams_never_reach_store_files)
     ck_assert_int_eq(count(db, 'a'), KEYS);
     close_store(db);
 }
-END_TEST
 
 /* Several stores whose open tables would use up all file descriptors of the process. */
-START_TEST(stores_share_scarce_descriptors)
+TEST(stores_share_scarce_descriptors)
 {
     static const char *const names[] = {"one", "two", "three"};
     struct varve_db *stores[3] = {NULL};
@@ -405,9 +397,8 @@ START_TEST(stores_share_scarce_descriptors)
     for (size_t i = 0; i < 3; i++)
         close_store(stores[i]);
 }
-END_TEST
 
-START_TEST(files_of_other_engines_are_not_changed)
+TEST(files_of_other_engines_are_not_changed)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
@@ -428,10 +419,9 @@ START_TEST(files_of_other_engines_are_not_changed)
     ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_OK);
     ck_assert(!exists("other"));
 }
-END_TEST
 
 /* Others may write to the backup directory. Links that they create there are not followed. */
-START_TEST(backup_follows_no_symbolic_links)
+TEST(backup_follows_no_symbolic_links)
 {
     struct varve_error error = {0};
     struct varve_db *other = open_store(in_dir("other"));
@@ -457,10 +447,9 @@ START_TEST(backup_follows_no_symbolic_links)
     ck_assert_int_eq(count(other, 'o'), KEYS);
     close_store(other);
 }
-END_TEST
 
 /* If only CURRENT is missing, the error says what it contained. */
-START_TEST(lost_current_can_be_restored)
+TEST(lost_current_can_be_restored)
 {
     static const char *const losses[] = {"rm store/CURRENT", "truncate -s 0 store/CURRENT"};
     struct varve_error error = {0};
@@ -481,10 +470,9 @@ START_TEST(lost_current_can_be_restored)
     }
     must(chdir("/") == 0);
 }
-END_TEST
 
 /* A torn tail is saved in lost/, which must be a real directory of the store. */
-START_TEST(recovery_follows_no_symbolic_links)
+TEST(recovery_follows_no_symbolic_links)
 {
     struct varve_options options;
     struct varve_error error = {0};
@@ -516,10 +504,9 @@ START_TEST(recovery_follows_no_symbolic_links)
     ck_assert(exists("store/lost"));
     close_store(db);
 }
-END_TEST
 
 /* A named pipe in place of a file would block a reader forever. */
-START_TEST(named_pipes_do_not_block)
+TEST(named_pipes_do_not_block)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
@@ -528,9 +515,8 @@ START_TEST(named_pipes_do_not_block)
     ck_assert_int_eq(try_open(in_dir("store"), &db, &error), VARVE_IO);
     ck_assert(strstr(error.text, "not a regular file") != NULL);
 }
-END_TEST
 
-START_TEST(errors_name_the_reason)
+TEST(errors_name_the_reason)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
@@ -545,10 +531,9 @@ START_TEST(errors_name_the_reason)
     ck_assert(strstr(error.text, "symbolic link") != NULL);
     ck_assert(!exists("store/elsewhere"));
 }
-END_TEST
 
 /* For every form of the path, the entry of the new directory is durable before the first write. */
-START_TEST(name_of_a_new_store_is_durable)
+TEST(name_of_a_new_store_is_durable)
 {
     static const char *const paths[] = {"/store", "/store/", "/store//"};
     for (size_t i = 0; i < sizeof paths / sizeof paths[0]; i++)
@@ -570,7 +555,6 @@ START_TEST(name_of_a_new_store_is_durable)
             crash_env_free(crash);
         }
 }
-END_TEST
 
 /* From the k-th call on, files of the store disappear or reappear. Writes and reads of an existing
  * key succeed or fail, but no read reports that the key is absent, or another wrong state. */
@@ -613,7 +597,7 @@ static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t
     return reached;
 }
 
-START_TEST(missing_files_are_never_missing_keys)
+TEST(missing_files_are_never_missing_keys)
 {
     for (uint64_t k = 1; k < 200 && outcomes_hold(FAULT_ANY, VARVE_NOT_FOUND, k); k += 1 + k / 8)
         ;
@@ -621,30 +605,8 @@ START_TEST(missing_files_are_never_missing_keys)
     for (uint64_t k = 1; k < 200 && outcomes_hold(makes, VARVE_EXISTS, k); k += 1 + k / 8)
         ;
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("store_dir");
-    TCase *tests = tcase_create("store_dir");
-    tcase_add_checked_fixture(tests, setup, teardown);
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, renamed_store_keeps_working);
-    tcase_add_test(tests, relative_path_after_a_change_of_directory);
-    tcase_add_test(tests, removed_lock_file_still_excludes_others);
-    tcase_add_test(tests, removed_and_moved_files_are_reported);
-    tcase_add_test(tests, forked_child_is_refused);
-    tcase_add_test(tests, forked_child_holds_no_lock);
-    tcase_add_test(tests, standard_streams_never_reach_store_files);
-    tcase_add_test(tests, stores_share_scarce_descriptors);
-    tcase_add_test(tests, files_of_other_engines_are_not_changed);
-    tcase_add_test(tests, backup_follows_no_symbolic_links);
-    tcase_add_test(tests, recovery_follows_no_symbolic_links);
-    tcase_add_test(tests, lost_current_can_be_restored);
-    tcase_add_test(tests, named_pipes_do_not_block);
-    tcase_add_test(tests, errors_name_the_reason);
-    tcase_add_test(tests, name_of_a_new_store_is_durable);
-    tcase_add_test(tests, missing_files_are_never_missing_keys);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
+    return suite_run(setup, teardown);
 }

@@ -1,19 +1,18 @@
 /*
  * A sweep removes only entries that no snapshot can see, also with power cuts.
  */
-#include <check.h>
 #include <stdio.h>
 
 #include "engine/manual.h"
 #include "must.h"
 #include "recovery_rig.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static const enum varve_compaction policies[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
 
 /* Entries that a snapshot sees are kept. Older versions within one table follow the rules of
  * compaction. */
-START_TEST(sweep_keeps_entries_of_snapshots)
+TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
@@ -43,11 +42,10 @@ START_TEST(sweep_keeps_entries_of_snapshots)
     model_deinit(&after);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Small tables, whose files consist mostly of metadata. If all their entries are visible, they are
  * not rewritten again and again. */
-START_TEST(sweep_ends)
+TEST_LOOP(sweep_ends, 0, 2)
 {
     struct fixture f;
     struct varve_stats before = {0}, after = {0};
@@ -86,11 +84,10 @@ START_TEST(sweep_ends)
     rig_expect(f.db, "shared", "v");
     fixture_deinit(&f);
 }
-END_TEST
 
 /* The delete must be durable before the entry that it hides is removed. Otherwise a power cut
  * could lose both the delete and the write before it. */
-START_TEST(sweep_waits_for_the_log)
+TEST_LOOP(sweep_waits_for_the_log, 0, 2)
 {
     struct fixture f;
     uint64_t segment_id = 0;
@@ -109,17 +106,4 @@ START_TEST(sweep_waits_for_the_log)
     db_abandon(db);
     crash_env_free(image);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("sweep");
-    TCase *tests = tcase_create("sweep");
-    tcase_set_timeout(tests, 0);
-    tcase_add_loop_test(tests, sweep_keeps_entries_of_snapshots, 0, 2);
-    tcase_add_loop_test(tests, sweep_ends, 0, 2);
-    tcase_add_loop_test(tests, sweep_waits_for_the_log, 0, 2);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -1,6 +1,5 @@
 /* The table cache: which tables are open, missing files, concurrent use; and iterators over the
  * tables of a run, compared with the array that they were written from. */
-#include <check.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +8,7 @@
 #include "engine/table_cache.h"
 #include "format/filename.h"
 #include "prng.h"
+#include "suite.h"
 #include "table_files.h"
 
 #define TABLES 24u
@@ -73,7 +73,7 @@ static struct block_cache_stats stats_of(struct fixture *f)
     return stats;
 }
 
-START_TEST(opened_once)
+TEST(opened_once)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -88,9 +88,8 @@ START_TEST(opened_once)
     ck_assert_ptr_eq(table_cache_fetcher(f.cache), block_cache_fetcher(f.blocks));
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(limit)
+TEST(limit)
 {
     struct fixture f;
     set_up(&f, 4);
@@ -107,11 +106,10 @@ START_TEST(limit)
     ck_assert_uint_eq(table_cache_open_count(f.cache), 4);
     tear_down(&f);
 }
-END_TEST
 
 /* Tables that need more memory than the cache has for them are closed, except for as many as a few
  * reads need. */
-START_TEST(memory)
+TEST(memory)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -138,11 +136,10 @@ START_TEST(memory)
     memory_budget_charge(&f.memory, MEMORY_MEMTABLES, -(int64_t)(2 * all));
     tear_down(&f);
 }
-END_TEST
 
 /* Above the cache's budget, tables stay open while the total budget allows it, and leave an eighth
  * for blocks. */
-START_TEST(memory_beyond_the_cache)
+TEST(memory_beyond_the_cache)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -169,10 +166,9 @@ START_TEST(memory_beyond_the_cache)
     memory_budget_charge(&f.memory, MEMORY_MEMTABLES, -(int64_t)all);
     tear_down(&f);
 }
-END_TEST
 
 /* A frequently used table stays open. */
-START_TEST(second_chance)
+TEST(second_chance)
 {
     struct fixture f;
     set_up(&f, 4);
@@ -188,7 +184,6 @@ START_TEST(second_chance)
     }
     tear_down(&f);
 }
-END_TEST
 
 static struct block_ref fetch_first(struct fixture *f, struct table_handle *handle)
 {
@@ -203,7 +198,7 @@ static struct block_ref fetch_first(struct fixture *f, struct table_handle *hand
 }
 
 /* Blocks of a dropped table leave the cache, except for one in use. Blocks of other tables stay. */
-START_TEST(dropped_table)
+TEST(dropped_table)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -234,7 +229,6 @@ START_TEST(dropped_table)
     table_cache_drop(f.cache, 3); /* a table that is not open */
     tear_down(&f);
 }
-END_TEST
 
 static void table_path(const struct fixture *f, size_t table, char path[FILENAME_BYTES_MAX])
 {
@@ -242,7 +236,7 @@ static void table_path(const struct fixture *f, size_t table, char path[FILENAME
 }
 
 /* A table that cannot be opened counts as damaged, and the next read tries again. */
-START_TEST(missing_and_exchanged_files)
+TEST(missing_and_exchanged_files)
 {
     struct fixture f;
     char path[FILENAME_BYTES_MAX], other[FILENAME_BYTES_MAX];
@@ -265,7 +259,6 @@ START_TEST(missing_and_exchanged_files)
     table_cache_release(f.cache, acquire(&f, 1));
     tear_down(&f);
 }
-END_TEST
 
 enum { THREADS = 4, ROUNDS = 1500 };
 
@@ -308,7 +301,7 @@ static void *work(void *context)
     return NULL;
 }
 
-START_TEST(threads)
+TEST(threads)
 {
     struct fixture f;
     set_up(&f, 5);
@@ -325,7 +318,6 @@ START_TEST(threads)
     ck_assert_uint_le(table_cache_open_count(f.cache), 5);
     tear_down(&f);
 }
-END_TEST
 
 static void assert_position(const struct fixture *f, const struct entry_iterator *it, size_t at)
 {
@@ -347,7 +339,7 @@ static struct entry_iterator *run_pass(struct fixture *f, struct run *run)
     return it;
 }
 
-START_TEST(run_forwards_and_backwards)
+TEST(run_forwards_and_backwards)
 {
     struct fixture f;
     set_up(&f, 1);
@@ -370,9 +362,8 @@ START_TEST(run_forwards_and_backwards)
     entry_iterator_free(it);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(run_random_moves)
+TEST(run_random_moves)
 {
     struct fixture f;
     set_up(&f, 3);
@@ -401,7 +392,6 @@ START_TEST(run_random_moves)
     entry_iterator_free(it);
     tear_down(&f);
 }
-END_TEST
 
 /* The position of an iterator over [low, high), given the position of one over all entries. */
 static size_t place_within(size_t at, size_t low, size_t high)
@@ -438,7 +428,7 @@ static void move_within(struct fixture *f, struct entry_iterator *it, struct prn
     }
 }
 
-START_TEST(run_within_bounds)
+TEST(run_within_bounds)
 {
     struct fixture f;
     set_up(&f, 3);
@@ -458,11 +448,10 @@ START_TEST(run_within_bounds)
     }
     tear_down(&f);
 }
-END_TEST
 
 /* An iterator that reaches a missing table must fail instead of ending. Elsewhere it still
  * works. */
-START_TEST(run_with_a_missing_table)
+TEST(run_with_a_missing_table)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -490,10 +479,9 @@ START_TEST(run_with_a_missing_table)
     entry_iterator_free(it);
     tear_down(&f);
 }
-END_TEST
 
 /* The same for a damaged block: the iterator must not continue with the next table. */
-START_TEST(run_with_a_damaged_block)
+TEST(run_with_a_damaged_block)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -520,9 +508,8 @@ START_TEST(run_with_a_damaged_block)
     entry_iterator_free(it);
     tear_down(&f);
 }
-END_TEST
 
-START_TEST(run_without_tables)
+TEST(run_without_tables)
 {
     struct fixture f;
     set_up(&f, TABLES);
@@ -537,32 +524,4 @@ START_TEST(run_without_tables)
     assert_position(&f, it, SIZE_MAX);
     entry_iterator_free(it);
     tear_down(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("table_cache");
-    TCase *tests = tcase_create("table_cache");
-    tcase_set_timeout(tests, 120);
-    tcase_add_test(tests, opened_once);
-    tcase_add_test(tests, limit);
-    tcase_add_test(tests, memory);
-    tcase_add_test(tests, memory_beyond_the_cache);
-    tcase_add_test(tests, second_chance);
-    tcase_add_test(tests, dropped_table);
-    tcase_add_test(tests, missing_and_exchanged_files);
-    tcase_add_test(tests, threads);
-    tcase_add_test(tests, run_forwards_and_backwards);
-    tcase_add_test(tests, run_random_moves);
-    tcase_add_test(tests, run_within_bounds);
-    tcase_add_test(tests, run_with_a_missing_table);
-    tcase_add_test(tests, run_with_a_damaged_block);
-    tcase_add_test(tests, run_without_tables);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

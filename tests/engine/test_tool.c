@@ -2,7 +2,6 @@
  * varve-tool from the command line: its output, its exit status, and that verifying changes
  * nothing. The environment variable VARVE_TOOL names the program.
  */
-#include <check.h>
 #include <fcntl.h>
 #include <jansson.h>
 #include <stdio.h>
@@ -15,8 +14,8 @@
 #include "base/crc32c.h"
 #include "copy_rig.h"
 #include "must.h"
-#include "run_suite.h"
 #include "store_rig.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define OUTPUT_BYTES_MAX ((size_t)1 << 20)
@@ -156,7 +155,7 @@ static uint32_t digest_of(const char *dir)
     return digest.sum;
 }
 
-START_TEST(test_backup_and_restore)
+TEST(test_backup_and_restore)
 {
     struct fixture f;
     fixture_init(&f);
@@ -178,9 +177,8 @@ START_TEST(test_backup_and_restore)
     ck_assert(!copy_exists(env_posix(), path_of(&f, "third")));
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_verifying_changes_nothing)
+TEST(test_verifying_changes_nothing)
 {
     struct fixture f;
     struct varve_db *db = NULL;
@@ -211,9 +209,8 @@ START_TEST(test_verifying_changes_nothing)
     json_decref(json);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_reports_the_damaged_file)
+TEST(test_reports_the_damaged_file)
 {
     struct fixture f;
     fixture_init(&f);
@@ -233,9 +230,8 @@ START_TEST(test_reports_the_damaged_file)
     ck_assert(!copy_exists(env_posix(), path_of(&f, "backup")));
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_repair)
+TEST(test_repair)
 {
     struct fixture f;
     fixture_init(&f);
@@ -261,9 +257,8 @@ START_TEST(test_repair)
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "nowhere"), NULL), 3);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(test_usage)
+TEST(test_usage)
 {
     struct fixture f;
     fixture_init(&f);
@@ -279,19 +274,4 @@ START_TEST(test_usage)
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "nowhere"), path_of(&f, "x")), 3);
     ck_assert(!copy_exists(env_posix(), path_of(&f, "nowhere")));
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("tool");
-    TCase *tests = tcase_create("tool");
-    tcase_set_timeout(tests, 0);
-    tcase_add_test(tests, test_backup_and_restore);
-    tcase_add_test(tests, test_verifying_changes_nothing);
-    tcase_add_test(tests, test_reports_the_damaged_file);
-    tcase_add_test(tests, test_repair);
-    tcase_add_test(tests, test_usage);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -1,9 +1,9 @@
 /* Versions: which edits they accept, how long tables are referenced, and which tables a lookup
  * searches. */
-#include <check.h>
 #include <stdlib.h>
 
 #include "engine/version.h"
+#include "suite.h"
 
 struct drops {
     struct table_owner owner;
@@ -80,7 +80,7 @@ static struct version *make_base(struct drops *drops)
     return version;
 }
 
-START_TEST(order_of_runs_and_tables)
+TEST(order_of_runs_and_tables)
 {
     struct drops drops;
     struct version *version = make_base(&drops);
@@ -101,9 +101,8 @@ START_TEST(order_of_runs_and_tables)
     version_unref(version);
     ck_assert_uint_eq(drops.count, 0);
 }
-END_TEST
 
-START_TEST(replaced_tables_are_released_with_their_last_version)
+TEST(replaced_tables_are_released_with_their_last_version)
 {
     struct drops drops;
     struct version *base = make_base(&drops);
@@ -130,10 +129,9 @@ START_TEST(replaced_tables_are_released_with_their_last_version)
     ck_assert_uint_eq(drops.count, 1);
     version_unref(NULL);
 }
-END_TEST
 
 /* So the cost of an edit depends only on the runs that it changes. */
-START_TEST(unchanged_runs_are_shared)
+TEST(unchanged_runs_are_shared)
 {
     struct drops drops;
     struct version *base = make_base(&drops);
@@ -148,10 +146,9 @@ START_TEST(unchanged_runs_are_shared)
     version_unref(base);
     version_unref(next);
 }
-END_TEST
 
 /* A table may go from one level to another in one edit. */
-START_TEST(moved_table)
+TEST(moved_table)
 {
     struct drops drops;
     struct version *base = make_base(&drops);
@@ -165,9 +162,8 @@ START_TEST(moved_table)
     version_unref(base);
     version_unref(next);
 }
-END_TEST
 
-START_TEST(invalid_edits_are_rejected)
+TEST(invalid_edits_are_rejected)
 {
     struct drops drops;
     struct version *base = make_base(&drops);
@@ -203,9 +199,8 @@ START_TEST(invalid_edits_are_rejected)
     version_unref(next);
     version_unref(base);
 }
-END_TEST
 
-START_TEST(version_to_edit_and_back)
+TEST(version_to_edit_and_back)
 {
     struct drops drops;
     struct version *base = make_base(&drops), *empty = NULL;
@@ -233,7 +228,6 @@ START_TEST(version_to_edit_and_back)
     version_unref(empty);
     version_unref(base);
 }
-END_TEST
 
 static void assert_lower_bound(const struct run *run, const char *key, uint64_t sequence,
                                size_t expected)
@@ -244,7 +238,7 @@ static void assert_lower_bound(const struct run *run, const char *key, uint64_t 
     buf_deinit(&target);
 }
 
-START_TEST(tables_that_can_contain_a_key)
+TEST(tables_that_can_contain_a_key)
 {
     struct drops drops;
     struct version *version = make_base(&drops);
@@ -265,24 +259,4 @@ START_TEST(tables_that_can_contain_a_key)
     assert_lower_bound(run, "p", 1, 2);
     assert_lower_bound(run, "p", 0, 3);
     version_unref(version);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("version");
-    TCase *tests = tcase_create("version");
-    tcase_add_test(tests, order_of_runs_and_tables);
-    tcase_add_test(tests, replaced_tables_are_released_with_their_last_version);
-    tcase_add_test(tests, unchanged_runs_are_shared);
-    tcase_add_test(tests, moved_table);
-    tcase_add_test(tests, invalid_edits_are_rejected);
-    tcase_add_test(tests, version_to_edit_and_back);
-    tcase_add_test(tests, tables_that_can_contain_a_key);
-    suite_add_tcase(suite, tests);
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? 0 : 1;
 }

@@ -4,14 +4,13 @@
  *
  * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
  * write an existing one again, and never change what `round_write` writes. */
-#include <check.h>
 #include <stdio.h>
 
 #include "../engine/store_rig.h"
 #include "base/buf.h"
 #include "engine/repair.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 static const char *const formats[] = {"format-1"};
@@ -125,7 +124,7 @@ static void store_expect(const char *path)
     model_deinit(&model);
 }
 
-START_TEST(stores_open)
+TEST_LOOP(stores_open, 0, 2 * FORMAT_COUNT)
 {
     struct copy copy;
     copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
@@ -133,7 +132,6 @@ START_TEST(stores_open)
     store_expect(copy.to.path);
     tmpdir_remove(&copy.to);
 }
-END_TEST
 
 static void no_loss_expect(void *context, const struct repair_finding *finding, const char *line)
 {
@@ -141,7 +139,7 @@ static void no_loss_expect(void *context, const struct repair_finding *finding, 
     ck_assert_msg(!finding->is_loss, "%s", line);
 }
 
-START_TEST(stores_can_be_repaired_without_their_manifest)
+TEST_LOOP(stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT)
 {
     const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = no_loss_expect};
     struct repair_result result;
@@ -153,9 +151,8 @@ START_TEST(stores_can_be_repaired_without_their_manifest)
     store_expect(copy.to.path);
     tmpdir_remove(&copy.to);
 }
-END_TEST
 
-START_TEST(backups_can_be_restored)
+TEST_LOOP(backups_can_be_restored, 0, FORMAT_COUNT)
 {
     struct copy copy;
     copy_init(&copy, formats[_i], "backup");
@@ -163,7 +160,6 @@ START_TEST(backups_can_be_restored)
     store_expect(copy.to.path);
     tmpdir_remove(&copy.to);
 }
-END_TEST
 
 int main(int count, char **arguments)
 {
@@ -171,11 +167,5 @@ int main(int count, char **arguments)
         format_write(arguments[1]);
         return EXIT_SUCCESS;
     }
-    Suite *suite = suite_create("golden");
-    TCase *cases = tcase_create("golden");
-    tcase_add_loop_test(cases, stores_open, 0, 2 * FORMAT_COUNT);
-    tcase_add_loop_test(cases, backups_can_be_restored, 0, FORMAT_COUNT);
-    tcase_add_loop_test(cases, stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT);
-    suite_add_tcase(suite, cases);
-    return run_suite(suite);
+    return suite_run(NULL, NULL);
 }

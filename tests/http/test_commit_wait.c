@@ -2,14 +2,13 @@
  * Slow commits, and clients that disconnect before their commit ends: how connections wait for the
  * store (service/event_loop.c).
  */
-#include <check.h>
 #include <stdio.h>
 #include <sys/socket.h>
 
 #include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
-#include "run_suite.h"
+#include "suite.h"
 
 /* Starts a PUT whose commit blocks in its sync. */
 static void begin_blocked_put(const char *target)
@@ -25,7 +24,7 @@ static void begin_blocked_put(const char *target)
 }
 
 /* The event loop iterates more often than it polls a connection before suspending it. */
-START_TEST(slow_commit_is_answered)
+TEST(slow_commit_is_answered)
 {
     begin_blocked_put("/kv/late");
     for (unsigned i = 0; i < 100; i++)
@@ -34,9 +33,8 @@ START_TEST(slow_commit_is_answered)
     atomic_store(&disk_is_blocked, false);
     expect_response(200, "\"revision\":4");
 }
-END_TEST
 
-START_TEST(client_disconnects_during_its_commit)
+TEST(client_disconnects_during_its_commit)
 {
     const struct linger at_once = {.l_onoff = 1};
     begin_blocked_put("/kv/left");
@@ -56,16 +54,8 @@ START_TEST(client_disconnects_during_its_commit)
     }
     ck_assert(is_stored("left", "steam"));
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("commit_wait");
-    TCase *waits = tcase_create("waits");
-    tcase_set_timeout(waits, 10 * DEADLINE_S);
-    tcase_add_checked_fixture(waits, service_start, service_stop);
-    tcase_add_test(waits, slow_commit_is_answered);
-    tcase_add_test(waits, client_disconnects_during_its_commit);
-    suite_add_tcase(suite, waits);
-    return run_suite(suite);
+    return suite_run(service_start, service_stop);
 }

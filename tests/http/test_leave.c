@@ -3,7 +3,6 @@
  * and the start of a shutdown. No resource of the request may remain in use: scan slot, iterator,
  * memory budget, connection or exchange.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,7 +11,7 @@
 #include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
 #define LONG_VALUES 12
@@ -138,7 +137,7 @@ static void stop_all(void)
     service_stop();
 }
 
-START_TEST(disconnected_client_releases_all_resources)
+TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
 {
     const struct stage *stage = &stages[_i / ORDERS];
     const enum event *order = orders[_i % ORDERS];
@@ -152,15 +151,8 @@ START_TEST(disconnected_client_releases_all_resources)
     end_loop();
     expect_no_resources();
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("leave");
-    TCase *leaves = tcase_create("leaves");
-    tcase_set_timeout(leaves, 10 * DEADLINE_S);
-    tcase_add_checked_fixture(leaves, service_start, stop_all);
-    tcase_add_loop_test(leaves, disconnected_client_releases_all_resources, 0, STAGES * ORDERS);
-    suite_add_tcase(suite, leaves);
-    return run_suite(suite);
+    return suite_run(service_start, stop_all);
 }

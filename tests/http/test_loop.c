@@ -10,7 +10,6 @@
  * The linker replaces the allocator with functions of this file, so that a single allocation of the
  * service can fail.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -23,8 +22,8 @@
 #include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
-#include "run_suite.h"
 #include "service/limits.h"
+#include "suite.h"
 
 /* State of the replaced allocator. */
 
@@ -123,7 +122,7 @@ static const struct cold_request {
      "\"current_revision\":1"},
 };
 
-START_TEST(read_from_disk_does_not_block_the_loop)
+TEST_LOOP(read_from_disk_does_not_block_the_loop, 0, COUNT(cold_requests))
 {
     const struct cold_request *request = &cold_requests[_i];
     disk_is_slow();
@@ -133,9 +132,8 @@ START_TEST(read_from_disk_does_not_block_the_loop)
     ck_assert_uint_eq(others_answered, 1);
     ck_assert_uint_eq(deferred(request->op), 1);
 }
-END_TEST
 
-START_TEST(head_from_disk_does_not_block_the_loop)
+TEST(head_from_disk_does_not_block_the_loop)
 {
     char response[2048];
     disk_is_slow();
@@ -149,9 +147,8 @@ START_TEST(head_from_disk_does_not_block_the_loop)
     ck_assert_uint_eq(others_answered, 1);
     ck_assert_uint_eq(deferred(METER_OP_GET), 1);
 }
-END_TEST
 
-START_TEST(read_from_memory_runs_on_the_loop)
+TEST(read_from_memory_runs_on_the_loop)
 {
     disk_is_slow();
     send_request("GET", "/kv/hot?raw", "", NULL);
@@ -161,9 +158,8 @@ START_TEST(read_from_memory_runs_on_the_loop)
     ck_assert(!thread_pool_step(service.workers));
     ck_assert_uint_eq(deferred(METER_OP_GET) + deferred(METER_OP_PUT), 0);
 }
-END_TEST
 
-START_TEST(scan_does_not_block_the_loop)
+TEST(scan_does_not_block_the_loop)
 {
     disk_is_slow();
     send_request("GET", "/kv/range", "", NULL);
@@ -171,7 +167,6 @@ START_TEST(scan_does_not_block_the_loop)
     expect_response(200, "\"count\":3");
     ck_assert_uint_eq(others_answered, 1);
 }
-END_TEST
 
 #define HIDDEN_STEPS 3u
 
@@ -191,7 +186,7 @@ static void delete_many(void)
 
 /* The scan runs in steps, so that other requests are served in between. Only reads from disk run on
  * workers. */
-START_TEST(page_over_deleted_keys_does_not_block_the_loop)
+TEST(page_over_deleted_keys_does_not_block_the_loop)
 {
     delete_many();
     send_request("GET", "/kv/range?start=d", "", NULL);
@@ -206,10 +201,9 @@ START_TEST(page_over_deleted_keys_does_not_block_the_loop)
     ck_assert(!thread_pool_step(service.workers));
     expect_response(200, "\"items\":[{\"key\":\"hot\"");
 }
-END_TEST
 
 /* A slow page is charged to the memory budget, and refused if that is used up. */
-START_TEST(slow_page_needs_memory_budget)
+TEST_LOOP(slow_page_needs_memory_budget, 0, 2)
 {
     put_long("d", LIMIT_FREE_RESPONSE_BYTES);
     delete_many();
@@ -222,9 +216,8 @@ START_TEST(slow_page_needs_memory_budget)
     expect_response(503, "busy");
     atomic_store(_i == 0 ? &service.response_bytes : &service.scans, 0);
 }
-END_TEST
 
-START_TEST(shutdown_does_not_wait_for_deleted_keys)
+TEST(shutdown_does_not_wait_for_deleted_keys)
 {
     char rest[16];
     delete_many();
@@ -238,10 +231,9 @@ START_TEST(shutdown_does_not_wait_for_deleted_keys)
     event_loop_join(loop);
     loop_runs = false;
 }
-END_TEST
 
 /* The batch reads nothing, but takes long to parse. */
-START_TEST(large_batch_does_not_block_the_loop)
+TEST(large_batch_does_not_block_the_loop)
 {
     struct text body = {0};
     text_format(&body, "{\"ops\":[");
@@ -256,7 +248,6 @@ START_TEST(large_batch_does_not_block_the_loop)
     run_job();
     expect_response(200, "\"revision\":4");
 }
-END_TEST
 
 /* The k-th allocation fails while a request is processed. The response must still report the result
  * of the write correctly. Key and value are so long that the request, the batch and the response
@@ -281,7 +272,7 @@ static int ask_with_failure(unsigned at, const char *key, const char *value, boo
     return answered ? response.status : 0;
 }
 
-START_TEST(response_is_correct_without_memory)
+TEST(response_is_correct_without_memory)
 {
     char key[LONG_KEY_BYTES + 1];
     unsigned refused = 0, unsure = 0;
@@ -305,7 +296,6 @@ START_TEST(response_is_correct_without_memory)
     ck_assert_uint_ge(refused, 1);
     ck_assert_uint_ge(unsure, 1);
 }
-END_TEST
 
 static void expect_work(int status, const char *part)
 {
@@ -336,12 +326,11 @@ static const struct large_put {
     {JSON_FIELD, "\\x", 400, "invalid_json"},
 };
 
-START_TEST(large_put_does_not_block_the_loop)
+TEST_LOOP(large_put_does_not_block_the_loop, 0, COUNT(large_puts))
 {
     send_put(LIMIT_INLINE_JSON_BYTES, large_puts[_i].end, large_puts[_i].fields);
     expect_work(large_puts[_i].status, large_puts[_i].part);
 }
-END_TEST
 
 static const struct large_get {
     const char *method, *target, *body;
@@ -359,7 +348,7 @@ static const struct large_get {
      LIMIT_INLINE_JSON_BYTES / 8 * 3, "\"revision\":5"},
 };
 
-START_TEST(large_response_does_not_block_the_loop)
+TEST_LOOP(large_response_does_not_block_the_loop, 0, COUNT(large_gets))
 {
     const struct large_get *request = &large_gets[_i];
     put_long("large", request->bytes);
@@ -367,9 +356,8 @@ START_TEST(large_response_does_not_block_the_loop)
                  request->body);
     expect_work(200, request->part);
 }
-END_TEST
 
-START_TEST(small_json_runs_on_the_loop)
+TEST(small_json_runs_on_the_loop)
 {
     send_put(LIMIT_INLINE_JSON_BYTES / 8, "", JSON_FIELD);
     expect_response(200, "\"revision\":4");
@@ -379,7 +367,6 @@ START_TEST(small_json_runs_on_the_loop)
     expect_response(200, "MDAw");
     ck_assert(!thread_pool_step(service.workers));
 }
-END_TEST
 
 /* A request that waits for a compaction on its own thread, while the disk blocks that
  * compaction. */
@@ -390,7 +377,7 @@ static void *run_job_elsewhere(void *context)
     return NULL;
 }
 
-START_TEST(shutdown_does_not_wait_for_a_compaction)
+TEST(shutdown_does_not_wait_for_a_compaction)
 {
     static const struct fault_rule stuck = {.operations = FAULT_WRITE,
                                             .pattern = "*.sst",
@@ -414,11 +401,10 @@ START_TEST(shutdown_does_not_wait_for_a_compaction)
     loop_stop();
     atomic_store(&disk_is_blocked, false);
 }
-END_TEST
 
 /* A key with a time to live of one minute lives for one minute, even if the wall clock was set back
  * by an hour. */
-START_TEST(time_to_live_counts_from_store_time)
+TEST(time_to_live_counts_from_store_time)
 {
     static const char batch[] = "{\"ops\":[{\"op\":\"put\",\"key\":\"two\",\"value\":\"YQ==\","
                                 "\"ttl\":60}]}";
@@ -434,7 +420,6 @@ START_TEST(time_to_live_counts_from_store_time)
     send_request("GET", "/kv/two?raw", "", NULL);
     expect_response(200, "a");
 }
-END_TEST
 
 /* The first read from disk takes until the event loop has detected that the client disconnected. */
 static void leave_during_read(void *context)
@@ -449,7 +434,7 @@ static void leave_during_read(void *context)
     ask_for_other(NULL);
 }
 
-START_TEST(batch_stops_reading_when_its_client_disconnects)
+TEST(batch_stops_reading_when_its_client_disconnects)
 {
     static const struct fault_rule leaves = {
         .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .hook = leave_during_read};
@@ -464,32 +449,8 @@ START_TEST(batch_stops_reading_when_its_client_disconnects)
     ck_assert(!is_stored("new", ""));
     client_open(&asker, loop_address);
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("loop");
-    TCase *held_up = tcase_create("held_up");
-    tcase_set_timeout(held_up, 10 * DEADLINE_S);
-    tcase_add_checked_fixture(held_up, service_start, service_stop);
-    tcase_add_loop_test(held_up, read_from_disk_does_not_block_the_loop, 0,
-                        sizeof cold_requests / sizeof cold_requests[0]);
-    tcase_add_test(held_up, head_from_disk_does_not_block_the_loop);
-    tcase_add_test(held_up, read_from_memory_runs_on_the_loop);
-    tcase_add_test(held_up, scan_does_not_block_the_loop);
-    tcase_add_test(held_up, page_over_deleted_keys_does_not_block_the_loop);
-    tcase_add_loop_test(held_up, slow_page_needs_memory_budget, 0, 2);
-    tcase_add_test(held_up, shutdown_does_not_wait_for_deleted_keys);
-    tcase_add_test(held_up, large_batch_does_not_block_the_loop);
-    tcase_add_test(held_up, time_to_live_counts_from_store_time);
-    tcase_add_loop_test(held_up, large_put_does_not_block_the_loop, 0,
-                        sizeof large_puts / sizeof large_puts[0]);
-    tcase_add_loop_test(held_up, large_response_does_not_block_the_loop, 0,
-                        sizeof large_gets / sizeof large_gets[0]);
-    tcase_add_test(held_up, small_json_runs_on_the_loop);
-    tcase_add_test(held_up, shutdown_does_not_wait_for_a_compaction);
-    tcase_add_test(held_up, batch_stops_reading_when_its_client_disconnects);
-    tcase_add_test(held_up, response_is_correct_without_memory);
-    suite_add_tcase(suite, held_up);
-    return run_suite(suite);
+    return suite_run(service_start, service_stop);
 }

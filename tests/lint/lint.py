@@ -66,6 +66,7 @@ OWNED_CALLS = [
 WORDS = [
     (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
     (r'(?i)\bst[u]bs?\b|\bnot imple[m]ented\b', 'work left out'),
+    (r'\bSTART_[T]EST\b', 'a test that never runs; use TEST of tests/lib/suite.h'),
     (r'(?m)^(?:<{7}|>{7})(?: |$)', 'a conflict that was not settled'),
     (r'(?<![\w./])/(?:home|root|work|Users)/\w', 'a path of one machine'),
     (r'\b(?:pypi\.org|pythonhosted\.org|npmjs\.(?:org|com)|crates\.io|docker\.io|ghcr\.io|quay\.io|'

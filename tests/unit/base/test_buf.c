@@ -1,12 +1,11 @@
 /* Buffers: growing keeps the content, and impossible sizes are rejected. */
-#include <check.h>
 #include <string.h>
 
 #include "base/buf.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
-START_TEST(content_survives_growth)
+TEST(content_survives_growth)
 {
     struct buf buf = {0};
     size_t moves = 0, capacity = 0;
@@ -31,9 +30,8 @@ START_TEST(content_survives_growth)
     buf_deinit(&buf);
     buf_deinit(NULL);
 }
-END_TEST
 
-START_TEST(impossible_sizes_are_rejected)
+TEST(impossible_sizes_are_rejected)
 {
     struct buf buf = {0};
     ck_assert_int_eq(buf_reserve(&buf, SIZE_MAX), VARVE_NO_MEMORY);
@@ -49,9 +47,8 @@ START_TEST(impossible_sizes_are_rejected)
     ck_assert_mem_eq(buf.data, "abc", 3);
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(all_ways_to_append)
+TEST(all_ways_to_append)
 {
     struct buf buf = {0};
     must_ok(buf_append(&buf, NULL, 0));
@@ -67,9 +64,8 @@ START_TEST(all_ways_to_append)
                      10); /* including the terminating NUL */
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(long_formats_fit)
+TEST(long_formats_fit)
 {
     struct buf buf = {0};
     for (int width = 0; width < 300; width++) {
@@ -81,9 +77,8 @@ START_TEST(long_formats_fit)
     }
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(assign_replaces)
+TEST(assign_replaces)
 {
     struct buf buf = {0};
     must_ok(buf_assign(&buf, varve_slice_of("longer text", 11)));
@@ -100,23 +95,4 @@ START_TEST(assign_replaces)
     must_ok(buf_assign(&buf, varve_slice_of(NULL, 0)));
     ck_assert_uint_eq(buf.size, 0);
     buf_deinit(&buf);
-}
-END_TEST
-
-static Suite *buf_suite(void)
-{
-    Suite *suite = suite_create("buf");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, content_survives_growth);
-    tcase_add_test(tcase, impossible_sizes_are_rejected);
-    tcase_add_test(tcase, all_ways_to_append);
-    tcase_add_test(tcase, long_formats_fit);
-    tcase_add_test(tcase, assign_replaces);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(buf_suite());
 }

@@ -1,11 +1,10 @@
 /* Integers: round trips, rejected truncations and overflows, and no read beyond the input. */
-#include <check.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/coding.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
 /* Tests the values around every power of two. */
 #define EDGES (64 * 3)
@@ -23,7 +22,7 @@ static uint8_t *exact_copy(const uint8_t *bytes, size_t size)
     return copy;
 }
 
-START_TEST(fixed_are_little_endian)
+TEST(fixed_are_little_endian)
 {
     uint8_t bytes[8];
     fixed64_encode(bytes, 0x0102030405060708ull);
@@ -33,9 +32,8 @@ START_TEST(fixed_are_little_endian)
     ck_assert_mem_eq(bytes, "\xd4\xc3\xb2\xa1", 4);
     ck_assert_uint_eq(fixed32_decode(bytes), 0xa1b2c3d4u);
 }
-END_TEST
 
-START_TEST(varint64_round_trip)
+TEST(varint64_round_trip)
 {
     for (unsigned i = 0; i < EDGES; i++) {
         uint64_t v = edge(i), back = 0;
@@ -55,9 +53,8 @@ START_TEST(varint64_round_trip)
         }
     }
 }
-END_TEST
 
-START_TEST(varint32_round_trip)
+TEST(varint32_round_trip)
 {
     for (unsigned i = 0; i < EDGES / 2; i++) {
         uint32_t v = (uint32_t)edge(i), back = 0;
@@ -73,9 +70,8 @@ START_TEST(varint32_round_trip)
         ck_assert_uint_eq(back, v);
     }
 }
-END_TEST
 
-START_TEST(overlong_varints_are_rejected)
+TEST(overlong_varints_are_rejected)
 {
     static const uint8_t max64[] = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
     static const uint8_t over64[] = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02";
@@ -95,18 +91,16 @@ START_TEST(overlong_varints_are_rejected)
     ck_assert_ptr_null(varint32_decode(long32, long32 + 6, &v32));
     ck_assert_uint_eq(v32, UINT32_MAX); /* unchanged after a failure */
 }
-END_TEST
 
-START_TEST(padded_varints_are_accepted)
+TEST(padded_varints_are_accepted)
 {
     uint64_t v64 = 0;
     const uint8_t bytes[] = {0x85, 0x80, 0x00};
     ck_assert_ptr_eq(varint64_decode(bytes, bytes + 3, &v64), bytes + 3);
     ck_assert_uint_eq(v64, 5);
 }
-END_TEST
 
-START_TEST(slices_are_read_in_order)
+TEST(slices_are_read_in_order)
 {
     struct buf buf = {0};
     must_ok(buf_append_fixed32(&buf, 32));
@@ -133,9 +127,8 @@ START_TEST(slices_are_read_in_order)
     ck_assert(slice_take_bytes(&in, 0, &bytes) && bytes.size == 0);
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(truncated_slices_are_rejected)
+TEST(truncated_slices_are_rejected)
 {
     uint8_t *three = exact_copy((const uint8_t *)"\x80\x80\x80", 3);
     struct varve_slice in = varve_slice_of(three, 3), bytes = {0};
@@ -159,25 +152,4 @@ START_TEST(truncated_slices_are_rejected)
     ck_assert(!slice_take_byte(&empty, &v8));
     ck_assert(!slice_take_varint(&empty, &v64));
     ck_assert(!slice_take_prefixed(&empty, &bytes));
-}
-END_TEST
-
-static Suite *coding_suite(void)
-{
-    Suite *suite = suite_create("coding");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, fixed_are_little_endian);
-    tcase_add_test(tcase, varint64_round_trip);
-    tcase_add_test(tcase, varint32_round_trip);
-    tcase_add_test(tcase, overlong_varints_are_rejected);
-    tcase_add_test(tcase, padded_varints_are_accepted);
-    tcase_add_test(tcase, slices_are_read_in_order);
-    tcase_add_test(tcase, truncated_slices_are_rejected);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(coding_suite());
 }

@@ -1,11 +1,10 @@
 /* Published test vectors, and the hardware implementation compared with the portable one. */
-#include <check.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/crc32c.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define SAMPLE_BYTES 20000
 
@@ -24,7 +23,7 @@ static void check_vector(const void *data, size_t size, uint32_t crc)
 }
 
 /* The vectors of RFC 3720, appendix B.4, and the common check value. */
-START_TEST(known_vectors)
+TEST(known_vectors)
 {
     uint8_t bytes[32];
     check_vector("", 0, 0);
@@ -41,9 +40,8 @@ START_TEST(known_vectors)
         bytes[i] = (uint8_t)(31 - i);
     check_vector(bytes, sizeof bytes, 0x113fdb5c);
 }
-END_TEST
 
-START_TEST(hardware_and_software_agree)
+TEST(hardware_and_software_agree)
 {
     fill_sample();
     for (size_t size = 0; size < 1100; size++) {
@@ -57,9 +55,8 @@ START_TEST(hardware_and_software_agree)
                           crc32c_extend_software(0, sample + offset, size));
     }
 }
-END_TEST
 
-START_TEST(crc_can_be_extended)
+TEST(crc_can_be_extended)
 {
     fill_sample();
     uint32_t whole = crc32c_extend(0, sample, sizeof sample);
@@ -68,9 +65,8 @@ START_TEST(crc_can_be_extended)
         ck_assert_uint_eq(crc32c_extend(crc, sample + cut, sizeof sample - cut), whole);
     }
 }
-END_TEST
 
-START_TEST(every_bit_changes_the_crc)
+TEST(every_bit_changes_the_crc)
 {
     fill_sample();
     uint32_t crc = crc32c_extend(0, sample, 5000);
@@ -80,42 +76,20 @@ START_TEST(every_bit_changes_the_crc)
         sample[bit / 8] ^= (uint8_t)(1u << (bit % 8));
     }
 }
-END_TEST
 
-START_TEST(mask_is_undone)
+TEST(mask_is_undone)
 {
     uint32_t crc = crc32c_extend(0, "varve", 5);
     ck_assert_uint_ne(crc32c_mask(crc), crc);
     ck_assert_uint_eq(crc32c_unmask(crc32c_mask(crc)), crc);
     ck_assert_uint_eq(crc32c_unmask(crc32c_mask(0)), 0);
 }
-END_TEST
 
 /* Runs last, because it cannot be undone. */
-START_TEST(software_can_be_forced)
+TEST(software_can_be_forced)
 {
     fill_sample();
     uint32_t before = crc32c_extend(0, sample, sizeof sample);
     crc32c_use_software();
     ck_assert_uint_eq(crc32c_extend(0, sample, sizeof sample), before);
-}
-END_TEST
-
-static Suite *crc32c_suite(void)
-{
-    Suite *suite = suite_create("crc32c");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, known_vectors);
-    tcase_add_test(tcase, hardware_and_software_agree);
-    tcase_add_test(tcase, crc_can_be_extended);
-    tcase_add_test(tcase, every_bit_changes_the_crc);
-    tcase_add_test(tcase, mask_is_undone);
-    tcase_add_test(tcase, software_can_be_forced);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(crc32c_suite());
 }

@@ -1,14 +1,11 @@
 /* Escaped text never ends a line, controls a terminal or looks like other text. */
 #include "base/escape.h"
 
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/utf8.h"
-#include "run_suite.h"
-
-#define COUNT(array) (sizeof(array) / sizeof((array)[0]))
+#include "suite.h"
 
 static void ck_escape(const char *text, enum escape_form form, const char *expected)
 {
@@ -18,7 +15,7 @@ static void ck_escape(const char *text, enum escape_form form, const char *expec
                   (int)size, out, expected);
 }
 
-START_TEST(forms)
+TEST(forms)
 {
     static const struct {
         const char *text, *as_text, *as_field, *as_json;
@@ -39,7 +36,6 @@ START_TEST(forms)
         ck_escape(cases[i].text, ESCAPE_JSON, cases[i].as_json);
     }
 }
-END_TEST
 
 static size_t encode(uint32_t code, uint8_t *out)
 {
@@ -54,7 +50,7 @@ static size_t encode(uint32_t code, uint8_t *out)
     return size;
 }
 
-START_TEST(hidden_characters)
+TEST(hidden_characters)
 {
     static const uint32_t hidden[][2] = {{0, 0x1f},        {0x7f, 0x9f},     {0x200e, 0x200f},
                                          {0x2028, 0x202e}, {0x2066, 0x2069}, {0xfeff, 0xfeff}};
@@ -76,10 +72,9 @@ START_TEST(hidden_characters)
     }
     ck_assert_uint_eq(escape_plain_size(varve_slice_of(NULL, 0)), 0);
 }
-END_TEST
 
 /* Characters that do not fit are omitted as a whole. */
-START_TEST(room)
+TEST(room)
 {
     static const char text[] = "a\xe2\x80\xae\xc3\xa9";
     static const size_t fitting[] = {0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 13, 13, 15, 15};
@@ -90,21 +85,4 @@ START_TEST(room)
                           fitting[size]);
         ck_assert_int_eq(out[size], 'x');
     }
-}
-END_TEST
-
-static Suite *escape_suite(void)
-{
-    Suite *suite = suite_create("escape");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, forms);
-    tcase_add_test(tcase, hidden_characters);
-    tcase_add_test(tcase, room);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(escape_suite());
 }

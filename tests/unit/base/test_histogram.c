@@ -1,11 +1,10 @@
 /* Percentiles are exact to a bucket's width at every magnitude, also with many threads. */
-#include <check.h>
 #include <pthread.h>
 #include <string.h>
 
 #include "base/histogram.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static struct histogram h;
 
@@ -14,14 +13,13 @@ static void setup(void)
     memset(&h, 0, sizeof h);
 }
 
-START_TEST(empty_histogram)
+TEST(empty_histogram)
 {
     ck_assert_uint_eq(histogram_percentile(&h, 50), 0);
     ck_assert_uint_eq(histogram_count_up_to(&h, UINT64_MAX), 0);
 }
-END_TEST
 
-START_TEST(small_values_are_exact)
+TEST(small_values_are_exact)
 {
     for (uint64_t v = 1; v <= 20; v++)
         histogram_record(&h, v);
@@ -35,9 +33,8 @@ START_TEST(small_values_are_exact)
     ck_assert_uint_eq(h.count, 20);
     ck_assert_uint_eq(h.sum, 210);
 }
-END_TEST
 
-START_TEST(percentiles_are_within_a_bucket)
+TEST(percentiles_are_within_a_bucket)
 {
     for (uint64_t v = 1; v <= 100000; v++)
         histogram_record(&h, v);
@@ -54,10 +51,9 @@ START_TEST(percentiles_are_within_a_bucket)
         ck_assert_uint_le((double)seen, (double)bound * 1.032);
     }
 }
-END_TEST
 
 /* A single value is its own percentile at every percentage, and is in the right bucket. */
-START_TEST(every_magnitude_has_its_bucket)
+TEST(every_magnitude_has_its_bucket)
 {
     for (unsigned shift = 0; shift < 64; shift++) {
         for (int step = -1; step <= 1; step++) {
@@ -74,9 +70,8 @@ START_TEST(every_magnitude_has_its_bucket)
     histogram_record(&h, UINT64_MAX);
     ck_assert_uint_eq(histogram_percentile(&h, 99), UINT64_MAX);
 }
-END_TEST
 
-START_TEST(merge_adds_counts)
+TEST(merge_adds_counts)
 {
     static struct histogram other;
     memset(&other, 0, sizeof other);
@@ -92,7 +87,6 @@ START_TEST(merge_adds_counts)
     ck_assert_uint_eq(histogram_percentile(&h, 100), 70000);
     ck_assert_uint_eq(other.count, 2);
 }
-END_TEST
 
 #define THREADS 4
 #define RECORDS 20000
@@ -105,7 +99,7 @@ static void *record_many(void *context)
     return NULL;
 }
 
-START_TEST(concurrent_records_are_all_counted)
+TEST(concurrent_records_are_all_counted)
 {
     pthread_t threads[THREADS];
     for (uintptr_t i = 0; i < THREADS; i++)
@@ -126,24 +120,8 @@ START_TEST(concurrent_records_are_all_counted)
     ck_assert_uint_eq(h.max, max);
     ck_assert_uint_eq(histogram_count_up_to(&h, UINT64_MAX), THREADS * RECORDS);
 }
-END_TEST
-
-static Suite *histogram_suite(void)
-{
-    Suite *suite = suite_create("histogram");
-    TCase *tcase = tcase_create("all");
-    tcase_add_checked_fixture(tcase, setup, NULL);
-    tcase_add_test(tcase, empty_histogram);
-    tcase_add_test(tcase, small_values_are_exact);
-    tcase_add_test(tcase, percentiles_are_within_a_bucket);
-    tcase_add_test(tcase, every_magnitude_has_its_bucket);
-    tcase_add_test(tcase, merge_adds_counts);
-    tcase_add_test(tcase, concurrent_records_are_all_counted);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(histogram_suite());
+    return suite_run(setup, NULL);
 }

@@ -1,13 +1,12 @@
 /* Every status has a name, a text and an HTTP status, and errors have the details that users need.
  * Also checks that the hash, which is part of the on-disk format, does not change. */
-#include <check.h>
 #include <string.h>
 
 #include "base/hash.h"
 #include "base/status.h"
-#include "run_suite.h"
+#include "suite.h"
 
-START_TEST(every_status_is_described)
+TEST(every_status_is_described)
 {
 #define CHECK_STATUS(name, number, text, http)                                                     \
     ck_assert_int_eq(VARVE_##name, number);                                                        \
@@ -22,9 +21,8 @@ START_TEST(every_status_is_described)
     ck_assert(status_failed(VARVE_IO));
     ck_assert(!status_failed(VARVE_OK) && !status_failed(VARVE_NOT_FOUND));
 }
-END_TEST
 
-START_TEST(errors_are_filled)
+TEST(errors_are_filled)
 {
     struct varve_error error = {0};
     ck_assert_int_eq(error_set(&error, VARVE_CORRUPT, "a/b", 17, "bad %s", "block"), VARVE_CORRUPT);
@@ -38,19 +36,17 @@ START_TEST(errors_are_filled)
     ck_assert_int_eq(error_set(NULL, VARVE_IO, NULL, 0, "x"), VARVE_IO);
     ck_assert_int_eq(status_raise(VARVE_BUSY), VARVE_BUSY);
 }
-END_TEST
 
 /* The hash of the empty input is published. The other values were computed once with libxxhash. */
-START_TEST(hash_is_xxh3)
+TEST(hash_is_xxh3)
 {
     ck_assert_uint_eq(hash_bytes("", 0), 0x2d06800538d394c2ull);
     ck_assert_uint_eq(hash_slice(varve_slice_of("varve", 5)), hash_bytes("varve", 5));
     ck_assert_uint_eq(hash_bytes("varve", 5), 0xc64e3d9268dd4f6full);
     ck_assert_uint_ne(hash_bytes("varve", 5), hash_bytes("varvf", 5));
 }
-END_TEST
 
-START_TEST(mix_spreads_bits)
+TEST(mix_spreads_bits)
 {
     ck_assert_uint_eq(hash_mix(0), 0);
     for (unsigned bit = 0; bit < 64; bit++) {
@@ -58,22 +54,4 @@ START_TEST(mix_spreads_bits)
         int count = __builtin_popcountll(changed);
         ck_assert(count > 12 && count < 52);
     }
-}
-END_TEST
-
-static Suite *status_suite(void)
-{
-    Suite *suite = suite_create("status");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, every_status_is_described);
-    tcase_add_test(tcase, errors_are_filled);
-    tcase_add_test(tcase, hash_is_xxh3);
-    tcase_add_test(tcase, mix_spreads_bits);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(status_suite());
 }

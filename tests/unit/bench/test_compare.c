@@ -1,11 +1,10 @@
 /* The table of a comparison for given results, and the parser of the output of runs. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "programs/bench/compare.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static const struct engine peer = {.name = "peer"}, other = {.name = "other"};
 static struct bench_options options;
@@ -46,7 +45,7 @@ static void check_table(const char *expected)
     compare_figures_deinit(&figures);
 }
 
-START_TEST(medians_with_minimum_and_maximum)
+TEST(medians_with_minimum_and_maximum)
 {
     set_up(&peer, &engine_varve, &other, 3);
     set(0, 0, (double[]){3, 1, 2});
@@ -64,9 +63,8 @@ START_TEST(medians_with_minimum_and_maximum)
                 "| readrandom | 8 (8–8) | 3 (2–4) | 6 (6–6) | 2.00 |\n"
                 "| readrandom 2 | 1 (1–1) | 2 (2–2) | 100 (3–100) | 0.50 |\n");
 }
-END_TEST
 
-START_TEST(an_even_number_of_rounds)
+TEST(an_even_number_of_rounds)
 {
     set_up(&engine_varve, &peer, NULL, 2);
     set(0, 0, (double[]){1, 2});
@@ -81,9 +79,8 @@ START_TEST(an_even_number_of_rounds)
                 "| readrandom | 1 (1–1) | 1 (1–1) | 1.00 |\n"
                 "| readrandom 2 | 1 (1–1) | 0 (0–0) | |\n");
 }
-END_TEST
 
-START_TEST(no_ratio_without_a_comparison)
+TEST(no_ratio_without_a_comparison)
 {
     const double one[] = {1}, two[] = {2};
     set_up(&peer, &other, NULL, 1);
@@ -105,9 +102,8 @@ START_TEST(no_ratio_without_a_comparison)
                 "| readrandom | 2 |\n"
                 "| readrandom 2 | 2 |\n");
 }
-END_TEST
 
-START_TEST(only_lines_of_the_workload_are_parsed)
+TEST(only_lines_of_the_workload_are_parsed)
 {
     static const char *const wrong[] = {
         "",
@@ -138,17 +134,4 @@ START_TEST(only_lines_of_the_workload_are_parsed)
     ck_assert_int_eq(compare_take(&options, line, 2, &figure), VARVE_OK);
     ck_assert_double_eq(figure, 0);
     compare_figures_deinit(&figures);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("bench-compare");
-    TCase *tcase = tcase_create("compare");
-    tcase_add_test(tcase, medians_with_minimum_and_maximum);
-    tcase_add_test(tcase, an_even_number_of_rounds);
-    tcase_add_test(tcase, no_ratio_without_a_comparison);
-    tcase_add_test(tcase, only_lines_of_the_workload_are_parsed);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
 }

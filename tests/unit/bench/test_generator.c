@@ -1,12 +1,11 @@
 /* Keys and values depend on the seed only, and the permutation returns each number once. */
-#include <check.h>
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "programs/bench/generator.h"
 #include "programs/bench/zipfian.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static struct value_pool pool;
 static struct generator generator;
@@ -24,7 +23,7 @@ static void teardown(void)
     value_pool_deinit(&pool);
 }
 
-START_TEST(permutation_visits_each_number_once)
+TEST(permutation_visits_each_number_once)
 {
     static const uint64_t nums[] = {1, 2, 3, 4, 5, 7, 8, 9, 100, 1000, 1023, 1024, 1025, 100003};
     for (size_t i = 0; i < sizeof nums / sizeof nums[0]; i++) {
@@ -40,11 +39,10 @@ START_TEST(permutation_visits_each_number_once)
         free(seen);
     }
 }
-END_TEST
 
 /* The result looks random: about half of the steps go down, the mean step is about a third of the
  * range, and hardly any number keeps its place. */
-START_TEST(permutation_has_no_order)
+TEST(permutation_has_no_order)
 {
     enum { NUM = 100000 };
     struct permutation permutation = permutation_make(NUM, 1);
@@ -64,9 +62,8 @@ START_TEST(permutation_has_no_order)
     ck_assert_double_gt(distance / NUM, NUM * 0.30);
     ck_assert_double_lt(distance / NUM, NUM * 0.37);
 }
-END_TEST
 
-START_TEST(permutation_depends_on_the_seed)
+TEST(permutation_depends_on_the_seed)
 {
     struct permutation one = permutation_make(1000, 1), two = permutation_make(1000, 2);
     uint64_t same = 0;
@@ -74,9 +71,8 @@ START_TEST(permutation_depends_on_the_seed)
         same += permutation_at(&one, place) == permutation_at(&two, place);
     ck_assert_uint_lt(same, 20);
 }
-END_TEST
 
-START_TEST(random_below_is_uniform)
+TEST(random_below_is_uniform)
 {
     struct random random = random_make(3, 4);
     unsigned counts[10] = {0};
@@ -90,9 +86,8 @@ START_TEST(random_below_is_uniform)
         ck_assert_uint_lt(counts[i], 1150);
     }
 }
-END_TEST
 
-START_TEST(keys_are_padded_decimals)
+TEST(keys_are_padded_decimals)
 {
     make_generator(16, 100);
     struct varve_slice key = generator_key(&generator, 1234567);
@@ -107,9 +102,8 @@ START_TEST(keys_are_padded_decimals)
     ck_assert_uint_eq(key.size, 16);
     ck_assert_mem_eq(key.data, "0000000000000043", 16);
 }
-END_TEST
 
-START_TEST(keys_contain_their_number)
+TEST(keys_contain_their_number)
 {
     static const struct {
         const char *key;
@@ -129,18 +123,16 @@ START_TEST(keys_contain_their_number)
         ck_assert_msg(number == (is_one ? cases[i].number : UINT64_MAX), "%s", cases[i].key);
     }
 }
-END_TEST
 
-START_TEST(keys_can_be_shorter_than_the_padding)
+TEST(keys_can_be_shorter_than_the_padding)
 {
     make_generator(3, 0);
     struct varve_slice key = generator_key(&generator, 999);
     ck_assert_uint_eq(key.size, 3);
     ck_assert_mem_eq(key.data, "999", 3);
 }
-END_TEST
 
-START_TEST(values_depend_on_their_number)
+TEST(values_depend_on_their_number)
 {
     static const size_t sizes[] = {0, 1, 7, 8, 9, 100, 100000};
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
@@ -154,11 +146,10 @@ START_TEST(values_depend_on_their_number)
         teardown();
     }
 }
-END_TEST
 
 /* Two generators with the same seed give the same values. The bytes after the number differ between
  * values. */
-START_TEST(values_follow_from_the_seed)
+TEST(values_follow_from_the_seed)
 {
     make_generator(16, 100);
     struct generator other = {0};
@@ -169,9 +160,8 @@ START_TEST(values_follow_from_the_seed)
     ck_assert_mem_ne(generator_value(&generator, 5).data, first, sizeof first);
     generator_deinit(&other);
 }
-END_TEST
 
-START_TEST(values_are_half_compressible)
+TEST(values_are_half_compressible)
 {
     make_generator(16, 100);
     ck_assert_uint_ge(pool.cuts, (size_t)1 << 19);
@@ -181,9 +171,8 @@ START_TEST(values_are_half_compressible)
                     memcmp(pool.data + at, pool.data + at + 64, 32) != 0;
     ck_assert_uint_eq(repeated, (pool.cuts - 64 + 63) / 64);
 }
-END_TEST
 
-START_TEST(sets_contain_added_members)
+TEST(sets_contain_added_members)
 {
     struct key_set set = {0};
     struct random random = random_make(1, 1);
@@ -207,9 +196,8 @@ START_TEST(sets_contain_added_members)
         ck_assert_uint_eq(key_set_draw(&set, &random), 199);
     key_set_deinit(&set);
 }
-END_TEST
 
-START_TEST(full_sets_end_at_their_size)
+TEST(full_sets_end_at_their_size)
 {
     for (uint64_t num = 1; num < 200; num++) {
         struct key_set all = {0}, added = {0};
@@ -224,9 +212,8 @@ START_TEST(full_sets_end_at_their_size)
         key_set_deinit(&added);
     }
 }
-END_TEST
 
-START_TEST(sets_grow)
+TEST(sets_grow)
 {
     struct key_set set = {0};
     ck_assert_int_eq(key_set_init(&set, 10), VARVE_OK);
@@ -245,9 +232,8 @@ START_TEST(sets_grow)
     ck_assert_uint_eq(key_set_from(&set, 10), 5);
     key_set_deinit(&set);
 }
-END_TEST
 
-START_TEST(long_sums_are_precise)
+TEST(long_sums_are_precise)
 {
     double sum = 0;
     uint64_t i = 1;
@@ -257,11 +243,10 @@ START_TEST(long_sums_are_precise)
             ck_assert_double_eq_tol(zipfian_zeta(i), sum, sum * 1e-8);
     }
 }
-END_TEST
 
 /* The first two ranks are drawn as often as they should be, the next ones nearly. Half of all draws
  * give a few ranks, and the last ranks occur too. */
-START_TEST(zipf_prefers_few_ranks)
+TEST(zipf_prefers_few_ranks)
 {
     enum { RANKS = 1000, DRAWS = 200000 };
     static unsigned counts[RANKS];
@@ -283,9 +268,8 @@ START_TEST(zipf_prefers_few_ranks)
     ck_assert_uint_gt(counts[0], counts[1] * 3 / 2);
     ck_assert_uint_gt(counts[RANKS - 1] + counts[RANKS - 2] + counts[RANKS - 3], 0);
 }
-END_TEST
 
-START_TEST(zipf_of_few_numbers)
+TEST(zipf_of_few_numbers)
 {
     struct random random = random_make(1, 1);
     for (uint64_t num = 1; num <= 5; num++) {
@@ -300,29 +284,8 @@ START_TEST(zipf_of_few_numbers)
             ck_assert_uint_gt(counts[rank], 0);
     }
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("bench-generator");
-    TCase *tcase = tcase_create("generator");
-    tcase_add_checked_fixture(tcase, NULL, teardown);
-    tcase_add_test(tcase, permutation_visits_each_number_once);
-    tcase_add_test(tcase, permutation_has_no_order);
-    tcase_add_test(tcase, permutation_depends_on_the_seed);
-    tcase_add_test(tcase, random_below_is_uniform);
-    tcase_add_test(tcase, keys_are_padded_decimals);
-    tcase_add_test(tcase, keys_contain_their_number);
-    tcase_add_test(tcase, keys_can_be_shorter_than_the_padding);
-    tcase_add_test(tcase, values_depend_on_their_number);
-    tcase_add_test(tcase, values_follow_from_the_seed);
-    tcase_add_test(tcase, values_are_half_compressible);
-    tcase_add_test(tcase, sets_contain_added_members);
-    tcase_add_test(tcase, full_sets_end_at_their_size);
-    tcase_add_test(tcase, sets_grow);
-    tcase_add_test(tcase, long_sums_are_precise);
-    tcase_add_test(tcase, zipf_prefers_few_ranks);
-    tcase_add_test(tcase, zipf_of_few_numbers);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
+    return suite_run(NULL, teardown);
 }

@@ -1,9 +1,8 @@
 /* Valid options are applied, and invalid ones are rejected by name. */
-#include <check.h>
 #include <string.h>
 
 #include "programs/bench/options.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define ARGUMENTS_MAX 8
 
@@ -28,7 +27,7 @@ static enum varve_status parse(const char *line)
     return bench_options_parse(count, arguments, &options, &error);
 }
 
-START_TEST(defaults)
+TEST(defaults)
 {
     ck_assert_int_eq(parse(""), VARVE_OK);
     ck_assert_ptr_eq(options.engine, &engine_varve);
@@ -49,9 +48,8 @@ START_TEST(defaults)
     ck_assert_int_eq(options.compaction, ENGINE_COMPACTION_OWN);
     ck_assert_int_eq(options.compression, ENGINE_COMPRESSION_NONE);
 }
-END_TEST
 
-START_TEST(every_option_is_applied)
+TEST(every_option_is_applied)
 {
     ck_assert_int_eq(parse("--engine=varve --num=12 --threads=3 --key-bytes=20 --value-bytes=0 "
                            "--cache-bytes=1048576 --seed=18446744073709551615 --json"),
@@ -91,9 +89,8 @@ START_TEST(every_option_is_applied)
     ck_assert_int_eq(parse("--compare=varve"), VARVE_OK);
     ck_assert_uint_eq(options.rounds, 5);
 }
-END_TEST
 
-START_TEST(workloads_keep_their_order)
+TEST(workloads_keep_their_order)
 {
     ck_assert_int_eq(parse("--benchmarks=fillseq,readseq,fillseq,stats"), VARVE_OK);
     ck_assert_uint_eq(options.workload_count, 4);
@@ -104,9 +101,8 @@ START_TEST(workloads_keep_their_order)
     for (size_t i = 0; workload_at(i) != NULL; i++)
         ck_assert_ptr_eq(workload_find(workload_at(i)->name), workload_at(i));
 }
-END_TEST
 
-START_TEST(help_wins)
+TEST(help_wins)
 {
     ck_assert_int_eq(parse("--nonsense --help"), VARVE_OK);
     ck_assert(options.help);
@@ -118,9 +114,8 @@ START_TEST(help_wins)
     ck_assert_ptr_nonnull(strstr((char *)text.data, "--use-existing-db"));
     buf_deinit(&text);
 }
-END_TEST
 
-START_TEST(errors_name_the_option)
+TEST(errors_name_the_option)
 {
     static const struct {
         const char *line, *text;
@@ -180,9 +175,8 @@ START_TEST(errors_name_the_option)
                       error.text);
     }
 }
-END_TEST
 
-START_TEST(limits_are_inclusive)
+TEST(limits_are_inclusive)
 {
     ck_assert_int_eq(parse("--num=1000 --key-bytes=3"), VARVE_OK);
     ck_assert_int_eq(parse("--num=1 --key-bytes=1"), VARVE_OK);
@@ -190,9 +184,8 @@ START_TEST(limits_are_inclusive)
     ck_assert_int_eq(parse("--key-bytes=15 --benchmarks=fillseq,ycsba"), VARVE_OK);
     ck_assert_int_eq(parse("--num=10000000000 --key-bytes=4095 --threads=64"), VARVE_OK);
 }
-END_TEST
 
-START_TEST(workloads_are_counted)
+TEST(workloads_are_counted)
 {
     static char line[32 * (OPTIONS_WORKLOADS_MAX + 2)] = "--benchmarks=stats";
     for (size_t i = 1; i < OPTIONS_WORKLOADS_MAX; i++)
@@ -202,9 +195,8 @@ START_TEST(workloads_are_counted)
     memcpy(line + strlen(line), ",stats", sizeof ",stats");
     ck_assert_int_eq(parse(line), VARVE_INVALID);
 }
-END_TEST
 
-START_TEST(engines_not_built_are_reported)
+TEST(engines_not_built_are_reported)
 {
     static const char *const names[] = {"leveldb", "rocksdb"};
     for (size_t i = 0; i < 2; i++) {
@@ -220,21 +212,4 @@ START_TEST(engines_not_built_are_reported)
     const struct engine *engine = NULL;
     ck_assert_int_eq(engine_find("", &engine, &error), VARVE_NOT_FOUND);
     ck_assert_ptr_null(engine);
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("bench-options");
-    TCase *tcase = tcase_create("options");
-    tcase_add_test(tcase, defaults);
-    tcase_add_test(tcase, every_option_is_applied);
-    tcase_add_test(tcase, workloads_keep_their_order);
-    tcase_add_test(tcase, help_wins);
-    tcase_add_test(tcase, errors_name_the_option);
-    tcase_add_test(tcase, limits_are_inclusive);
-    tcase_add_test(tcase, workloads_are_counted);
-    tcase_add_test(tcase, engines_not_built_are_reported);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
 }

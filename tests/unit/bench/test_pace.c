@@ -1,13 +1,12 @@
 /* The schedule of operations, their timing, pauses and the progress line, mostly with given times
  * instead of the clock. */
-#include <check.h>
 #include <string.h>
 
 #include "programs/bench/flow.h"
 #include "programs/bench/pace.h"
 #include "programs/bench/process.h"
 #include "programs/bench/progress.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define MS 1000000u
 #define S 1000000000u
@@ -23,7 +22,7 @@ static struct pace make(uint64_t rate, uint64_t threads, uint64_t index)
                          .since_ns = BEGIN};
 }
 
-START_TEST(threads_share_the_rate)
+TEST(threads_share_the_rate)
 {
     for (uint64_t index = 0; index < 3; index++) {
         struct pace pace = make(1000, 3, index);
@@ -34,11 +33,10 @@ START_TEST(threads_share_the_rate)
     ck_assert_uint_eq(pace_intended_ns(&pace, 1), BEGIN + 333333333);
     ck_assert_uint_eq(pace_intended_ns(&pace, 3000000000000), BEGIN + (uint64_t)1000000000000 * S);
 }
-END_TEST
 
 /* The second operation is slow. The four operations scheduled meanwhile start late, and their
  * latency includes the delay. */
-START_TEST(latency_includes_the_delay)
+TEST(latency_includes_the_delay)
 {
     static const struct {
         uint64_t now_ms, start_ms, end_ms, took_ms;
@@ -54,9 +52,8 @@ START_TEST(latency_includes_the_delay)
         ck_assert_uint_eq(pace_end(&pace, BEGIN + ops[i].end_ms * MS), ops[i].took_ms * MS);
     }
 }
-END_TEST
 
-START_TEST(without_a_rate_operations_are_back_to_back)
+TEST(without_a_rate_operations_are_back_to_back)
 {
     struct pace pace = make(0, 2, 1);
     uint64_t start_ns = 0;
@@ -66,9 +63,8 @@ START_TEST(without_a_rate_operations_are_back_to_back)
         ck_assert_uint_eq(pace_end(&pace, BEGIN + 7 * (i + 1) * MS), 7 * MS);
     }
 }
-END_TEST
 
-START_TEST(run_ends_by_count_or_time)
+TEST(run_ends_by_count_or_time)
 {
     struct pace pace = make(0, 1, 0);
     uint64_t start_ns = 0;
@@ -93,10 +89,9 @@ START_TEST(run_ends_by_count_or_time)
     pace.duration_ns = S;
     ck_assert(!pace_plan(&pace, BEGIN + S, &start_ns));
 }
-END_TEST
 
 /* Tests both ways of waiting: sleeping and polling the clock. */
-START_TEST(no_operation_starts_early)
+TEST(no_operation_starts_early)
 {
     static const uint64_t rates[] = {500, 20000};
     for (size_t k = 0; k < 2; k++) {
@@ -109,9 +104,8 @@ START_TEST(no_operation_starts_early)
         }
     }
 }
-END_TEST
 
-START_TEST(pauses_are_measured_over_all_threads)
+TEST(pauses_are_measured_over_all_threads)
 {
     static struct flow flow;
     flow_begin(&flow, BEGIN);
@@ -130,9 +124,8 @@ START_TEST(pauses_are_measured_over_all_threads)
     flow_begin(&flow, BEGIN + S);
     ck_assert_uint_eq(flow.longest_pause_ns + flow_ops(&flow), 0);
 }
-END_TEST
 
-START_TEST(completions_within_the_grain_count_as_one)
+TEST(completions_within_the_grain_count_as_one)
 {
     static struct flow flow;
     flow_begin(&flow, BEGIN);
@@ -144,9 +137,8 @@ START_TEST(completions_within_the_grain_count_as_one)
     flow_note(&flow, 0, 5, BEGIN + 10 * MS);
     ck_assert_uint_eq(flow.longest_pause_ns, 5 * MS - FLOW_GRAIN_NS);
 }
-END_TEST
 
-START_TEST(seconds_without_completions_are_counted)
+TEST(seconds_without_completions_are_counted)
 {
     static struct flow flow;
     flow_begin(&flow, BEGIN);
@@ -162,7 +154,6 @@ START_TEST(seconds_without_completions_are_counted)
     flow_note(&flow, 0, 7, BEGIN + (uint64_t)9 * S);
     ck_assert_uint_eq(flow.silent_seconds, 4);
 }
-END_TEST
 
 static const char *told(const struct progress *progress, uint64_t now_ns, uint64_t ops)
 {
@@ -171,7 +162,7 @@ static const char *told(const struct progress *progress, uint64_t now_ns, uint64
     return text;
 }
 
-START_TEST(progress_by_count_by_time_or_unknown)
+TEST(progress_by_count_by_time_or_unknown)
 {
     struct progress progress = {.workload = "readrandom", .ops = 4000};
     progress_begin(&progress, BEGIN);
@@ -189,22 +180,4 @@ START_TEST(progress_by_count_by_time_or_unknown)
     progress.duration_ns = progress.ops = 0;
     progress.workload = "compact";
     ck_assert_str_eq(told(&progress, BEGIN + (uint64_t)3 * S, 0), "compact: 3 s");
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("bench-pace");
-    TCase *tcase = tcase_create("pace");
-    tcase_add_test(tcase, threads_share_the_rate);
-    tcase_add_test(tcase, latency_includes_the_delay);
-    tcase_add_test(tcase, without_a_rate_operations_are_back_to_back);
-    tcase_add_test(tcase, run_ends_by_count_or_time);
-    tcase_add_test(tcase, no_operation_starts_early);
-    tcase_add_test(tcase, pauses_are_measured_over_all_threads);
-    tcase_add_test(tcase, completions_within_the_grain_count_as_one);
-    tcase_add_test(tcase, seconds_without_completions_are_counted);
-    tcase_add_test(tcase, progress_by_count_by_time_or_unknown);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
 }

@@ -2,14 +2,13 @@
  * Runs each workload on an in-memory store that can return wrong results. With a correct store it
  * passes with the expected counts; each kind of wrong result is detected.
  */
-#include <check.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "programs/bench/runner.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define NUM 2000
 #define NUM_GROWN (2 * NUM) /* including inserted keys */
@@ -296,7 +295,7 @@ static uint64_t present_count(void)
     return count;
 }
 
-START_TEST(fills_write_each_key_once)
+TEST(fills_write_each_key_once)
 {
     static const char *const names[] = {"fillseq", "filluniquerandom"};
     for (size_t i = 0; i < 2; i++) {
@@ -319,11 +318,10 @@ START_TEST(fills_write_each_key_once)
         }
     }
 }
-END_TEST
 
 /* After the run the key set is reconstructed from the random numbers. It must match what was
  * written. */
-START_TEST(random_fills_are_remembered)
+TEST(random_fills_are_remembered)
 {
     ck_assert_int_eq(run("fillrandom", 3), VARVE_OK);
     ck_assert_uint_eq(store.puts, NUM);
@@ -337,9 +335,8 @@ START_TEST(random_fills_are_remembered)
     for (uint64_t i = 0; i < NUM; i++)
         ck_assert_uint_eq(keys.words[i / 64] >> i % 64 & 1, store.present[i]);
 }
-END_TEST
 
-START_TEST(fillsync_syncs_each_write)
+TEST(fillsync_syncs_each_write)
 {
     ck_assert_int_eq(run("fillsync", 1), VARVE_OK);
     ck_assert_uint_eq(result.ops, 1000);
@@ -349,9 +346,8 @@ START_TEST(fillsync_syncs_each_write)
     ck_assert_uint_eq(workload_ops(workload, &(struct workload_counts){.writes = 10}), 10);
     ck_assert_uint_eq(workload_ops(workload, &(struct workload_counts){.writes = 5000000}), 5000);
 }
-END_TEST
 
-START_TEST(correct_reads_pass)
+TEST(correct_reads_pass)
 {
     static const char *const names[] = {"readrandom", "readmissing", "seekrandom",
                                         "readwhilewriting"};
@@ -377,9 +373,8 @@ START_TEST(correct_reads_pass)
     ck_assert_uint_eq(result.ops, 1);
     ck_assert_uint_eq(store.compactions, 1);
 }
-END_TEST
 
-START_TEST(backwards_reads_pass)
+TEST(backwards_reads_pass)
 {
     ck_assert_int_eq(run("fillrandom", 1), VARVE_OK);
     for (uint64_t threads = 1; threads <= 3; threads++) {
@@ -388,9 +383,8 @@ START_TEST(backwards_reads_pass)
         ck_assert_uint_eq(result.user_bytes, result.ops * (KEY_BYTES + VALUE_BYTES));
     }
 }
-END_TEST
 
-START_TEST(hot_reads_use_the_first_keys)
+TEST(hot_reads_use_the_first_keys)
 {
     ck_assert_int_eq(run("fillseq", 1), VARVE_OK);
     ck_assert_int_eq(run("readhot", 2), VARVE_OK);
@@ -399,10 +393,9 @@ START_TEST(hot_reads_use_the_first_keys)
     ck_assert_int_eq(run("readrandom", 2), VARVE_OK);
     ck_assert_uint_gt(store.most_read, NUM / 2);
 }
-END_TEST
 
 /* The key set and the model must record the deletes, else the following reads fail. */
-START_TEST(deleted_keys_are_not_expected)
+TEST(deleted_keys_are_not_expected)
 {
     for (uint64_t threads = 1; threads <= 3; threads++) {
         memset(store.present, 0, sizeof store.present);
@@ -424,9 +417,8 @@ START_TEST(deleted_keys_are_not_expected)
         ck_assert_int_eq(run("readseq", threads), VARVE_OK);
     }
 }
-END_TEST
 
-START_TEST(deletes_without_effect_are_detected)
+TEST(deletes_without_effect_are_detected)
 {
     ck_assert_int_eq(value_sums_init(&sums, NUM), VARVE_OK);
     ck_assert_int_eq(run("fillseq", 1), VARVE_OK);
@@ -438,9 +430,8 @@ START_TEST(deletes_without_effect_are_detected)
     ck_assert_int_ne(run("readreverse", 1), VARVE_OK);
     ck_assert_msg(strstr(error.text, "2000 entries") != NULL, "%s", error.text);
 }
-END_TEST
 
-START_TEST(ycsb_mixes)
+TEST(ycsb_mixes)
 {
     static const struct {
         const char *name;
@@ -477,9 +468,8 @@ START_TEST(ycsb_mixes)
         }
     }
 }
-END_TEST
 
-START_TEST(inserts_are_checked_against_the_model)
+TEST(inserts_are_checked_against_the_model)
 {
     ck_assert_int_eq(value_sums_init(&sums, NUM), VARVE_OK);
     store.takes_new_values = true;
@@ -495,16 +485,14 @@ START_TEST(inserts_are_checked_against_the_model)
     key_set_clear(&keys);
     ck_assert_uint_eq(keys.num, NUM);
 }
-END_TEST
 
-START_TEST(reading_an_empty_store_fails)
+TEST(reading_an_empty_store_fails)
 {
     ck_assert_int_eq(run("readrandom", 1), VARVE_NOT_FOUND);
     ck_assert_msg(strstr(error.text, "no key is left") != NULL, "%s", error.text);
 }
-END_TEST
 
-START_TEST(wrong_results_are_detected)
+TEST(wrong_results_are_detected)
 {
     static const struct {
         const char *workload;
@@ -555,9 +543,8 @@ START_TEST(wrong_results_are_detected)
         }
     }
 }
-END_TEST
 
-START_TEST(scans_are_checked_against_the_model)
+TEST(scans_are_checked_against_the_model)
 {
     ck_assert_int_eq(value_sums_init(&sums, NUM), VARVE_OK);
     store.takes_new_values = true;
@@ -571,9 +558,8 @@ START_TEST(scans_are_checked_against_the_model)
     value_sums_clear(&sums);
     ck_assert_int_ne(run("readseq", 1), VARVE_OK); /* no key was written */
 }
-END_TEST
 
-START_TEST(workloads_have_the_requested_number_of_operations)
+TEST(workloads_have_the_requested_number_of_operations)
 {
     static const struct workload_counts counts = {.keys = 10, .writes = 50, .reads = 7};
     static const struct {
@@ -589,28 +575,8 @@ START_TEST(workloads_have_the_requested_number_of_operations)
         ck_assert_msg(workload_ops(workload_find(cases[i].name), &counts) == cases[i].ops, "%s",
                       cases[i].name);
 }
-END_TEST
 
 int main(void)
 {
-    Suite *suite = suite_create("bench-workload");
-    TCase *tcase = tcase_create("workload");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_set_timeout(tcase, 60);
-    tcase_add_test(tcase, fills_write_each_key_once);
-    tcase_add_test(tcase, random_fills_are_remembered);
-    tcase_add_test(tcase, fillsync_syncs_each_write);
-    tcase_add_test(tcase, correct_reads_pass);
-    tcase_add_test(tcase, backwards_reads_pass);
-    tcase_add_test(tcase, hot_reads_use_the_first_keys);
-    tcase_add_test(tcase, deleted_keys_are_not_expected);
-    tcase_add_test(tcase, deletes_without_effect_are_detected);
-    tcase_add_test(tcase, ycsb_mixes);
-    tcase_add_test(tcase, inserts_are_checked_against_the_model);
-    tcase_add_test(tcase, reading_an_empty_store_fails);
-    tcase_add_test(tcase, wrong_results_are_detected);
-    tcase_add_test(tcase, scans_are_checked_against_the_model);
-    tcase_add_test(tcase, workloads_have_the_requested_number_of_operations);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
+    return suite_run(setup, teardown);
 }

@@ -4,22 +4,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-int support_run(const char *suite_name, const struct test_entry *tests, size_t count)
-{
-    Suite *suite = suite_create(suite_name);
-    for (size_t i = 0; i < count; i++) {
-        TCase *tcase = tcase_create(tests[i].name);
-        tcase_set_timeout(tcase, 0);
-        tcase_add_test(tcase, tests[i].test);
-        suite_add_tcase(suite, tcase);
-    }
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_NORMAL);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
-}
-
 void support_file_read(const char *path, struct buf *ret)
 {
     struct env_file *file = NULL;

@@ -4,26 +4,13 @@
 #ifndef TESTS_UNIT_FORMAT_SUPPORT_H
 #define TESTS_UNIT_FORMAT_SUPPORT_H
 
-#include <check.h>
-
 #include "base/buf.h"
 #include "format/sstable_reader.h"
 #include "os/pages.h"
+#include "suite.h"
 #include "tmpdir.h"
 
-#define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))
-#define ck_ok(call) ck_status(call, VARVE_OK)
 #define ck_slice_eq(a, b) ck_assert_int_eq(varve_slice_compare(a, b), 0)
-
-struct test_entry {
-    const char *name;
-    const TTest *test;
-};
-
-/* Runs each test as a case of its own and returns the program's exit code. */
-int support_run(const char *suite_name, const struct test_entry *tests, size_t count);
-#define SUPPORT_RUN(suite_name, tests)                                                             \
-    support_run(suite_name, tests, sizeof(tests) / sizeof((tests)[0]))
 
 /* Read and write whole files. */
 void support_file_read(const char *path, struct buf *ret);

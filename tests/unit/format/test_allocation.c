@@ -289,30 +289,20 @@ static enum varve_status manifest_round(const struct tmpdir *dir)
     return manifest_read(env_posix(), path, 1, edit_drop, NULL, &bad_offset, &valid_follows, NULL);
 }
 
-START_TEST(log_memory)
+TEST(log_memory)
 {
     each_allocation(wal_round);
 }
-END_TEST
 
-START_TEST(table_memory)
+TEST(table_memory)
 {
     each_allocation(table_round);
     each_allocation(lz4_table_round);
     each_allocation(zstd_table_round);
     each_allocation(partitioned_table_round);
 }
-END_TEST
 
-START_TEST(manifest_memory)
+TEST(manifest_memory)
 {
     each_allocation(manifest_round);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"log", log_memory}, {"table", table_memory}, {"manifest", manifest_memory}};
-    return SUPPORT_RUN("allocation", tests);
 }

@@ -38,7 +38,7 @@ static enum varve_status batch_walk(struct varve_slice batch, size_t *ret_ops)
     return status;
 }
 
-START_TEST(round_trip)
+TEST(round_trip)
 {
     struct buf buf = {0};
     batch_make(&buf);
@@ -55,9 +55,8 @@ START_TEST(round_trip)
     ck_status(batch_reader_next(&reader, &op), VARVE_END);
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(truncated_and_extended_batches)
+TEST(truncated_and_extended_batches)
 {
     struct buf buf = {0};
     size_t count = 0;
@@ -69,7 +68,6 @@ START_TEST(truncated_and_extended_batches)
     ck_assert_uint_eq(count, OPS);
     buf_deinit(&buf);
 }
-END_TEST
 
 static enum varve_status walk_one(const struct batch_op *op)
 {
@@ -82,7 +80,7 @@ static enum varve_status walk_one(const struct batch_op *op)
     return status;
 }
 
-START_TEST(limits)
+TEST(limits)
 {
     uint8_t *big = calloc(1, VARVE_VALUE_BYTES_MAX + 9);
     ck_assert_ptr_nonnull(big);
@@ -105,9 +103,8 @@ START_TEST(limits)
     ck_status(walk_one(&op), VARVE_CORRUPT);
     free(big);
 }
-END_TEST
 
-START_TEST(counts)
+TEST(counts)
 {
     struct buf buf = {0};
     size_t count = 0;
@@ -119,26 +116,12 @@ START_TEST(counts)
     }
     buf_deinit(&buf);
 }
-END_TEST
 
-START_TEST(huge_lengths)
+TEST(huge_lengths)
 {
     /* a key length near 2^64 must not overflow */
     static const uint8_t batch[] = {1,    0,    0,    0,    ENTRY_PUT, 0xff, 0xff, 0xff,
                                     0xff, 0xff, 0xff, 0xff, 0xff,      0xff, 0x01, 'k'};
     size_t count = 0;
     ck_status(batch_walk(varve_slice_of(batch, sizeof batch), &count), VARVE_CORRUPT);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"round_trip", round_trip},
-        {"truncated_and_extended_batches", truncated_and_extended_batches},
-        {"limits", limits},
-        {"counts", counts},
-        {"huge_lengths", huge_lengths},
-    };
-    return SUPPORT_RUN("batch_codec", tests);
 }

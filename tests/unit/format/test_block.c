@@ -111,7 +111,7 @@ static void check_seeks(const struct table_of_entries *t, struct block_iterator 
     buf_deinit(&target);
 }
 
-START_TEST(against_an_array)
+TEST(against_an_array)
 {
     static const size_t intervals[] = {1, 2, 3, 16, 256};
     static const size_t counts[] = {1, 2, 15, 16, 17, 33, ENTRIES_MAX};
@@ -137,9 +137,8 @@ START_TEST(against_an_array)
     }
     block_iterator_deinit(&it);
 }
-END_TEST
 
-START_TEST(builder_can_be_reused)
+TEST(builder_can_be_reused)
 {
     struct table_of_entries t;
     entries_make(&t, 20, 7);
@@ -157,9 +156,8 @@ START_TEST(builder_can_be_reused)
     block_builder_deinit(&builder);
     entries_free(&t);
 }
-END_TEST
 
-START_TEST(longest_key)
+TEST(longest_key)
 {
     struct buf key = {0};
     uint8_t room[BLOCK_KEY_ROOM_BYTES];
@@ -182,7 +180,6 @@ START_TEST(longest_key)
     block_builder_deinit(&builder);
     buf_deinit(&key);
 }
-END_TEST
 
 /* Iterates and seeks wherever the bytes allow it. This must end and must not access other
  * memory. */
@@ -207,7 +204,7 @@ static void exercise(struct varve_slice bytes, struct varve_slice target)
     free(copy);
 }
 
-START_TEST(random_bytes_are_harmless)
+TEST(random_bytes_are_harmless)
 {
     static const uint8_t masks[] = {0x01, 0x80, 0xff};
     struct table_of_entries t;
@@ -230,9 +227,8 @@ START_TEST(random_bytes_are_harmless)
     block_builder_deinit(&builder);
     entries_free(&t);
 }
-END_TEST
 
-START_TEST(invalid_blocks_are_rejected)
+TEST(invalid_blocks_are_rejected)
 {
     struct block_iterator it = {0};
     static const uint8_t no_restarts[] = {0, 9, 0, 'a', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0};
@@ -259,10 +255,9 @@ START_TEST(invalid_blocks_are_rejected)
     ck_status(it.base.status, VARVE_CORRUPT);
     block_iterator_deinit(&it);
 }
-END_TEST
 
 /* Keys of all lengths around the words that are compared without memcmp. */
-START_TEST(user_keys_are_in_memcmp_order)
+TEST(user_keys_are_in_memcmp_order)
 {
     struct prng prng = prng_make(1);
     for (int i = 0; i < 20000; i++) {
@@ -274,18 +269,4 @@ START_TEST(user_keys_are_in_memcmp_order)
         const int order = user_key_compare(a, b), expected = varve_slice_compare(a, b);
         ck_assert((order < 0) == (expected < 0) && (order > 0) == (expected > 0));
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"against_an_array", against_an_array},
-        {"builder_can_be_reused", builder_can_be_reused},
-        {"user_keys_are_in_memcmp_order", user_keys_are_in_memcmp_order},
-        {"longest_key", longest_key},
-        {"random_bytes_are_harmless", random_bytes_are_harmless},
-        {"invalid_blocks_are_rejected", invalid_blocks_are_rejected},
-    };
-    return SUPPORT_RUN("block", tests);
 }

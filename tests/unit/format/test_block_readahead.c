@@ -3,8 +3,8 @@
 
 #include <stdio.h>
 
-#include "run_suite.h"
 #include "sstable_fixture.h"
+#include "suite.h"
 #include "support.h"
 
 #define BLOCK_BYTES 4096u
@@ -67,7 +67,7 @@ static void ck_goes_on(struct entry_iterator *it, size_t i)
     ck_ok(it->status);
 }
 
-START_TEST(scan_of_a_whole_table)
+TEST_LOOP(scan_of_a_whole_table, 0, 2)
 {
     setup(_i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4);
     const size_t blocks = sstable_reader_index(f.reader)->count;
@@ -90,10 +90,9 @@ START_TEST(scan_of_a_whole_table)
     entry_iterator_free(it);
     teardown();
 }
-END_TEST
 
 /* Seeks and changes of direction in the middle of a readahead buffer, followed by more scanning. */
-START_TEST(seeks_and_direction_changes)
+TEST_LOOP(seeks_and_direction_changes, 0, 2)
 {
     setup(_i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4);
     struct entry_iterator *it = iterator();
@@ -114,9 +113,8 @@ START_TEST(seeks_and_direction_changes)
     entry_iterator_free(it);
     teardown();
 }
-END_TEST
 
-START_TEST(cached_blocks_are_fetched)
+TEST(cached_blocks_are_fetched)
 {
     setup(COMPRESSION_NONE);
     f.fetcher.as_cached = true;
@@ -128,10 +126,9 @@ START_TEST(cached_blocks_are_fetched)
     entry_iterator_free(it);
     teardown();
 }
-END_TEST
 
 /* A damaged byte ends the scan at its block, after all entries before it. */
-START_TEST(scan_reports_damage)
+TEST(scan_reports_damage)
 {
     setup(COMPRESSION_NONE);
     struct buf file = {0};
@@ -153,11 +150,10 @@ START_TEST(scan_reports_damage)
     entry_iterator_free(it);
     teardown();
 }
-END_TEST
 
 /* If filling the readahead buffer fails, the block is fetched. The fetch reports the failure if it
  * persists. */
-START_TEST(failed_readahead_falls_back_to_fetch)
+TEST(failed_readahead_falls_back_to_fetch)
 {
     setup(COMPRESSION_NONE);
     struct entry_iterator *it = iterator();
@@ -170,10 +166,9 @@ START_TEST(failed_readahead_falls_back_to_fetch)
     entry_iterator_free(it);
     teardown();
 }
-END_TEST
 
 /* Writeback of the whole table has started before it is synced. */
-START_TEST(writeback_starts_early)
+TEST(writeback_starts_early)
 {
     struct buf file = {0};
     setup(COMPRESSION_NONE);
@@ -181,19 +176,4 @@ START_TEST(writeback_starts_early)
     ck_assert_uint_eq(fault_env_announced_bytes(f.fault), file.size);
     buf_deinit(&file);
     teardown();
-}
-END_TEST
-
-int main(void)
-{
-    Suite *suite = suite_create("block_readahead");
-    TCase *tests = tcase_create("block_readahead");
-    tcase_add_loop_test(tests, scan_of_a_whole_table, 0, 2);
-    tcase_add_loop_test(tests, seeks_and_direction_changes, 0, 2);
-    tcase_add_test(tests, cached_blocks_are_fetched);
-    tcase_add_test(tests, scan_reports_damage);
-    tcase_add_test(tests, failed_readahead_falls_back_to_fetch);
-    tcase_add_test(tests, writeback_starts_early);
-    suite_add_tcase(suite, tests);
-    return run_suite(suite);
 }

@@ -37,15 +37,14 @@ static double false_rate(size_t count, size_t bits_per_key)
     return (double)wrong / KEYS;
 }
 
-START_TEST(rate_at_ten_bits)
+TEST(rate_at_ten_bits)
 {
     double rate = false_rate(KEYS, 10);
     ck_assert_msg(rate <= 0.01, "%.4f", rate);
     ck_assert_msg(rate > 0.001, "%.4f", rate);
 }
-END_TEST
 
-START_TEST(rates_fall_with_bits)
+TEST(rates_fall_with_bits)
 {
     static const struct {
         size_t bits;
@@ -56,9 +55,8 @@ START_TEST(rates_fall_with_bits)
         ck_assert_msg(rate <= cases[i].most, "%zu bits: %.5f", cases[i].bits, rate);
     }
 }
-END_TEST
 
-START_TEST(small_ones)
+TEST(small_ones)
 {
     struct buf filter = {0};
     ck_ok(bloom_build(NULL, 0, 10, &filter));
@@ -72,9 +70,8 @@ START_TEST(small_ones)
     ck_assert(!bloom_may_contain(buf_slice(&filter), key_hash(6)));
     buf_deinit(&filter);
 }
-END_TEST
 
-START_TEST(appends)
+TEST(appends)
 {
     struct buf out = {0};
     const uint64_t hash = key_hash(7);
@@ -85,9 +82,8 @@ START_TEST(appends)
     ck_assert(bloom_may_contain(varve_slice_of(out.data + 1, 66), hash));
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(shapes)
+TEST(shapes)
 {
     struct buf filter = {0};
     ck_ok(bloom_build(NULL, 0, 10, &filter));
@@ -103,17 +99,4 @@ START_TEST(shapes)
     *layout = 2;
     ck_assert(!bloom_is_valid(buf_slice(&filter)));
     buf_deinit(&filter);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"rate_at_ten_bits", rate_at_ten_bits},
-        {"rates_fall_with_bits", rates_fall_with_bits},
-        {"small_ones", small_ones},
-        {"appends", appends},
-        {"shapes", shapes},
-    };
-    return SUPPORT_RUN("bloom", tests);
 }

@@ -134,7 +134,7 @@ static size_t frame_of(const struct small_wal *wal, uint64_t offset)
     return i;
 }
 
-START_TEST(log_bytes)
+TEST(log_bytes)
 {
     struct file f;
     struct small_wal wal;
@@ -172,9 +172,8 @@ START_TEST(log_bytes)
     replay_deinit(&got);
     file_deinit(&f);
 }
-END_TEST
 
-START_TEST(truncated_log)
+TEST(truncated_log)
 {
     struct file f;
     struct small_wal wal;
@@ -209,7 +208,6 @@ START_TEST(truncated_log)
     replay_deinit(&got);
     file_deinit(&f);
 }
-END_TEST
 
 /* Returns all entries of a table and the results of some gets as bytes. The status is that of the
  * first failure. */
@@ -293,13 +291,12 @@ static uint64_t table_bytes_and_cuts(enum compression compression)
     return file_bytes;
 }
 
-START_TEST(plain_table)
+TEST(plain_table)
 {
     (void)table_bytes_and_cuts(COMPRESSION_NONE);
 }
-END_TEST
 
-START_TEST(compressed_tables)
+TEST(compressed_tables)
 {
     struct tmpdir dir;
     uint64_t plain_bytes = 0;
@@ -309,7 +306,6 @@ START_TEST(compressed_tables)
     ck_assert_uint_lt(table_bytes_and_cuts(COMPRESSION_LZ4), plain_bytes);
     ck_assert_uint_lt(table_bytes_and_cuts(COMPRESSION_ZSTD), plain_bytes);
 }
-END_TEST
 
 struct edits {
     size_t count;
@@ -347,7 +343,7 @@ static void edits_deinit(struct edits *edits)
         buf_deinit(&edits->content[i]);
 }
 
-START_TEST(damaged_or_truncated_manifest)
+TEST(damaged_or_truncated_manifest)
 {
     struct file f;
     uint64_t offsets[SMALL_MANIFEST_EDITS + 1];
@@ -396,9 +392,8 @@ START_TEST(damaged_or_truncated_manifest)
     edits_deinit(&got);
     file_deinit(&f);
 }
-END_TEST
 
-START_TEST(damaged_or_truncated_current)
+TEST(damaged_or_truncated_current)
 {
     char text[CURRENT_BYTES_MAX];
     size_t size = current_encode(text, SMALL_MANIFEST_ID);
@@ -415,18 +410,4 @@ START_TEST(damaged_or_truncated_current)
     ck_assert_uint_eq(id, SMALL_MANIFEST_ID);
     text[size] = '\n';
     ck_status(current_decode(text, size + 1, &id), VARVE_CORRUPT);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"log_bytes", log_bytes},
-        {"truncated_log", truncated_log},
-        {"plain_table", plain_table},
-        {"compressed_tables", compressed_tables},
-        {"damaged_or_truncated_manifest", damaged_or_truncated_manifest},
-        {"damaged_or_truncated_current", damaged_or_truncated_current},
-    };
-    return SUPPORT_RUN("bytes", tests);
 }

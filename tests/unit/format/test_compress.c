@@ -53,7 +53,7 @@ static void ck_comes_back(enum compression kind, struct varve_slice bytes, struc
     buffer_free(data);
 }
 
-START_TEST(round_trip)
+TEST(round_trip)
 {
     static const size_t sizes[] = {1, 4, 5, 40, 300, 4096, 4200, 65536, BYTES_MAX};
     struct prng prng = prng_make(1);
@@ -83,12 +83,11 @@ START_TEST(round_trip)
     compressor_deinit(&compressor);
     free(block);
 }
-END_TEST
 
 /* The more random bytes a block has, the larger its compressed form. Beyond seven eighths it is not
  * kept.
  *  */
-START_TEST(kept_where_it_saves_an_eighth)
+TEST(kept_where_it_saves_an_eighth)
 {
     struct compressor compressor = {0};
     uint8_t block[4096];
@@ -113,9 +112,8 @@ START_TEST(kept_where_it_saves_an_eighth)
         compressed(&compressor, COMPRESSION_LZ4, varve_slice_of(block, 0), &(size_t){0}));
     compressor_deinit(&compressor);
 }
-END_TEST
 
-START_TEST(too_large_stays_as_it_is)
+TEST(too_large_stays_as_it_is)
 {
     const size_t bytes = (size_t)COMPRESS_BYTES_MAX + 1;
     struct compressor compressor = {0};
@@ -129,9 +127,8 @@ START_TEST(too_large_stays_as_it_is)
     free(room);
     compressor_deinit(&compressor);
 }
-END_TEST
 
-START_TEST(unknown_kinds)
+TEST(unknown_kinds)
 {
     uint8_t bytes[16] = {32}, *data = NULL;
     size_t size = 0;
@@ -142,10 +139,9 @@ START_TEST(unknown_kinds)
         ck_status(status, known ? VARVE_CORRUPT : VARVE_UNSUPPORTED);
     }
 }
-END_TEST
 
 /* Blocks that are truncated, extended or claim a wrong size are rejected. */
-START_TEST(truncated_or_extended_blocks_are_rejected)
+TEST(truncated_or_extended_blocks_are_rejected)
 {
     struct prng prng = prng_make(2);
     struct compressor compressor = {0};
@@ -183,11 +179,10 @@ START_TEST(truncated_or_extended_blocks_are_rejected)
     }
     compressor_deinit(&compressor);
 }
-END_TEST
 
 /* Changed bytes are detected by the checksum, which is not part of this; here they must only be
  * harmless. */
-START_TEST(changed_bytes_are_harmless)
+TEST(changed_bytes_are_harmless)
 {
     struct prng prng = prng_make(3);
     struct compressor compressor = {0};
@@ -218,18 +213,4 @@ START_TEST(changed_bytes_are_harmless)
         free(bytes);
     }
     compressor_deinit(&compressor);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"round_trip", round_trip},
-        {"kept_where_it_saves_an_eighth", kept_where_it_saves_an_eighth},
-        {"too_large_stays_as_it_is", too_large_stays_as_it_is},
-        {"unknown_kinds", unknown_kinds},
-        {"truncated_or_extended_blocks_are_rejected", truncated_or_extended_blocks_are_rejected},
-        {"changed_bytes_are_harmless", changed_bytes_are_harmless},
-    };
-    return SUPPORT_RUN("compress", tests);
 }

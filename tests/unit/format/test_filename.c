@@ -7,7 +7,7 @@
 #include "base/crc32c.h"
 #include "support.h"
 
-START_TEST(names)
+TEST(names)
 {
     static const struct {
         enum file_kind kind;
@@ -36,9 +36,8 @@ START_TEST(names)
             ck_assert_uint_eq(id, cases[i].id);
     }
 }
-END_TEST
 
-START_TEST(other_file_names)
+TEST(other_file_names)
 {
     static const char *const foreign[] = {
         "",
@@ -72,9 +71,8 @@ START_TEST(other_file_names)
         ck_assert_msg(!filename_parse(foreign[i], &kind, &id), "%s", foreign[i]);
     }
 }
-END_TEST
 
-START_TEST(long_directory)
+TEST(long_directory)
 {
     char dir[FILENAME_BYTES_MAX + 8], path[FILENAME_BYTES_MAX];
     memset(dir, 'd', sizeof dir);
@@ -88,9 +86,8 @@ START_TEST(long_directory)
     dir[sizeof dir - 1] = 0;
     ck_status(filename_path(path, dir, FILE_CURRENT, 0), VARVE_TOO_LARGE);
 }
-END_TEST
 
-START_TEST(current)
+TEST(current)
 {
     static const uint64_t ids[] = {1, 999999, 1000000, INT64_MAX};
     for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++) {
@@ -105,7 +102,6 @@ START_TEST(current)
     ck_assert_uint_eq(size, strlen("varve 1 manifest-000001 crc32c=00000000\n"));
     ck_assert(memcmp(text, "varve 1 manifest-000001 crc32c=", 31) == 0);
 }
-END_TEST
 
 /* Decodes a line after adding its correct crc. */
 static enum varve_status decode_line(const char *line)
@@ -120,7 +116,7 @@ static enum varve_status decode_line(const char *line)
     return status;
 }
 
-START_TEST(current_rejected)
+TEST(current_rejected)
 {
     ck_ok(decode_line("varve 1 manifest-000001 crc32c="));
     ck_status(decode_line("varve 2 manifest-000001 crc32c="), VARVE_UNSUPPORTED);
@@ -136,17 +132,4 @@ START_TEST(current_rejected)
     ck_status(current_decode(large, sizeof large, &id), VARVE_CORRUPT);
     ck_status(current_decode("\n", 1, &id), VARVE_CORRUPT);
     ck_status(current_decode(NULL, 0, &id), VARVE_CORRUPT);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"names", names},
-        {"other_file_names", other_file_names},
-        {"current", current},
-        {"current_rejected", current_rejected},
-        {"long_directory", long_directory},
-    };
-    return SUPPORT_RUN("filename", tests);
 }

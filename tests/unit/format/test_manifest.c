@@ -86,7 +86,7 @@ static void ck_table_eq(const struct manifest_table *a, const struct manifest_ta
     ck_slice_eq(buf_slice(&a->largest), buf_slice(&b->largest));
 }
 
-START_TEST(edit_round_trip)
+TEST(edit_round_trip)
 {
     struct manifest_edit edit, got;
     struct buf bytes = {0}, again = {0};
@@ -129,9 +129,8 @@ START_TEST(edit_round_trip)
     buf_deinit(&bytes);
     buf_deinit(&again);
 }
-END_TEST
 
-START_TEST(truncated_edits)
+TEST(truncated_edits)
 {
     struct manifest_edit edit, got;
     struct buf bytes = {0};
@@ -155,9 +154,8 @@ START_TEST(truncated_edits)
     manifest_edit_deinit(&edit);
     buf_deinit(&bytes);
 }
-END_TEST
 
-START_TEST(invalid_edits_are_rejected)
+TEST(invalid_edits_are_rejected)
 {
     static const struct {
         const char *bytes;
@@ -188,7 +186,6 @@ START_TEST(invalid_edits_are_rejected)
         manifest_edit_deinit(&got);
     }
 }
-END_TEST
 
 static enum varve_status table_decode(const struct manifest_table *table)
 {
@@ -203,7 +200,7 @@ static enum varve_status table_decode(const struct manifest_table *table)
     return status;
 }
 
-START_TEST(invalid_tables_are_rejected)
+TEST(invalid_tables_are_rejected)
 {
     struct manifest_table good, none = {0};
     table_make(&good, 1);
@@ -226,9 +223,8 @@ START_TEST(invalid_tables_are_rejected)
     buf_deinit(&broken);
     manifest_table_deinit(&good);
 }
-END_TEST
 
-START_TEST(invalid_compression_is_rejected)
+TEST(invalid_compression_is_rejected)
 {
     struct manifest_edit edit = {0}, got = {0};
     struct buf bytes = {0};
@@ -262,9 +258,8 @@ START_TEST(invalid_compression_is_rejected)
     manifest_edit_deinit(&edit);
     buf_deinit(&bytes);
 }
-END_TEST
 
-START_TEST(invalid_superseded_counts_are_rejected)
+TEST(invalid_superseded_counts_are_rejected)
 {
     struct manifest_edit edit = {0}, got = {0};
     struct buf bytes = {0};
@@ -298,7 +293,6 @@ START_TEST(invalid_superseded_counts_are_rejected)
     manifest_edit_deinit(&edit);
     buf_deinit(&bytes);
 }
-END_TEST
 
 /* A manifest whose records have next_file_id = 1, 2, ... */
 struct fixture {
@@ -348,7 +342,7 @@ static enum varve_status read_all(struct fixture *f, uint64_t id, uint64_t *ret_
     return manifest_read(f->env, f->path, id, see, f, ret_bad, ret_valid, error);
 }
 
-START_TEST(log_round_trip)
+TEST(log_round_trip)
 {
     struct fixture f;
     uint64_t bad = 0;
@@ -372,9 +366,8 @@ START_TEST(log_round_trip)
     ck_status(manifest_writer_create(&other, f.env, f.path, MANIFEST_ID), VARVE_EXISTS);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(invalid_content_with_a_valid_crc)
+TEST(invalid_content_with_a_valid_crc)
 {
     struct fixture f;
     uint64_t bad = 0;
@@ -391,9 +384,8 @@ START_TEST(invalid_content_with_a_valid_crc)
     ck_assert_uint_eq(error.offset, second);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(repeated_record)
+TEST(repeated_record)
 {
     struct fixture f;
     uint64_t bad = 0;
@@ -409,9 +401,8 @@ START_TEST(repeated_record)
     ck_assert(!valid);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(newer_version)
+TEST(newer_version)
 {
     struct fixture f;
     uint64_t bad = 0;
@@ -426,9 +417,8 @@ START_TEST(newer_version)
     buf_deinit(&content);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(io_failures_are_reported)
+TEST(io_failures_are_reported)
 {
     static const struct {
         unsigned operation;
@@ -464,23 +454,4 @@ START_TEST(io_failures_are_reported)
         fault_env_set_rule(f.fault, NULL);
         fixture_close(&f);
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"edit_round_trip", edit_round_trip},
-        {"truncated_edits", truncated_edits},
-        {"invalid_edits_are_rejected", invalid_edits_are_rejected},
-        {"invalid_tables_are_rejected", invalid_tables_are_rejected},
-        {"invalid_compression_is_rejected", invalid_compression_is_rejected},
-        {"invalid_superseded_counts_are_rejected", invalid_superseded_counts_are_rejected},
-        {"log_round_trip", log_round_trip},
-        {"invalid_content_with_a_valid_crc", invalid_content_with_a_valid_crc},
-        {"repeated_record", repeated_record},
-        {"newer_version", newer_version},
-        {"io_failures_are_reported", io_failures_are_reported},
-    };
-    return SUPPORT_RUN("manifest", tests);
 }

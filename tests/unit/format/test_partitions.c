@@ -72,7 +72,7 @@ static size_t damaged(struct fixture *f, enum varve_status (*read)(struct fixtur
     return count;
 }
 
-START_TEST(room_decides)
+TEST(room_decides)
 {
     struct table t;
     table_make(&t, true);
@@ -88,9 +88,8 @@ START_TEST(room_decides)
     ck_assert_uint_le(sstable_reader_memory_bytes(t.f.reader), resident.max);
     table_deinit(&t);
 }
-END_TEST
 
-START_TEST(with_and_without_a_stored_map)
+TEST(with_and_without_a_stored_map)
 {
     for (int has_map = 0; has_map < 2; has_map++) {
         struct table t;
@@ -106,9 +105,8 @@ START_TEST(with_and_without_a_stored_map)
         table_deinit(&t);
     }
 }
-END_TEST
 
-START_TEST(damaged_filter)
+TEST(damaged_filter)
 {
     for (int has_map = 0; has_map < 2; has_map++) {
         struct table t;
@@ -121,10 +119,9 @@ START_TEST(damaged_filter)
         table_deinit(&t);
     }
 }
-END_TEST
 
 /* Only the blocks of the damaged partition are lost. */
-START_TEST(damaged_index)
+TEST(damaged_index)
 {
     struct table t;
     table_make(&t, true);
@@ -153,11 +150,10 @@ START_TEST(damaged_index)
     entry_iterator_free(it);
     table_deinit(&t);
 }
-END_TEST
 
 /* Each byte of the map is changed under a valid checksum. Verification notices it, and reads stay
  * within bounds and return no wrong value. */
-START_TEST(forged_map)
+TEST(forged_map)
 {
     struct table t;
     table_make(&t, true);
@@ -178,17 +174,4 @@ START_TEST(forged_map)
         *byte ^= bit;
     }
     table_deinit(&t);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"room_decides", room_decides},
-        {"with_and_without_a_stored_map", with_and_without_a_stored_map},
-        {"damaged_filter", damaged_filter},
-        {"damaged_index", damaged_index},
-        {"forged_map", forged_map},
-    };
-    return SUPPORT_RUN("partitions", tests);
 }

@@ -110,7 +110,7 @@ static void check_table(struct fixture *f, uint64_t seed)
     ck_assert_uint_eq(f->fetcher.pinned, 0);
 }
 
-START_TEST(against_an_array)
+TEST(against_an_array)
 {
     static const struct {
         size_t count;
@@ -138,10 +138,9 @@ START_TEST(against_an_array)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
 /* The values of the first half are one repeated byte, those of the second half are random. */
-START_TEST(compressed)
+TEST(compressed)
 {
     static const enum compression kinds[] = {COMPRESSION_NONE, COMPRESSION_LZ4, COMPRESSION_ZSTD};
     uint64_t bytes[3] = {0};
@@ -162,9 +161,8 @@ START_TEST(compressed)
     ck_assert_uint_lt(bytes[1], bytes[0] / 5 * 4);
     ck_assert_uint_lt(bytes[2], bytes[0] / 5 * 4);
 }
-END_TEST
 
-START_TEST(properties_describe_the_entries)
+TEST(properties_describe_the_entries)
 {
     struct fixture f;
     fixture_init(&f);
@@ -199,9 +197,8 @@ START_TEST(properties_describe_the_entries)
     ck_assert_uint_gt(sstable_reader_memory_bytes(f.reader), 500 * 10 / 8);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(filter_avoids_block_reads)
+TEST(filter_avoids_block_reads)
 {
     struct fixture f;
     fixture_init(&f);
@@ -219,11 +216,10 @@ START_TEST(filter_avoids_block_reads)
     ck_assert_uint_lt(wrong, 150);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Index keys are the shortest separators: for each pair of neighbouring user keys, the expected
  * one. */
-START_TEST(separators)
+TEST(separators)
 {
     static const struct {
         const char *last, *next, *separator;
@@ -259,7 +255,6 @@ START_TEST(separators)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
 static struct block_handle block_store(struct buf *file, struct varve_slice block)
 {
@@ -316,7 +311,7 @@ static void wide_table_make(struct fixture *f)
 }
 
 /* A target between a block's last key and its separator may also be in the next block. */
-START_TEST(get_between_blocks)
+TEST(get_between_blocks)
 {
     for (unsigned by_hand = 0; by_hand < 2; by_hand++) {
         struct fixture f;
@@ -344,9 +339,8 @@ START_TEST(get_between_blocks)
         fixture_deinit(&f);
     }
 }
-END_TEST
 
-START_TEST(table_that_differs_from_the_manifest)
+TEST(table_that_differs_from_the_manifest)
 {
     struct fixture f;
     fixture_init(&f);
@@ -365,9 +359,8 @@ START_TEST(table_that_differs_from_the_manifest)
     table_open(&f);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(newer_version)
+TEST(newer_version)
 {
     struct fixture f;
     fixture_init(&f);
@@ -385,7 +378,6 @@ START_TEST(newer_version)
     buf_deinit(&content);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Sets the compression byte of a block and a matching crc. */
 static void compression_set(struct fixture *f, struct block_handle handle, uint8_t compression)
@@ -400,7 +392,7 @@ static void compression_set(struct fixture *f, struct block_handle handle, uint8
     buf_deinit(&content);
 }
 
-START_TEST(unsupported_compression)
+TEST(unsupported_compression)
 {
     struct fixture f;
     fixture_init(&f);
@@ -440,9 +432,8 @@ START_TEST(unsupported_compression)
     sstable_reader_free(reader);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(misplaced_block)
+TEST(misplaced_block)
 {
     struct fixture f;
     fixture_init(&f);
@@ -458,9 +449,8 @@ START_TEST(misplaced_block)
         ck_status(sstable_reader_read_block(f.reader, wrong[i], &data, &size), VARVE_CORRUPT);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(invalid_properties_are_rejected)
+TEST(invalid_properties_are_rejected)
 {
     struct sstable_properties p = {.file_id = 1, .entry_count = 1, .data_block_count = 1}, got;
     support_key(&p.smallest, "a", 1, ENTRY_PUT);
@@ -494,10 +484,9 @@ START_TEST(invalid_properties_are_rejected)
     buf_deinit(&bytes);
     sstable_properties_deinit(&p);
 }
-END_TEST
 
 /* Each call of the writer fails in turn. The failure is reported and no file stays open. */
-START_TEST(writer_failures_are_reported)
+TEST(writer_failures_are_reported)
 {
     struct fixture f;
     fixture_init(&f);
@@ -520,9 +509,8 @@ START_TEST(writer_failures_are_reported)
     ck_status(table_write(&f, 500, 10), VARVE_EXISTS);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(reader_failures_are_reported)
+TEST(reader_failures_are_reported)
 {
     struct fixture f;
     fixture_init(&f);
@@ -557,9 +545,8 @@ START_TEST(reader_failures_are_reported)
     fault_env_set_rule(f.fault, NULL);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(large_values)
+TEST(large_values)
 {
     struct fixture f;
     fixture_init(&f);
@@ -576,7 +563,6 @@ START_TEST(large_values)
     check_table(&f, 1);
     fixture_deinit(&f);
 }
-END_TEST
 
 static void ck_advised(const struct fixture *f, uint64_t count, uint64_t bytes)
 {
@@ -588,7 +574,7 @@ static void ck_advised(const struct fixture *f, uint64_t count, uint64_t bytes)
 
 /* A sequential scan prefetches ever larger ranges without gaps or overlaps. Random seeks do not,
  * nor do scans of cached blocks. */
-START_TEST(read_ahead)
+TEST(read_ahead)
 {
     struct fixture f;
     struct entry_iterator *it = NULL;
@@ -621,27 +607,4 @@ START_TEST(read_ahead)
     ck_advised(&f, 3 + (bytes - (224 << 10) + (256 << 10) - 1) / (256 << 10), bytes);
     entry_iterator_free(it);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"against_an_array", against_an_array},
-        {"compressed", compressed},
-        {"properties_describe_the_entries", properties_describe_the_entries},
-        {"filter_avoids_block_reads", filter_avoids_block_reads},
-        {"separators", separators},
-        {"get_between_blocks", get_between_blocks},
-        {"table_that_differs_from_the_manifest", table_that_differs_from_the_manifest},
-        {"newer_version", newer_version},
-        {"unsupported_compression", unsupported_compression},
-        {"misplaced_block", misplaced_block},
-        {"invalid_properties_are_rejected", invalid_properties_are_rejected},
-        {"writer_failures_are_reported", writer_failures_are_reported},
-        {"reader_failures_are_reported", reader_failures_are_reported},
-        {"large_values", large_values},
-        {"read_ahead", read_ahead},
-    };
-    return SUPPORT_RUN("sstable", tests);
 }

@@ -128,7 +128,7 @@ static void ck_user_keys(const struct fixture *f, size_t at)
               !sstable_index_user_key_is(&f->index, at, varve_slice_of(own.data, own.size - 1)));
 }
 
-START_TEST(equals_a_linear_search)
+TEST(equals_a_linear_search)
 {
     static const char *const commons[] = {"", "c", "common/", "common/key/of/some/length"};
     static const size_t counts[] = {1, 2, 3, 7, 64, SEPARATORS_MAX};
@@ -154,10 +154,9 @@ START_TEST(equals_a_linear_search)
         }
     }
 }
-END_TEST
 
 /* Offsets below and above 4 GiB. */
-START_TEST(data_of_many_gigabytes)
+TEST(data_of_many_gigabytes)
 {
     struct prng prng = prng_make(6);
     struct fixture f;
@@ -182,10 +181,9 @@ START_TEST(data_of_many_gigabytes)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Several keys have the greatest possible number. */
-START_TEST(prefixes_of_ones)
+TEST(prefixes_of_ones)
 {
     static const char *const keys[] = {"a", "\xff\xff\xff\xff\xff\xff\xff\xff",
                                        "\xff\xff\xff\xff\xff\xff\xff\xff"
@@ -212,7 +210,6 @@ START_TEST(prefixes_of_ones)
     buf_deinit(&target);
     fixture_deinit(&f);
 }
-END_TEST
 
 static void ck_refused(struct fixture *f)
 {
@@ -220,7 +217,7 @@ static void ck_refused(struct fixture *f)
     ck_assert_ptr_null(f->index.common);
 }
 
-START_TEST(blocks_with_gaps_or_overlaps_are_rejected)
+TEST(blocks_with_gaps_or_overlaps_are_rejected)
 {
     struct prng prng = prng_make(2);
     struct fixture f;
@@ -240,9 +237,8 @@ START_TEST(blocks_with_gaps_or_overlaps_are_rejected)
     ck_ok(index_open(&f));
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(contradicting_properties_are_rejected)
+TEST(contradicting_properties_are_rejected)
 {
     struct prng prng = prng_make(3);
     struct fixture f;
@@ -267,11 +263,10 @@ START_TEST(contradicting_properties_are_rejected)
     buf_deinit(&beyond);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Input that no writer creates: separators swapped after building, invalid sizes, and shared
  * prefixes that would make a small block need much memory. */
-START_TEST(invalid_entries_are_rejected)
+TEST(invalid_entries_are_rejected)
 {
     struct prng prng = prng_make(4);
     struct fixture f;
@@ -305,18 +300,4 @@ START_TEST(invalid_entries_are_rejected)
     block_make(&f, SIZE_MAX, 0);
     ck_refused(&f);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"equals_a_linear_search", equals_a_linear_search},
-        {"data_of_many_gigabytes", data_of_many_gigabytes},
-        {"prefixes_of_ones", prefixes_of_ones},
-        {"blocks_with_gaps_or_overlaps_are_rejected", blocks_with_gaps_or_overlaps_are_rejected},
-        {"contradicting_properties_are_rejected", contradicting_properties_are_rejected},
-        {"invalid_entries_are_rejected", invalid_entries_are_rejected},
-    };
-    return SUPPORT_RUN("sstable_index", tests);
 }

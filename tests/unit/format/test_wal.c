@@ -88,7 +88,7 @@ static void byte_flip(struct fixture *f, uint64_t offset)
     ck_ok(env_file_close(file));
 }
 
-START_TEST(round_trip)
+TEST(round_trip)
 {
     struct fixture f;
     fixture_open(&f);
@@ -135,9 +135,8 @@ START_TEST(round_trip)
     wal_reader_close(&reader);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(batch_lengths_are_checked)
+TEST(batch_lengths_are_checked)
 {
     static const uint8_t payload[] = {9, 0, 0, 0, 'a'};
     struct varve_slice rest = varve_slice_of(payload, sizeof payload), batch = {0};
@@ -145,9 +144,8 @@ START_TEST(batch_lengths_are_checked)
     rest = varve_slice_of(payload, 3);
     ck_status(wal_frame_next_batch(&rest, &batch), VARVE_CORRUPT);
 }
-END_TEST
 
-START_TEST(large_frames_and_zero_fill)
+TEST(large_frames_and_zero_fill)
 {
     struct fixture f;
     fixture_open(&f);
@@ -179,9 +177,8 @@ START_TEST(large_frames_and_zero_fill)
     ck_assert_uint_eq(tail.end_offset, f.writer.offset);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(recycled_segment)
+TEST(recycled_segment)
 {
     struct fixture f;
     fixture_open(&f);
@@ -202,9 +199,8 @@ START_TEST(recycled_segment)
     ck_assert_int_eq(tail.kind, WAL_TAIL_TORN); /* a valid header with the segment's id follows */
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(sealed)
+TEST(sealed)
 {
     struct fixture f;
     fixture_open(&f);
@@ -235,7 +231,6 @@ START_TEST(sealed)
               VARVE_NOT_FOUND);
     fixture_close(&f);
 }
-END_TEST
 
 /* Writes four frames, with a sync before the one numbered `synced_before` (0: none). Flips a byte
  * of the second one and classifies the tail. */
@@ -263,7 +258,7 @@ static struct wal_tail tail_after_flip(unsigned synced_before, uint64_t flip_at)
     return tail;
 }
 
-START_TEST(tail_depends_on_what_was_synced)
+TEST(tail_depends_on_what_was_synced)
 {
     for (uint64_t at = 0; at < WAL_FRAME_HEADER_BYTES + 54; at++) {
         ck_assert_int_eq(tail_after_flip(0, at).kind, WAL_TAIL_TORN);
@@ -273,9 +268,8 @@ START_TEST(tail_depends_on_what_was_synced)
         ck_assert_int_eq(tail_after_flip(4, at).kind, WAL_TAIL_DAMAGED);
     }
 }
-END_TEST
 
-START_TEST(lone_bad_frame)
+TEST(lone_bad_frame)
 {
     struct fixture f;
     fixture_open(&f);
@@ -298,10 +292,9 @@ START_TEST(lone_bad_frame)
     ck_assert_uint_eq(tail.end_offset, last);
     fixture_close(&f);
 }
-END_TEST
 
 /* A value contains a forged frame; only the salt is unknown to the writer. */
-START_TEST(value_cannot_forge_a_frame)
+TEST(value_cannot_forge_a_frame)
 {
     struct fixture f;
     fixture_open(&f);
@@ -327,9 +320,8 @@ START_TEST(value_cannot_forge_a_frame)
     ck_assert_uint_eq(tail.frames_dropped, 0);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(sequences_never_go_back)
+TEST(sequences_never_go_back)
 {
     struct fixture f;
     fixture_open(&f);
@@ -344,9 +336,8 @@ START_TEST(sequences_never_go_back)
     ck_assert_uint_eq(tail.frames_dropped, 1);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(frame_cannot_claim_to_be_synced)
+TEST(frame_cannot_claim_to_be_synced)
 {
     struct fixture f;
     fixture_open(&f);
@@ -359,9 +350,8 @@ START_TEST(frame_cannot_claim_to_be_synced)
     ck_assert_uint_eq(tail.frames_dropped, 0);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(newer_version)
+TEST(newer_version)
 {
     struct fixture f;
     fixture_open(&f);
@@ -378,9 +368,8 @@ START_TEST(newer_version)
     buf_deinit(&content);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(preallocation_without_space)
+TEST(preallocation_without_space)
 {
     struct fixture f;
     fixture_open(&f);
@@ -401,9 +390,8 @@ START_TEST(preallocation_without_space)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(writes_continue_once_there_is_space)
+TEST(writes_continue_once_there_is_space)
 {
     struct fixture f;
     fixture_open(&f);
@@ -420,9 +408,8 @@ START_TEST(writes_continue_once_there_is_space)
     ck_assert_int_eq(tail.kind, WAL_TAIL_CLEAN);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(writer_refuses_writes_after_a_failure)
+TEST(writer_refuses_writes_after_a_failure)
 {
     static const struct {
         unsigned operations;
@@ -449,10 +436,9 @@ START_TEST(writer_refuses_writes_after_a_failure)
         fixture_close(&f);
     }
 }
-END_TEST
 
 /* Each call of wal_writer_open fails in turn. The failure is reported and no file stays open. */
-START_TEST(open_fails_cleanly)
+TEST(open_fails_cleanly)
 {
     struct fixture f;
     fixture_open(&f);
@@ -475,9 +461,8 @@ START_TEST(open_fails_cleanly)
     fault_env_set_rule(f.fault, NULL);
     fixture_close(&f);
 }
-END_TEST
 
-START_TEST(read_failures_are_reported)
+TEST(read_failures_are_reported)
 {
     struct fixture f;
     fixture_open(&f);
@@ -505,28 +490,4 @@ START_TEST(read_failures_are_reported)
     }
     fault_env_set_rule(f.fault, NULL);
     fixture_close(&f);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"round_trip", round_trip},
-        {"batch_lengths_are_checked", batch_lengths_are_checked},
-        {"large_frames_and_zero_fill", large_frames_and_zero_fill},
-        {"recycled_segment", recycled_segment},
-        {"sealed", sealed},
-        {"tail_depends_on_what_was_synced", tail_depends_on_what_was_synced},
-        {"lone_bad_frame", lone_bad_frame},
-        {"value_cannot_forge_a_frame", value_cannot_forge_a_frame},
-        {"sequences_never_go_back", sequences_never_go_back},
-        {"frame_cannot_claim_to_be_synced", frame_cannot_claim_to_be_synced},
-        {"newer_version", newer_version},
-        {"preallocation_without_space", preallocation_without_space},
-        {"writes_continue_once_there_is_space", writes_continue_once_there_is_space},
-        {"writer_refuses_writes_after_a_failure", writer_refuses_writes_after_a_failure},
-        {"open_fails_cleanly", open_fails_cleanly},
-        {"read_failures_are_reported", read_failures_are_reported},
-    };
-    return SUPPORT_RUN("wal", tests);
 }

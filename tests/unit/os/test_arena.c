@@ -1,6 +1,5 @@
 /* Allocations are aligned and do not overlap, reservations hold, and chunks can be reused by
  * another arena. */
-#include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -10,11 +9,11 @@
 #include "must.h"
 #include "os/arena.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define CHUNK 4096
 
-START_TEST(allocations_are_aligned_and_do_not_overlap)
+TEST(allocations_are_aligned_and_do_not_overlap)
 {
     struct arena arena;
     arena_init(&arena, CHUNK, NULL);
@@ -42,10 +41,9 @@ START_TEST(allocations_are_aligned_and_do_not_overlap)
     arena_deinit(&arena, NULL, 0);
     arena_deinit(NULL, NULL, 0);
 }
-END_TEST
 
 /* After a reservation no more memory is requested from the system, whatever the sizes are. */
-START_TEST(reservations_suffice)
+TEST(reservations_suffice)
 {
     struct prng prng = prng_make(6);
     struct arena arena;
@@ -67,10 +65,9 @@ START_TEST(reservations_suffice)
     }
     arena_deinit(&arena, NULL, 0);
 }
-END_TEST
 
 /* Allocations without a reservation use no reserved memory and little new memory. */
-START_TEST(allocations_beside_a_reservation)
+TEST(allocations_beside_a_reservation)
 {
     struct prng prng = prng_make(9);
     for (unsigned round = 0; round < 200; round++) {
@@ -100,9 +97,8 @@ START_TEST(allocations_beside_a_reservation)
         arena_deinit(&arena, NULL, 0);
     }
 }
-END_TEST
 
-START_TEST(little_is_wasted)
+TEST(little_is_wasted)
 {
     struct arena arena;
     arena_init(&arena, CHUNK, NULL);
@@ -115,9 +111,8 @@ START_TEST(little_is_wasted)
     ck_assert_uint_le(arena.reserved_bytes, arena.used_bytes + arena.used_bytes / 16);
     arena_deinit(&arena, NULL, 0);
 }
-END_TEST
 
-START_TEST(large_allocations_have_their_own_chunks)
+TEST(large_allocations_have_their_own_chunks)
 {
     struct arena arena;
     arena_init(&arena, CHUNK, NULL);
@@ -131,9 +126,8 @@ START_TEST(large_allocations_have_their_own_chunks)
     ck_assert_ptr_eq(arena_alloc(&arena, 8), small + 16);
     arena_deinit(&arena, NULL, 0);
 }
-END_TEST
 
-START_TEST(chunks_are_reused_by_another_arena)
+TEST(chunks_are_reused_by_another_arena)
 {
     struct arena arena;
     struct arena_chunks spare = {0};
@@ -167,9 +161,8 @@ START_TEST(chunks_are_reused_by_another_arena)
     ck_assert_uint_eq(spare.count, 0);
     arena_chunks_deinit(NULL);
 }
-END_TEST
 
-START_TEST(chunks_are_allocated_ahead)
+TEST(chunks_are_allocated_ahead)
 {
     struct arena arena;
     struct arena_chunks made = {0}, ready = {0};
@@ -190,7 +183,6 @@ START_TEST(chunks_are_allocated_ahead)
     ck_assert_uint_eq(arena.reserved_bytes, 3 * CHUNK);
     arena_deinit(&arena, NULL, 0);
 }
-END_TEST
 
 static size_t resident_bytes(void)
 {
@@ -203,7 +195,7 @@ static size_t resident_bytes(void)
 
 /* The heap has seen large blocks freed before, so malloc would allocate such sizes within the heap,
  * which could not shrink then. */
-START_TEST(large_allocations_are_returned_to_the_system)
+TEST(large_allocations_are_returned_to_the_system)
 {
     enum { LARGE = 8 << 20 };
     struct arena arena;
@@ -220,26 +212,4 @@ START_TEST(large_allocations_are_returned_to_the_system)
     buffer_free(buffer);
     ck_assert_uint_lt(resident_bytes(), before + LARGE / 4);
     free(behind);
-}
-END_TEST
-
-static Suite *arena_suite(void)
-{
-    Suite *suite = suite_create("arena");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, allocations_are_aligned_and_do_not_overlap);
-    tcase_add_test(tcase, reservations_suffice);
-    tcase_add_test(tcase, allocations_beside_a_reservation);
-    tcase_add_test(tcase, little_is_wasted);
-    tcase_add_test(tcase, large_allocations_have_their_own_chunks);
-    tcase_add_test(tcase, chunks_are_reused_by_another_arena);
-    tcase_add_test(tcase, chunks_are_allocated_ahead);
-    tcase_add_test(tcase, large_allocations_are_returned_to_the_system);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(arena_suite());
 }

@@ -1,14 +1,13 @@
 /* A power cut keeps what crash_env guarantees, may lose what it says, and changes nothing else. */
-#include <check.h>
 #include <string.h>
 
 #include "base/buf.h"
 #include "crash_env.h"
 #include "crash_scene.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
-START_TEST(synced_content_never_vanishes)
+TEST(synced_content_never_vanishes)
 {
     make_durable("/d/a", 's', 3 * SECTOR + 7);
     struct env_file *file = create("/d/a");
@@ -32,10 +31,9 @@ START_TEST(synced_content_never_vanishes)
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 /* Each sector has one of its versions as a whole, and all combinations of two sectors occur. */
-START_TEST(unsynced_content_tears_at_sectors)
+TEST(unsynced_content_tears_at_sectors)
 {
     make_durable("/d/a", '0', 2 * SECTOR);
     struct env_file *file = create("/d/a");
@@ -64,10 +62,9 @@ START_TEST(unsynced_content_tears_at_sectors)
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 /* An unsynced extension is lost, reads as zeros or survives, with any size that the file had. */
-START_TEST(unsynced_size_and_content_are_independent)
+TEST(unsynced_size_and_content_are_independent)
 {
     make_durable("/d/a", 's', SECTOR);
     struct env_file *file = create("/d/a");
@@ -99,10 +96,9 @@ START_TEST(unsynced_size_and_content_are_independent)
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 /* Either the old content, or its beginning with any part of what was appended later. */
-START_TEST(lost_truncation_loses_what_follows)
+TEST(lost_truncation_loses_what_follows)
 {
     make_durable("/d/a", 's', 4 * SECTOR);
     struct env_file *file = create("/d/a");
@@ -130,9 +126,8 @@ START_TEST(lost_truncation_loses_what_follows)
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(new_file_needs_sync_dir)
+TEST(new_file_needs_sync_dir)
 {
     struct env_file *file = create("/d/a");
     write_fill(file, 0, 'a', 10);
@@ -149,9 +144,8 @@ START_TEST(new_file_needs_sync_dir)
     must_ok(env_sync_dir(env, "/d"));
     ck_assert_uint_eq(images_with("/d/a"), IMAGES);
 }
-END_TEST
 
-START_TEST(new_directory_needs_sync_of_its_parent)
+TEST(new_directory_needs_sync_of_its_parent)
 {
     must_ok(env_make_dir(env, "/d/e"));
     must_ok(env_file_close(create("/d/e/a")));
@@ -161,9 +155,8 @@ START_TEST(new_directory_needs_sync_of_its_parent)
     must_ok(env_sync_dir(env, "/d"));
     ck_assert_uint_eq(images_with("/d/e/a"), IMAGES);
 }
-END_TEST
 
-START_TEST(removed_file_may_come_back)
+TEST(removed_file_may_come_back)
 {
     make_durable("/d/a", 'a', 10);
     must_ok(env_remove(env, "/d/a"));
@@ -172,11 +165,10 @@ START_TEST(removed_file_may_come_back)
     must_ok(env_sync_dir(env, "/d"));
     ck_assert_uint_eq(images_with("/d/a"), 0);
 }
-END_TEST
 
 /* There is always exactly one of the two files, complete. The old name disappears with the
  * rename. */
-START_TEST(rename_is_atomic)
+TEST(rename_is_atomic)
 {
     make_durable("/d/old", 'o', 10);
     make_durable("/d/new", 'n', 10);
@@ -195,11 +187,10 @@ START_TEST(rename_is_atomic)
     ck_assert(renamed > 0 && renamed < IMAGES);
     buf_deinit(&content);
 }
-END_TEST
 
 /* Syncing either directory makes a rename between them durable, with the changes that it depends
  * on. */
-START_TEST(rename_across_directories_is_atomic)
+TEST(rename_across_directories_is_atomic)
 {
     must_ok(env_make_dir(env, "/e"));
     must_ok(env_sync_dir(env, "/"));
@@ -214,10 +205,9 @@ START_TEST(rename_across_directories_is_atomic)
     ck_assert_uint_eq(images_with("/e/a"), IMAGES);
     ck_assert_uint_eq(images_with("/d/a"), 0);
 }
-END_TEST
 
 /* Removed and created again: there is the old file, none, or the new one. */
-START_TEST(changes_of_a_name_keep_their_order)
+TEST(changes_of_a_name_keep_their_order)
 {
     make_durable("/d/a", '1', 1);
     must_ok(env_remove(env, "/d/a"));
@@ -238,11 +228,10 @@ START_TEST(changes_of_a_name_keep_their_order)
     ck_assert(seen[0] > 0 && seen[1] > 0 && seen[2] > 0);
     buf_deinit(&content);
 }
-END_TEST
 
 /* A later rename never survives without the earlier ones, so the file always has exactly one
  * name. */
-START_TEST(renames_in_a_row_keep_their_order)
+TEST(renames_in_a_row_keep_their_order)
 {
     make_durable("/d/a", 'a', 1);
     must_ok(env_rename(env, "/d/a", "/d/b"));
@@ -261,10 +250,9 @@ START_TEST(renames_in_a_row_keep_their_order)
     }
     ck_assert(seen[0] > 0 && seen[1] > 0 && seen[2] > 0);
 }
-END_TEST
 
 /* An image is completely durable. It can only lose later changes. */
-START_TEST(image_can_be_cut_again)
+TEST(image_can_be_cut_again)
 {
     struct env_file *file = create("/d/a");
     write_fill(file, 0, 'a', 3 * SECTOR);
@@ -282,9 +270,8 @@ START_TEST(image_can_be_cut_again)
     crash_env_free(second);
     crash_env_free(image);
 }
-END_TEST
 
-START_TEST(equal_seeds_give_equal_images)
+TEST(equal_seeds_give_equal_images)
 {
     struct env_file *file = create("/d/a");
     for (unsigned i = 0; i < 50; i++)
@@ -309,10 +296,9 @@ START_TEST(equal_seeds_give_equal_images)
     buf_deinit(&two);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 /* The operation during which the power fails reports a failure, but may have happened. */
-START_TEST(operation_in_progress_may_take_effect)
+TEST(operation_in_progress_may_take_effect)
 {
     make_durable("/d/a", 'a', 1);
     crash_env_set_cut_after(crash, crash_env_operations(crash));
@@ -321,9 +307,8 @@ START_TEST(operation_in_progress_may_take_effect)
     ck_assert(with > 0 && with < IMAGES);
     ck_assert_uint_eq(images_with("/d/a"), IMAGES - with);
 }
-END_TEST
 
-START_TEST(hard_links_stay_one_file)
+TEST(hard_links_stay_one_file)
 {
     make_durable("/d/a", 'a', 10);
     must_ok(env_link(env, "/d/a", "/d/b"));
@@ -339,33 +324,8 @@ START_TEST(hard_links_stay_one_file)
     buf_deinit(&content);
     crash_env_free(image);
 }
-END_TEST
-
-static Suite *crash_cut_suite(void)
-{
-    Suite *suite = suite_create("crash_cut");
-    TCase *tcase = tcase_create("all");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, synced_content_never_vanishes);
-    tcase_add_test(tcase, unsynced_content_tears_at_sectors);
-    tcase_add_test(tcase, unsynced_size_and_content_are_independent);
-    tcase_add_test(tcase, lost_truncation_loses_what_follows);
-    tcase_add_test(tcase, new_file_needs_sync_dir);
-    tcase_add_test(tcase, new_directory_needs_sync_of_its_parent);
-    tcase_add_test(tcase, removed_file_may_come_back);
-    tcase_add_test(tcase, rename_is_atomic);
-    tcase_add_test(tcase, rename_across_directories_is_atomic);
-    tcase_add_test(tcase, changes_of_a_name_keep_their_order);
-    tcase_add_test(tcase, renames_in_a_row_keep_their_order);
-    tcase_add_test(tcase, image_can_be_cut_again);
-    tcase_add_test(tcase, equal_seeds_give_equal_images);
-    tcase_add_test(tcase, operation_in_progress_may_take_effect);
-    tcase_add_test(tcase, hard_links_stay_one_file);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(crash_cut_suite());
+    return suite_run(setup, teardown);
 }

@@ -1,5 +1,4 @@
 /* Until the power cut, crash_env is an ordinary file system. Also tests its other functions. */
-#include <check.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -8,10 +7,10 @@
 #include "crash_env.h"
 #include "crash_scene.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
-START_TEST(file_operations)
+TEST(file_operations)
 {
     struct env_file *file = create("/d/a");
     write_fill(file, 10, 'x', 1000);
@@ -31,9 +30,8 @@ START_TEST(file_operations)
     ck_assert_int_eq(env_file_close(file), VARVE_OK);
     ck_assert_uint_eq(crash_env_handles(crash), 0);
 }
-END_TEST
 
-START_TEST(directory_operations)
+TEST(directory_operations)
 {
     struct env_file *file = NULL;
     struct env_file_info info = {0};
@@ -57,9 +55,8 @@ START_TEST(directory_operations)
     ck_assert_int_eq(env_info(env, "/", &info), VARVE_OK);
     ck_assert(info.is_directory);
 }
-END_TEST
 
-START_TEST(power_cut_after_operation_k)
+TEST(power_cut_after_operation_k)
 {
     make_durable("/d/a", 'a', SECTOR);
     struct env_file *file = create("/d/a");
@@ -96,9 +93,8 @@ START_TEST(power_cut_after_operation_k)
     crash_env_set_cut_after(crash, CRASH_NEVER);
     ck_assert_int_eq(env_remove(env, "/d/a"), VARVE_OK);
 }
-END_TEST
 
-START_TEST(everything_fails_after_the_power_cut)
+TEST(everything_fails_after_the_power_cut)
 {
     struct env_file *file = create("/d/a"), *other = NULL;
     struct env_file_info info = {0};
@@ -124,9 +120,8 @@ START_TEST(everything_fails_after_the_power_cut)
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_OK);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(truncating_open_is_an_operation)
+TEST(truncating_open_is_an_operation)
 {
     make_durable("/d/a", 'a', 10);
     uint64_t done = crash_env_operations(crash);
@@ -143,9 +138,8 @@ START_TEST(truncating_open_is_an_operation)
     crash_env_free(image);
     buf_deinit(&content);
 }
-END_TEST
 
-START_TEST(failed_operations_do_not_count)
+TEST(failed_operations_do_not_count)
 {
     uint64_t done = crash_env_operations(crash);
     struct env_file *file = NULL;
@@ -154,9 +148,8 @@ START_TEST(failed_operations_do_not_count)
     ck_assert_int_eq(env_remove(env, "/d/a"), VARVE_NOT_FOUND);
     ck_assert_uint_eq(crash_env_operations(crash), done);
 }
-END_TEST
 
-START_TEST(power_cut_releases_locks)
+TEST(power_cut_releases_locks)
 {
     struct env_lock *lock = NULL, *second = NULL;
     ck_assert_int_eq(env_lock_file(env, "/d/LOCK", &lock), VARVE_OK);
@@ -170,9 +163,8 @@ START_TEST(power_cut_releases_locks)
     ck_assert_int_eq(env_lock_file(env, "/d/LOCK", &second), VARVE_OK);
     env_unlock_file(env, second);
 }
-END_TEST
 
-START_TEST(medium_can_be_damaged)
+TEST(medium_can_be_damaged)
 {
     make_durable("/d/a", 'a', 10);
     ck_assert(crash_env_flip_byte(crash, "/d/a", 3, 0x01));
@@ -188,9 +180,8 @@ START_TEST(medium_can_be_damaged)
     buf_deinit(&content);
     crash_env_free(image);
 }
-END_TEST
 
-START_TEST(clock_and_random_source_are_controlled)
+TEST(clock_and_random_source_are_controlled)
 {
     crash_env_set_wall_ms(crash, 1234);
     ck_assert_uint_eq(env_wall_ms(env), 1234);
@@ -206,7 +197,6 @@ START_TEST(clock_and_random_source_are_controlled)
     ck_assert_mem_ne(a, b, sizeof a);
     crash_env_free(same);
 }
-END_TEST
 
 static void collect(void *context, const char *path, struct varve_slice content)
 {
@@ -214,7 +204,7 @@ static void collect(void *context, const char *path, struct varve_slice content)
                               (const char *)content.data));
 }
 
-START_TEST(files_can_be_listed_and_dumped)
+TEST(files_can_be_listed_and_dumped)
 {
     make_durable("/d/b", 'b', 2);
     make_durable("/d/a", 'a', 1);
@@ -231,7 +221,6 @@ START_TEST(files_can_be_listed_and_dumped)
     tmpdir_remove(&dir);
     buf_deinit(&text);
 }
-END_TEST
 
 #define THREADS 3
 #define ROUNDS 100
@@ -265,7 +254,7 @@ static void *use_files(void *context)
 }
 
 /* Everything that a thread has made durable is in every later image. */
-START_TEST(concurrent_use)
+TEST(concurrent_use)
 {
     pthread_t threads[THREADS];
     int numbers[THREADS];
@@ -292,29 +281,8 @@ START_TEST(concurrent_use)
     ck_assert_uint_eq(crash_env_handles(crash), 0);
     buf_deinit(&content);
 }
-END_TEST
-
-static Suite *crash_env_suite(void)
-{
-    Suite *suite = suite_create("crash_env");
-    TCase *tcase = tcase_create("all");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, file_operations);
-    tcase_add_test(tcase, directory_operations);
-    tcase_add_test(tcase, power_cut_after_operation_k);
-    tcase_add_test(tcase, everything_fails_after_the_power_cut);
-    tcase_add_test(tcase, truncating_open_is_an_operation);
-    tcase_add_test(tcase, failed_operations_do_not_count);
-    tcase_add_test(tcase, power_cut_releases_locks);
-    tcase_add_test(tcase, medium_can_be_damaged);
-    tcase_add_test(tcase, clock_and_random_source_are_controlled);
-    tcase_add_test(tcase, files_can_be_listed_and_dumped);
-    tcase_add_test(tcase, concurrent_use);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(crash_env_suite());
+    return suite_run(setup, teardown);
 }

@@ -1,6 +1,5 @@
 /* Until the power cut, crash_env behaves like the real environment: makes the same random calls on
  * both and compares every status and every byte. */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -8,7 +7,7 @@
 #include "crash_env.h"
 #include "must.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define STEPS 5000
@@ -163,7 +162,7 @@ static void compare_all(void)
     }
 }
 
-START_TEST(random_calls_behave_like_posix)
+TEST(random_calls_behave_like_posix)
 {
     for (unsigned step = 0; step < STEPS; step++) {
         if (prng_chance(&prng, 50))
@@ -175,20 +174,8 @@ START_TEST(random_calls_behave_like_posix)
     }
     compare_all();
 }
-END_TEST
-
-static Suite *crash_posix_suite(void)
-{
-    Suite *suite = suite_create("crash_posix");
-    TCase *tcase = tcase_create("all");
-    tcase_set_timeout(tcase, 60);
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, random_calls_behave_like_posix);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(crash_posix_suite());
+    return suite_run(setup, teardown);
 }

@@ -1,5 +1,4 @@
 /* The real environment on a real directory, and the helpers for whole files. */
-#include <check.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -14,7 +13,7 @@
 #include "fault_env.h"
 #include "must.h"
 #include "os/env_posix.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 static struct tmpdir dir;
@@ -43,7 +42,7 @@ static struct env_file *open_file(const char *name, unsigned flags)
     return file;
 }
 
-START_TEST(file_is_written_and_read_back)
+TEST(file_is_written_and_read_back)
 {
     struct env_file *file = open_file("a", ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE);
     ck_assert_int_eq(env_file_write(file, 4, varve_slice_of("hello", 5)), VARVE_OK);
@@ -64,9 +63,8 @@ START_TEST(file_is_written_and_read_back)
     ck_assert_uint_eq(bytes, 6);
     ck_assert_int_eq(env_file_close(file), VARVE_OK);
 }
-END_TEST
 
-START_TEST(large_file_in_one_call)
+TEST(large_file_in_one_call)
 {
     size_t size = 5u << 20;
     uint8_t *data = must_calloc(1, size);
@@ -83,9 +81,8 @@ START_TEST(large_file_in_one_call)
     free(data);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(open_flags)
+TEST(open_flags)
 {
     struct env_file *file = NULL;
     ck_assert_int_eq(env_open(env, in_dir("a"), ENV_OPEN_READ, &file), VARVE_NOT_FOUND);
@@ -106,7 +103,6 @@ START_TEST(open_flags)
     ck_assert_uint_eq(bytes, 0);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 static enum varve_status append_name(void *context, const char *name)
 {
@@ -119,7 +115,7 @@ static enum varve_status stop_listing(void *context, const char *name)
     return VARVE_END;
 }
 
-START_TEST(directories)
+TEST(directories)
 {
     ck_assert_int_eq(env_make_dir(env, in_dir("d")), VARVE_OK);
     ck_assert_int_eq(env_make_dir(env, in_dir("d")), VARVE_EXISTS);
@@ -142,9 +138,8 @@ START_TEST(directories)
     ck_assert_int_eq(env_remove_dir(env, in_dir("d")), VARVE_OK);
     buf_deinit(&names);
 }
-END_TEST
 
-START_TEST(names_and_links)
+TEST(names_and_links)
 {
     must_ok(env_file_close(open_file("a", ENV_OPEN_WRITE | ENV_OPEN_CREATE)));
     struct env_file_info info = {0};
@@ -166,10 +161,9 @@ START_TEST(names_and_links)
     ck_assert_int_eq(env_info(env, dir.path, &info), VARVE_OK);
     ck_assert(info.is_directory);
 }
-END_TEST
 
 /* The kernel writes less than requested; another call must write the rest. */
-START_TEST(short_write_is_continued)
+TEST(short_write_is_continued)
 {
     struct rlimit before = {0};
     ck_assert_int_eq(getrlimit(RLIMIT_FSIZE, &before), 0);
@@ -187,9 +181,8 @@ START_TEST(short_write_is_continued)
     ck_assert_uint_eq(bytes, 100);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(descriptors_run_out)
+TEST(descriptors_run_out)
 {
     struct rlimit before = {0};
     struct env_file *file = NULL;
@@ -205,9 +198,8 @@ START_TEST(descriptors_run_out)
     ck_assert_int_eq(locked, VARVE_NO_FILES);
     ck_assert_int_eq(listed, VARVE_NO_FILES);
 }
-END_TEST
 
-START_TEST(files_are_counted)
+TEST(files_are_counted)
 {
     struct rlimit before = {0};
     must(getrlimit(RLIMIT_NOFILE, &before) == 0);
@@ -216,9 +208,8 @@ START_TEST(files_are_counted)
     ck_assert_uint_eq(env_files_max(), 99);
     must(setrlimit(RLIMIT_NOFILE, &before) == 0);
 }
-END_TEST
 
-START_TEST(no_space_has_its_own_status)
+TEST(no_space_has_its_own_status)
 {
     struct env_file *file = NULL;
     must_ok(env_open(env, "/dev/full", ENV_OPEN_WRITE, &file));
@@ -230,9 +221,8 @@ START_TEST(no_space_has_its_own_status)
     ck_assert_uint_le(free_bytes, total_bytes);
     ck_assert_int_eq(env_space(env, in_dir("none"), &free_bytes, &total_bytes), VARVE_IO);
 }
-END_TEST
 
-START_TEST(lock_excludes_this_process)
+TEST(lock_excludes_this_process)
 {
     struct env_lock *lock = NULL, *second = NULL;
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &lock), VARVE_OK);
@@ -245,9 +235,8 @@ START_TEST(lock_excludes_this_process)
     env_unlock_file(env, second);
     ck_assert_int_eq(env_lock_file(env, in_dir("none/LOCK"), &lock), VARVE_IO);
 }
-END_TEST
 
-START_TEST(lock_excludes_other_processes)
+TEST(lock_excludes_other_processes)
 {
     struct env_lock *lock = NULL;
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &lock), VARVE_OK);
@@ -262,9 +251,8 @@ START_TEST(lock_excludes_other_processes)
     ck_assert_int_eq(state, 0);
     env_unlock_file(env, lock);
 }
-END_TEST
 
-START_TEST(clocks_and_random_source)
+TEST(clocks_and_random_source)
 {
     ck_assert_uint_gt(env_wall_ms(env), 1500000000000ull);
     uint64_t before = env_mono_us(env);
@@ -274,9 +262,8 @@ START_TEST(clocks_and_random_source)
     ck_assert_int_eq(env_random(env, b, sizeof b), VARVE_OK);
     ck_assert_mem_ne(a, b, sizeof a);
 }
-END_TEST
 
-START_TEST(whole_file_is_read)
+TEST(whole_file_is_read)
 {
     struct buf content = {0};
     must_ok(buf_append(&content, "before", 6));
@@ -298,7 +285,6 @@ START_TEST(whole_file_is_read)
     ck_assert_str_eq((const char *)names.data, "<a>"); /* no temporary file is left */
     buf_deinit(&names);
 }
-END_TEST
 
 static void check_is_old_or_new(struct crash_env *crash, bool must_be_new)
 {
@@ -315,7 +301,7 @@ static void check_is_old_or_new(struct crash_env *crash, bool must_be_new)
 }
 
 /* The power fails after each operation. Once the replacement has returned, it is durable. */
-START_TEST(replacement_survives_a_power_cut)
+TEST(replacement_survives_a_power_cut)
 {
     bool done = false;
     for (uint64_t k = 0; !done; k++) {
@@ -328,10 +314,9 @@ START_TEST(replacement_survives_a_power_cut)
         crash_env_free(crash);
     }
 }
-END_TEST
 
 /* Each call fails in turn. The failure is reported, and the file has the old or the new content. */
-START_TEST(replacement_reports_every_failure)
+TEST(replacement_reports_every_failure)
 {
     for (uint64_t k = 1;; k++) {
         struct crash_env *crash = crash_env_new(k);
@@ -353,7 +338,6 @@ START_TEST(replacement_reports_every_failure)
             break;
     }
 }
-END_TEST
 
 /* Creates a file and a directory through the environment `held`, and returns their status. */
 static void create_inside(struct env *held, const char *name, struct stat *ret_file,
@@ -370,7 +354,7 @@ static void create_inside(struct env *held, const char *name, struct stat *ret_f
     ck_assert_int_eq(stat(in_dir(path), ret_dir), 0);
 }
 
-START_TEST(files_inherit_access_from_their_directory)
+TEST(files_inherit_access_from_their_directory)
 {
     char store[256];
     struct env *held = NULL;
@@ -399,10 +383,9 @@ START_TEST(files_inherit_access_from_their_directory)
     }
     env_release_dir(held);
 }
-END_TEST
 
 /* The owner of a directory must not become the owner of files that root has linked into it. */
-START_TEST(linked_file_keeps_its_owner)
+TEST(linked_file_keeps_its_owner)
 {
     char store[256];
     struct env *held = NULL;
@@ -422,35 +405,8 @@ START_TEST(linked_file_keeps_its_owner)
     ck_assert_uint_eq(info.st_uid, 0);
     env_release_dir(held);
 }
-END_TEST
-
-static Suite *env_posix_suite(void)
-{
-    Suite *suite = suite_create("env_posix");
-    TCase *tcase = tcase_create("all");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, file_is_written_and_read_back);
-    tcase_add_test(tcase, large_file_in_one_call);
-    tcase_add_test(tcase, open_flags);
-    tcase_add_test(tcase, directories);
-    tcase_add_test(tcase, names_and_links);
-    tcase_add_test(tcase, short_write_is_continued);
-    tcase_add_test(tcase, descriptors_run_out);
-    tcase_add_test(tcase, files_are_counted);
-    tcase_add_test(tcase, no_space_has_its_own_status);
-    tcase_add_test(tcase, lock_excludes_this_process);
-    tcase_add_test(tcase, lock_excludes_other_processes);
-    tcase_add_test(tcase, clocks_and_random_source);
-    tcase_add_test(tcase, files_inherit_access_from_their_directory);
-    tcase_add_test(tcase, linked_file_keeps_its_owner);
-    tcase_add_test(tcase, whole_file_is_read);
-    tcase_add_test(tcase, replacement_survives_a_power_cut);
-    tcase_add_test(tcase, replacement_reports_every_failure);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(env_posix_suite());
+    return suite_run(setup, teardown);
 }

@@ -1,12 +1,11 @@
 /* fault_env fails the calls that its rule selects, and no others. */
-#include <check.h>
 #include <string.h>
 
 #include "base/buf.h"
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
-#include "run_suite.h"
+#include "suite.h"
 
 static struct crash_env *crash;
 static struct fault_env *fault;
@@ -32,7 +31,7 @@ static struct env_file *create(const char *path)
     return file;
 }
 
-START_TEST(kth_call_fails_once)
+TEST(kth_call_fails_once)
 {
     struct env_file *file = create("/a.wal");
     struct fault_rule rule = {.operations = FAULT_SYNC, .at = 2, .status = VARVE_IO};
@@ -47,9 +46,8 @@ START_TEST(kth_call_fails_once)
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC | FAULT_WRITE | FAULT_OPEN), 5);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(all_later_calls_can_fail)
+TEST(all_later_calls_can_fail)
 {
     struct env_file *file = create("/a.wal");
     struct fault_rule rule = {
@@ -62,9 +60,8 @@ START_TEST(all_later_calls_can_fail)
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(pattern_matches_the_last_path_component)
+TEST(pattern_matches_the_last_path_component)
 {
     must_ok(env_make_dir(env, "/d.wal"));
     struct env_file *wal = create("/d.wal/1.wal");
@@ -82,10 +79,9 @@ START_TEST(pattern_matches_the_last_path_component)
     ck_assert_uint_eq(fault_env_handles(fault), 0);
     ck_assert_uint_eq(crash_env_handles(crash), 0);
 }
-END_TEST
 
 /* Every kind of call can be failed, and a failed one never reaches the base. */
-START_TEST(every_kind_of_call_can_fail)
+TEST(every_kind_of_call_can_fail)
 {
     struct env_file *file = create("/a"), *other = NULL;
     struct env_lock *lock = NULL;
@@ -119,9 +115,8 @@ START_TEST(every_kind_of_call_can_fail)
     ck_assert_int_eq(env_file_close(file), VARVE_NO_FILES);
     ck_assert_uint_eq(fault_env_chosen(fault), FAULT_KINDS);
 }
-END_TEST
 
-START_TEST(short_write_leaves_half)
+TEST(short_write_leaves_half)
 {
     struct env_file *file = create("/a");
     struct fault_rule rule = {
@@ -133,14 +128,13 @@ START_TEST(short_write_leaves_half)
     ck_assert_uint_eq(bytes, 3);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 static void count_up(void *context)
 {
     (*(int *)context)++;
 }
 
-START_TEST(hook_runs_before_the_call)
+TEST(hook_runs_before_the_call)
 {
     int runs = 0;
     struct env_file *file = create("/a");
@@ -154,9 +148,8 @@ START_TEST(hook_runs_before_the_call)
     ck_assert_uint_eq(crash_env_operations(crash), done + 3);
     must_ok(env_file_close(file));
 }
-END_TEST
 
-START_TEST(wall_clock_can_be_moved)
+TEST(wall_clock_can_be_moved)
 {
     crash_env_set_wall_ms(crash, 10000);
     fault_env_set_wall_offset_ms(fault, -4000);
@@ -164,9 +157,8 @@ START_TEST(wall_clock_can_be_moved)
     fault_env_set_wall_offset_ms(fault, 4000);
     ck_assert_uint_eq(env_wall_ms(env), 14000);
 }
-END_TEST
 
-START_TEST(handles_are_counted)
+TEST(handles_are_counted)
 {
     struct env_file *file = create("/a");
     struct env_lock *lock = NULL;
@@ -176,26 +168,8 @@ START_TEST(handles_are_counted)
     env_unlock_file(env, lock);
     ck_assert_uint_eq(fault_env_handles(fault), 0);
 }
-END_TEST
-
-static Suite *fault_env_suite(void)
-{
-    Suite *suite = suite_create("fault_env");
-    TCase *tcase = tcase_create("all");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, kth_call_fails_once);
-    tcase_add_test(tcase, all_later_calls_can_fail);
-    tcase_add_test(tcase, pattern_matches_the_last_path_component);
-    tcase_add_test(tcase, every_kind_of_call_can_fail);
-    tcase_add_test(tcase, short_write_leaves_half);
-    tcase_add_test(tcase, hook_runs_before_the_call);
-    tcase_add_test(tcase, wall_clock_can_be_moved);
-    tcase_add_test(tcase, handles_are_counted);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(fault_env_suite());
+    return suite_run(setup, teardown);
 }

@@ -1,10 +1,9 @@
 /* The callback gets one clean line, whatever the arguments contain. */
-#include <check.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "os/log.h"
-#include "run_suite.h"
+#include "suite.h"
 
 struct seen {
     int lines;
@@ -20,7 +19,7 @@ static void see(void *context, enum varve_log_level level, const char *text)
     snprintf(seen->text, sizeof seen->text, "%s", text);
 }
 
-START_TEST(line_is_formatted)
+TEST(line_is_formatted)
 {
     struct seen seen = {0};
     struct log log = {.write = see, .context = &seen};
@@ -29,9 +28,8 @@ START_TEST(line_is_formatted)
     ck_assert_int_eq(seen.level, VARVE_LOG_WARNING);
     ck_assert_str_eq(seen.text, "damage at 42");
 }
-END_TEST
 
-START_TEST(control_bytes_are_replaced)
+TEST(control_bytes_are_replaced)
 {
     struct seen seen = {0};
     struct log log = {.write = see, .context = &seen};
@@ -39,9 +37,8 @@ START_TEST(control_bytes_are_replaced)
     ck_assert_str_eq(seen.text, "a??[31m??\xc3\xbc"
                                 "b");
 }
-END_TEST
 
-START_TEST(long_line_is_cut)
+TEST(long_line_is_cut)
 {
     struct seen seen = {0};
     struct log log = {.write = see, .context = &seen};
@@ -52,29 +49,10 @@ START_TEST(long_line_is_cut)
     ck_assert_int_eq(seen.lines, 1);
     ck_assert_uint_eq(strlen(seen.text), 1024);
 }
-END_TEST
 
-START_TEST(callback_is_optional)
+TEST(callback_is_optional)
 {
     struct log log = {0};
     log_write(&log, VARVE_LOG_ERROR, "nobody hears");
     log_write(NULL, VARVE_LOG_ERROR, "nobody hears");
-}
-END_TEST
-
-static Suite *log_suite(void)
-{
-    Suite *suite = suite_create("log");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, line_is_formatted);
-    tcase_add_test(tcase, control_bytes_are_replaced);
-    tcase_add_test(tcase, long_line_is_cut);
-    tcase_add_test(tcase, callback_is_optional);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(log_suite());
 }

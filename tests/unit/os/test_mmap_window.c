@@ -1,6 +1,5 @@
 /* Writes through a memory mapping, and what happens to them and to the process if a page is
  * lost. */
-#include <check.h>
 #include <fcntl.h>
 #include <signal.h>
 #include <string.h>
@@ -11,7 +10,7 @@
 #include "must.h"
 #include "os/env.h"
 #include "os/mmap_window.h"
-#include "run_suite.h"
+#include "suite.h"
 #include "tmpdir.h"
 
 #define FILE_BYTES ((size_t)3 << 20)
@@ -73,7 +72,7 @@ static void check_pieces(struct env_file *file, uint64_t begin, uint64_t end)
     }
 }
 
-START_TEST(mapped_writes_are_readable)
+TEST(mapped_writes_are_readable)
 {
     struct env_file *file = open_file();
     uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES;
@@ -97,7 +96,6 @@ START_TEST(mapped_writes_are_readable)
     free(large);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 static int open_raw(int flags)
 {
@@ -106,7 +104,7 @@ static int open_raw(int flags)
     return fd;
 }
 
-START_TEST(writes_beyond_the_end_extend_the_file)
+TEST(writes_beyond_the_end_extend_the_file)
 {
     struct env_file *file = open_file();
     store_pieces(file, FILE_BYTES - PIECE_BYTES / 2, FILE_BYTES);
@@ -122,9 +120,8 @@ START_TEST(writes_beyond_the_end_extend_the_file)
                      VARVE_UNSUPPORTED);
     close(fd);
 }
-END_TEST
 
-START_TEST(unmappable_files_are_unsupported)
+TEST(unmappable_files_are_unsupported)
 {
     struct mmap_window window = {0};
     int fd = open_raw(O_RDONLY);
@@ -133,10 +130,9 @@ START_TEST(unmappable_files_are_unsupported)
     mmap_window_close(&window);
     close(fd);
 }
-END_TEST
 
 /* Truncating the file removes pages from the mapping, as a failing disk does. */
-START_TEST(lost_page_is_an_error_not_a_crash)
+TEST(lost_page_is_an_error_not_a_crash)
 {
     struct mmap_window window = {0};
     int fd = open_raw(O_RDWR);
@@ -149,7 +145,6 @@ START_TEST(lost_page_is_an_error_not_a_crash)
     mmap_window_close(&window);
     close(fd);
 }
-END_TEST
 
 static void earlier_handler(int number)
 {
@@ -172,7 +167,7 @@ static int access_lost_page(bool handled)
     return 0;
 }
 
-START_TEST(unrelated_signals_reach_the_previous_handler)
+TEST(unrelated_signals_reach_the_previous_handler)
 {
     for (int handled = 0; handled <= 1; handled++) {
         ck_assert_int_eq(truncate(path, (off_t)FILE_BYTES), 0);
@@ -190,9 +185,8 @@ START_TEST(unrelated_signals_reach_the_previous_handler)
             ck_assert(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
     }
 }
-END_TEST
 
-START_TEST(mapped_writes_survive_the_process)
+TEST(mapped_writes_survive_the_process)
 {
     uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES;
     pid_t pid = fork();
@@ -208,7 +202,6 @@ START_TEST(mapped_writes_survive_the_process)
     check_pieces(file, 0, end);
     must_ok(env_file_close(file));
 }
-END_TEST
 
 int main(int argc, char **argv)
 {
@@ -216,15 +209,5 @@ int main(int argc, char **argv)
         path = argv[1];
         return access_lost_page(strcmp(argv[2], "handled") == 0);
     }
-    Suite *suite = suite_create("mmap_window");
-    TCase *tcase = tcase_create("mmap_window");
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, mapped_writes_are_readable);
-    tcase_add_test(tcase, writes_beyond_the_end_extend_the_file);
-    tcase_add_test(tcase, unmappable_files_are_unsupported);
-    tcase_add_test(tcase, lost_page_is_an_error_not_a_crash);
-    tcase_add_test(tcase, unrelated_signals_reach_the_previous_handler);
-    tcase_add_test(tcase, mapped_writes_survive_the_process);
-    suite_add_tcase(suite, tcase);
-    return run_suite(suite);
+    return suite_run(setup, teardown);
 }

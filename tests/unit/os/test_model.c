@@ -1,10 +1,9 @@
 /* The model that other tests rely on, compared with plain arrays. */
-#include <check.h>
 #include <string.h>
 
 #include "model.h"
 #include "prng.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define KEYS 256
 
@@ -13,7 +12,7 @@ static struct varve_slice byte_slice(const uint8_t *byte)
     return varve_slice_of(byte, 1);
 }
 
-START_TEST(model_agrees_with_an_array)
+TEST(model_agrees_with_an_array)
 {
     struct model model = {0}, copy = {0};
     struct prng prng = prng_make(7);
@@ -47,9 +46,8 @@ START_TEST(model_agrees_with_an_array)
     model_deinit(&copy);
     model_deinit(&model);
 }
-END_TEST
 
-START_TEST(models_differ_by_key_value_or_revision)
+TEST(models_differ_by_key_value_or_revision)
 {
     struct model model = {0}, other = {0};
     struct varve_slice key = varve_slice_of("k", 1), value = varve_slice_of("v", 1);
@@ -67,9 +65,8 @@ START_TEST(models_differ_by_key_value_or_revision)
     model_deinit(&model);
     model_deinit(&other);
 }
-END_TEST
 
-START_TEST(prng_repeats_and_stays_in_range)
+TEST(prng_repeats_and_stays_in_range)
 {
     struct prng a = prng_make(3), b = prng_make(3), c = prng_make(4);
     bool differs = false;
@@ -84,21 +81,4 @@ START_TEST(prng_repeats_and_stays_in_range)
     ck_assert(differs);
     ck_assert(!prng_chance(&a, 0));
     ck_assert(prng_chance(&a, 100));
-}
-END_TEST
-
-static Suite *model_suite(void)
-{
-    Suite *suite = suite_create("model");
-    TCase *tcase = tcase_create("all");
-    tcase_add_test(tcase, model_agrees_with_an_array);
-    tcase_add_test(tcase, models_differ_by_key_value_or_revision);
-    tcase_add_test(tcase, prng_repeats_and_stays_in_range);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(model_suite());
 }

@@ -1,12 +1,11 @@
 /* Mutexes know their owner, condition waits time out, and waiting writers have priority over new
  * readers. */
-#include <check.h>
 #include <errno.h>
 #include <sched.h>
 
 #include "os/env.h"
 #include "os/sync.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define TIMEOUT_US (20u * 1000 * 1000) /* a longer wait counts as a failure */
 
@@ -15,7 +14,7 @@ static void *is_held_here(void *context)
     return mutex_is_held(context) ? context : NULL;
 }
 
-START_TEST(mutex_knows_its_owner)
+TEST(mutex_knows_its_owner)
 {
     struct mutex mutex;
     mutex_init(&mutex);
@@ -31,7 +30,6 @@ START_TEST(mutex_knows_its_owner)
     ck_assert(!mutex_is_held(&mutex));
     mutex_deinit(&mutex);
 }
-END_TEST
 
 struct counter {
     struct mutex lock;
@@ -49,7 +47,7 @@ static void *count_many(void *context)
     return NULL;
 }
 
-START_TEST(mutex_excludes)
+TEST(mutex_excludes)
 {
     struct counter counter = {.n = 0};
     mutex_init(&counter.lock);
@@ -61,7 +59,6 @@ START_TEST(mutex_excludes)
     ck_assert_uint_eq(counter.n, 40000);
     mutex_deinit(&counter.lock);
 }
-END_TEST
 
 struct signalled {
     struct mutex lock;
@@ -79,7 +76,7 @@ static void *do_signal(void *context)
     return NULL;
 }
 
-START_TEST(cond_wakes_and_times_out)
+TEST(cond_wakes_and_times_out)
 {
     struct signalled signalled = {.done = false};
     mutex_init(&signalled.lock);
@@ -106,7 +103,6 @@ START_TEST(cond_wakes_and_times_out)
     cond_deinit(&signalled.cond);
     mutex_deinit(&signalled.lock);
 }
-END_TEST
 
 static void *write_once(void *context)
 {
@@ -116,7 +112,7 @@ static void *write_once(void *context)
 }
 
 /* While a writer waits for a reader, new readers are refused. Before that they are admitted. */
-START_TEST(waiting_writer_has_priority_over_new_readers)
+TEST(waiting_writer_has_priority_over_new_readers)
 {
     struct rwlock lock;
     rwlock_init(&lock);
@@ -141,23 +137,4 @@ START_TEST(waiting_writer_has_priority_over_new_readers)
     ck_assert_int_eq(pthread_rwlock_tryrdlock(&lock.lock), EBUSY);
     rwlock_write_unlock(&lock);
     rwlock_deinit(&lock);
-}
-END_TEST
-
-static Suite *sync_suite(void)
-{
-    Suite *suite = suite_create("sync");
-    TCase *tcase = tcase_create("all");
-    tcase_set_timeout(tcase, 60);
-    tcase_add_test(tcase, mutex_knows_its_owner);
-    tcase_add_test(tcase, mutex_excludes);
-    tcase_add_test(tcase, cond_wakes_and_times_out);
-    tcase_add_test(tcase, waiting_writer_has_priority_over_new_readers);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
-
-int main(void)
-{
-    return run_suite(sync_suite());
 }

@@ -1,5 +1,4 @@
 /* Each priority has its own workers, and no submitted job is lost. */
-#include <check.h>
 #include <dirent.h>
 #include <pthread.h>
 #include <signal.h>
@@ -11,7 +10,7 @@
 #include "must.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
-#include "run_suite.h"
+#include "suite.h"
 
 #define PATIENCE_MS 20000 /* a longer wait counts as a failure */
 #define URGENT_WORKERS 1
@@ -140,7 +139,7 @@ static bool wait_until_locked(const unsigned *counter, unsigned value)
     return true;
 }
 
-START_TEST(stepped_pool_runs_high_priority_first)
+TEST(stepped_pool_runs_high_priority_first)
 {
     on_demand = false;
     struct thread_pool *pool = NULL;
@@ -163,9 +162,8 @@ START_TEST(stepped_pool_runs_high_priority_first)
     thread_pool_free(pool); /* runs the last job */
     ck_assert_str_eq(scene.order, "bdac");
 }
-END_TEST
 
-START_TEST(job_may_submit_itself)
+TEST_LOOP(job_may_submit_itself, 0, 2)
 {
     on_demand = _i == 1;
     for (size_t workers = 0; workers <= 2; workers++) {
@@ -180,9 +178,8 @@ START_TEST(job_may_submit_itself)
         ck_assert_uint_eq(scene.done, 200);
     }
 }
-END_TEST
 
-START_TEST(low_priority_jobs_never_delay_high_priority_jobs)
+TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
 {
     on_demand = _i == 1;
     struct thread_pool *pool = NULL;
@@ -213,9 +210,8 @@ START_TEST(low_priority_jobs_never_delay_high_priority_jobs)
     ck_assert_uint_eq(scene.done, LOW_PRIORITY_JOBS);
     ck_assert_uint_le(scene.low_running_max, PATIENT_WORKERS);
 }
-END_TEST
 
-START_TEST(freeing_runs_queued_jobs)
+TEST_LOOP(freeing_runs_queued_jobs, 0, 2)
 {
     on_demand = _i == 1;
     for (int round = 0; round < 50; round++) {
@@ -232,10 +228,9 @@ START_TEST(freeing_runs_queued_jobs)
         ck_assert_uint_eq(scene.done, LOW_PRIORITY_JOBS);
     }
 }
-END_TEST
 
 /* The pauses let the workers fall asleep most of the time. The pool must stop in both cases. */
-START_TEST(freeing_wakes_sleeping_workers)
+TEST_LOOP(freeing_wakes_sleeping_workers, 0, 2)
 {
     on_demand = _i == 1;
     for (int round = 0; round < 20; round++) {
@@ -245,7 +240,6 @@ START_TEST(freeing_wakes_sleeping_workers)
         thread_pool_free(pool);
     }
 }
-END_TEST
 
 /* A job that submits one of the other priority as its last action, while the pool stops. */
 static void submit_other(struct thread_job *job)
@@ -260,7 +254,7 @@ static void submit_other(struct thread_job *job)
         thread_pool_submit(scene.pool, job);
 }
 
-START_TEST(freeing_waits_for_jobs_submitted_by_jobs)
+TEST_LOOP(freeing_waits_for_jobs_submitted_by_jobs, 0, 2)
 {
     on_demand = _i == 1;
     for (size_t workers = 0; workers <= 2; workers++) {
@@ -275,7 +269,6 @@ START_TEST(freeing_waits_for_jobs_submitted_by_jobs)
         }
     }
 }
-END_TEST
 
 static int seen_priority[THREAD_JOB_PRIORITIES];
 
@@ -284,7 +277,7 @@ static void look_at_priority(struct thread_job *job)
     seen_priority[job->priority] = getpriority(PRIO_PROCESS, 0);
 }
 
-START_TEST(low_priority_is_set)
+TEST_LOOP(low_priority_is_set, 0, 2)
 {
     on_demand = _i == 1;
     struct thread_pool *pool = NULL;
@@ -299,7 +292,6 @@ START_TEST(low_priority_is_set)
     ck_assert_int_eq(seen_priority[THREAD_JOB_HIGH], before);
     ck_assert_int_eq(seen_priority[THREAD_JOB_LOW], before + 5 < 19 ? before + 5 : 19);
 }
-END_TEST
 
 static char seen_name[16];
 static int seen_blocked;
@@ -312,7 +304,7 @@ static void look_at_thread(struct thread_job *job)
     seen_blocked = sigismember(&mask, SIGTERM);
 }
 
-START_TEST(workers_have_a_name_and_take_no_signals)
+TEST(workers_have_a_name_and_take_no_signals)
 {
     struct thread_pool *pool = NULL;
     ck_assert_int_eq(pool_new(1, 1, "a-name-that-is-too-long", &pool), VARVE_OK);
@@ -325,9 +317,8 @@ START_TEST(workers_have_a_name_and_take_no_signals)
     pthread_sigmask(SIG_SETMASK, NULL, &mask);
     ck_assert_int_eq(sigismember(&mask, SIGTERM), 0);
 }
-END_TEST
 
-START_TEST(threads_start_for_their_jobs)
+TEST(threads_start_for_their_jobs)
 {
     on_demand = true;
     ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0); /* new threads inherit it */
@@ -349,9 +340,8 @@ START_TEST(threads_start_for_their_jobs)
     ck_assert_uint_eq(threads_named("counted"), before + 1 + PATIENT_WORKERS);
     thread_pool_free(pool);
 }
-END_TEST
 
-START_TEST(too_many_workers_are_rejected)
+TEST(too_many_workers_are_rejected)
 {
     struct thread_pool *pool = NULL;
     ck_assert_int_eq(pool_new(SIZE_MAX, 0, "test", &pool), VARVE_NO_MEMORY);
@@ -359,29 +349,8 @@ START_TEST(too_many_workers_are_rejected)
     ck_assert_ptr_null(pool);
     thread_pool_free(NULL);
 }
-END_TEST
-
-static Suite *thread_pool_suite(void)
-{
-    Suite *suite = suite_create("thread_pool");
-    TCase *tcase = tcase_create("all");
-    tcase_set_timeout(tcase, 60);
-    tcase_add_checked_fixture(tcase, setup, teardown);
-    tcase_add_test(tcase, stepped_pool_runs_high_priority_first);
-    tcase_add_loop_test(tcase, job_may_submit_itself, 0, 2);
-    tcase_add_loop_test(tcase, low_priority_jobs_never_delay_high_priority_jobs, 0, 2);
-    tcase_add_loop_test(tcase, freeing_runs_queued_jobs, 0, 2);
-    tcase_add_loop_test(tcase, freeing_wakes_sleeping_workers, 0, 2);
-    tcase_add_loop_test(tcase, freeing_waits_for_jobs_submitted_by_jobs, 0, 2);
-    tcase_add_loop_test(tcase, low_priority_is_set, 0, 2);
-    tcase_add_test(tcase, workers_have_a_name_and_take_no_signals);
-    tcase_add_test(tcase, threads_start_for_their_jobs);
-    tcase_add_test(tcase, too_many_workers_are_rejected);
-    suite_add_tcase(suite, tcase);
-    return suite;
-}
 
 int main(void)
 {
-    return run_suite(thread_pool_suite());
+    return suite_run(setup, teardown);
 }

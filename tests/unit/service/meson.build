@@ -1,5 +1,5 @@
 service_support = static_library('varve-service-test-support', 'support.c',
-  include_directories: lib_inc, dependencies: [check_dep, service_dep])
+  include_directories: lib_inc, dependencies: [service_dep, testlib_dep])
 
 foreach name : ['authority', 'base64', 'batch_body', 'browser', 'config', 'config_field',
     'config_name', 'config_value', 'cursor', 'entity_tag', 'event_loop', 'fields', 'file_shares',

@@ -33,19 +33,3 @@ uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy)
     *ret_copy = varve_slice_of(copy, bytes.size);
     return copy;
 }
-
-int support_run(const char *suite_name, const struct test_entry *tests, size_t count)
-{
-    Suite *suite = suite_create(suite_name);
-    for (size_t i = 0; i < count; i++) {
-        TCase *tcase = tcase_create(tests[i].name);
-        tcase_set_timeout(tcase, 120);
-        tcase_add_test(tcase, tests[i].test);
-        suite_add_tcase(suite, tcase);
-    }
-    SRunner *runner = srunner_create(suite);
-    srunner_run_all(runner, CK_ENV);
-    int failed = srunner_ntests_failed(runner);
-    srunner_free(runner);
-    return failed == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
-}

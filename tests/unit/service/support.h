@@ -4,7 +4,6 @@
 #ifndef TESTS_UNIT_SERVICE_SUPPORT_H
 #define TESTS_UNIT_SERVICE_SUPPORT_H
 
-#include <check.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -12,13 +11,10 @@
 
 #include "base/buf.h"
 #include "service/problem.h"
-
-#define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))
-#define ck_ok(call) ck_status(call, VARVE_OK)
+#include "suite.h"
 
 /* A string literal as a slice; it may contain NULs. */
 #define L(literal) varve_slice_of(literal, sizeof(literal) - 1)
-#define COUNT(array) (sizeof(array) / sizeof((array)[0]))
 
 /* Fails unless the bytes equal the text `expected`. */
 void ck_text(struct varve_slice bytes, const char *expected);
@@ -31,14 +27,5 @@ void ck_problem(struct problem *problem, enum problem_code code, const char *wor
 /* A copy in memory of exact size, so that the sanitizer detects reads beyond it. The caller frees
  * it with free(). */
 uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy);
-
-struct test_entry {
-    const char *name;
-    const TTest *test;
-};
-
-/* Runs each test as a case of its own and returns the program's exit code. */
-int support_run(const char *suite_name, const struct test_entry *tests, size_t count);
-#define SUPPORT_RUN(suite_name, tests) support_run(suite_name, tests, COUNT(tests))
 
 #endif

@@ -10,7 +10,7 @@ static struct authority parsed(const char *text)
     return authority;
 }
 
-START_TEST(hosts_and_ports)
+TEST(hosts_and_ports)
 {
     static const struct {
         const char *text, *host;
@@ -49,9 +49,8 @@ START_TEST(hosts_and_ports)
                       "%s", cases[i].text);
     }
 }
-END_TEST
 
-START_TEST(invalid_authorities)
+TEST(invalid_authorities)
 {
     static const char *const texts[] = {
         "",
@@ -93,9 +92,8 @@ START_TEST(invalid_authorities)
         free(copy);
     }
 }
-END_TEST
 
-START_TEST(ports_by_default)
+TEST(ports_by_default)
 {
     struct authority plain = parsed("a"), with = parsed("A:80"), other = parsed("a:81");
     struct authority dotted = parsed("a.");
@@ -104,9 +102,8 @@ START_TEST(ports_by_default)
     ck_assert(!authority_equals(&with, &other, 80));
     ck_assert(!authority_equals(&plain, &dotted, 80));
 }
-END_TEST
 
-START_TEST(lists_of_hosts)
+TEST(lists_of_hosts)
 {
     static const char list[] = "db.example, DB2 ,10.0.0.7,[fe80::7]";
     static const char *const in[] = {"db.example", "DB.Example.", "db2:99", "10.0.0.7",
@@ -127,9 +124,8 @@ START_TEST(lists_of_hosts)
     for (size_t i = 0; i < COUNT(bad); i++)
         ck_assert_msg(!host_list_is_valid(bad[i]), "%s", bad[i]);
 }
-END_TEST
 
-START_TEST(lists_of_origins)
+TEST(lists_of_origins)
 {
     static const char list[] = "https://app.example, http://localhost:3000,moz-extension://a-b";
     static const char *const in[] = {"https://app.example", "HTTPS://App.Example",
@@ -166,15 +162,4 @@ START_TEST(lists_of_origins)
     };
     for (size_t i = 0; i < COUNT(bad); i++)
         ck_assert_msg(!origin_list_is_valid(bad[i]), "%s", bad[i]);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"hosts_and_ports", hosts_and_ports},   {"invalid_authorities", invalid_authorities},
-        {"ports_by_default", ports_by_default}, {"lists_of_hosts", lists_of_hosts},
-        {"lists_of_origins", lists_of_origins},
-    };
-    return SUPPORT_RUN("authority", tests);
 }

@@ -32,7 +32,7 @@ static const struct {
     {"\xfb\xff\xbf\xfe", "+/+//g==", "-_-__g"},
 };
 
-START_TEST(vectors)
+TEST(vectors)
 {
     for (size_t i = 0; i < COUNT(rfc_vectors); i++) {
         struct buf out = {0};
@@ -51,9 +51,8 @@ START_TEST(vectors)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(padding_is_optional_in_base64url)
+TEST(padding_is_optional_in_base64url)
 {
     static const char *const texts[] = {"Zg", "Zg==", "Zm8", "Zm8=", "Zm9v", ""};
     for (size_t i = 0; i < COUNT(texts); i++) {
@@ -62,7 +61,6 @@ START_TEST(padding_is_optional_in_base64url)
         ck_assert_uint_eq(size, (strcspn(texts[i], "=") * 3) / 4);
     }
 }
-END_TEST
 
 static void encode_by_libb64(struct varve_slice bytes, struct buf *out)
 {
@@ -77,7 +75,7 @@ static void encode_by_libb64(struct varve_slice bytes, struct buf *out)
 }
 
 /* The bytes take all values at each position, so all characters of each group occur. */
-START_TEST(encodes_like_libb64)
+TEST(encodes_like_libb64)
 {
     uint8_t bytes[256 * 5];
     for (size_t i = 0; i < sizeof bytes; i++)
@@ -92,9 +90,8 @@ START_TEST(encodes_like_libb64)
         buf_deinit(&expected);
     }
 }
-END_TEST
 
-START_TEST(every_length_round_trips)
+TEST(every_length_round_trips)
 {
     uint8_t bytes[7000];
     for (size_t i = 0; i < sizeof bytes; i++)
@@ -119,9 +116,8 @@ START_TEST(every_length_round_trips)
         buf_deinit(&back);
     }
 }
-END_TEST
 
-START_TEST(long_text_round_trips)
+TEST(long_text_round_trips)
 {
     size_t size = (12u << 20) + 1;
     struct buf bytes = {0}, text = {0}, back = {0};
@@ -136,7 +132,6 @@ START_TEST(long_text_round_trips)
     buf_deinit(&text);
     buf_deinit(&back);
 }
-END_TEST
 
 static const char *const never_legal[] = {
     "A",        "=",       "==",     "===",   "====", "A=",       "A==",    "A===",
@@ -145,7 +140,7 @@ static const char *const never_legal[] = {
     "AAAA*AAA", "AAA\x80", "AR==",   "AAB=",  "A/==", "AA%3D%3D",
 };
 
-START_TEST(invalid_texts_are_rejected)
+TEST(invalid_texts_are_rejected)
 {
     for (size_t i = 0; i < COUNT(never_legal); i++) {
         struct buf out = {0};
@@ -157,9 +152,8 @@ START_TEST(invalid_texts_are_rejected)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(alphabets_cannot_be_mixed)
+TEST(alphabets_cannot_be_mixed)
 {
     size_t size;
     ck_ok(decoded_size(base64_decode, L("+/+/"), &size));
@@ -170,9 +164,8 @@ START_TEST(alphabets_cannot_be_mixed)
     ck_status(decoded_size(base64_decode, L("Zg"), &size), VARVE_INVALID);
     ck_status(decoded_size(base64_decode, L("Zm8"), &size), VARVE_INVALID);
 }
-END_TEST
 
-START_TEST(every_character)
+TEST(every_character)
 {
     static const char letters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     for (int c = 0; c < 256; c++) {
@@ -185,11 +178,10 @@ START_TEST(every_character)
                          letter || c == '-' || c == '_');
     }
 }
-END_TEST
 
 /* Exactly one in 16 of all two-character endings is canonical, and one in 4 of all three-character
  * endings. */
-START_TEST(canonical_endings)
+TEST(canonical_endings)
 {
     static const char alphabet[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -201,21 +193,4 @@ START_TEST(canonical_endings)
         ck_assert_int_eq(decoded_size(base64_decode, varve_slice_of(three, 4), &size) == VARVE_OK,
                          i % 4 == 0);
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"vectors", vectors},
-        {"padding_is_optional_in_base64url", padding_is_optional_in_base64url},
-        {"encodes_like_libb64", encodes_like_libb64},
-        {"every_length_round_trips", every_length_round_trips},
-        {"long_text_round_trips", long_text_round_trips},
-        {"invalid_texts_are_rejected", invalid_texts_are_rejected},
-        {"alphabets_cannot_be_mixed", alphabets_cannot_be_mixed},
-        {"every_character", every_character},
-        {"canonical_endings", canonical_endings},
-    };
-    return SUPPORT_RUN("base64", tests);
 }

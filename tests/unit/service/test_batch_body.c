@@ -22,7 +22,7 @@ static void repeat(struct buf *out, const char *text, size_t count)
 }
 
 /* The nesting limit. The object itself is one level. */
-START_TEST(batch)
+TEST(batch)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -58,10 +58,9 @@ START_TEST(batch)
     batch_ops_deinit(&ops);
     batch_ops_deinit(&ops);
 }
-END_TEST
 
 /* Many operations with one byte of base64 each: the decoded slices stay valid. */
-START_TEST(slices_stay_valid)
+TEST(slices_stay_valid)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -81,7 +80,6 @@ START_TEST(slices_stay_valid)
     batch_ops_deinit(&ops);
     buf_deinit(&body);
 }
-END_TEST
 
 /* It is ambiguous where a bracket is missing, so the error may refer to any operation or to
  * none. */
@@ -115,7 +113,7 @@ static void ck_batch_refused(const char *body, enum problem_code code, const cha
     ck_form_refused(body, BATCH_OBJECT, code, pointer);
 }
 
-START_TEST(invalid_batches_are_rejected)
+TEST(invalid_batches_are_rejected)
 {
     static const struct {
         const char *body, *pointer;
@@ -132,12 +130,11 @@ START_TEST(invalid_batches_are_rejected)
     ck_batch_refused("[]", PROBLEM_INVALID_JSON, NULL);
     ck_batch_refused("{\"ops\":[],\"ops\":[]}", PROBLEM_INVALID_JSON, NULL);
 }
-END_TEST
 
 #define GET "{\"op\":\"get\",\"key\":\"a\"}"
 
 /* Errors outside the operations, which jansson does not see. */
-START_TEST(malformed_json_is_rejected)
+TEST(malformed_json_is_rejected)
 {
     static const char *const bodies[] = {
         " \t\r\n",
@@ -192,9 +189,8 @@ START_TEST(malformed_json_is_rejected)
     for (size_t i = 0; i < COUNT(bodies); i++)
         ck_batch_refused(bodies[i], PROBLEM_INVALID_JSON, any_op);
 }
-END_TEST
 
-START_TEST(white_space_between_tokens)
+TEST(white_space_between_tokens)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -203,9 +199,8 @@ START_TEST(white_space_between_tokens)
     ck_assert_uint_eq(ops.count, 2);
     batch_ops_deinit(&ops);
 }
-END_TEST
 
-START_TEST(position_of_an_error)
+TEST(position_of_an_error)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -221,9 +216,8 @@ START_TEST(position_of_an_error)
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "line 2, column 1: the line is blank");
 }
-END_TEST
 
-START_TEST(lines)
+TEST(lines)
 {
     static const char *const bodies[] = {GET "\n" GET, GET "\n" GET "\n", GET "\r\n" GET "\r\n",
                                          " " GET " \n\t" GET};
@@ -257,9 +251,8 @@ START_TEST(lines)
     ck_form_refused("{\"op\":\"get\",\"key\":\"a\",\"x\":1}", BATCH_LINES, PROBLEM_INVALID_BODY,
                     "/ops/0/x");
 }
-END_TEST
 
-START_TEST(lines_of_a_stream)
+TEST(lines_of_a_stream)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -295,9 +288,8 @@ START_TEST(lines_of_a_stream)
     ck_form_refused("{\"ops\":[{\"key\":\"a\",\"value\":\"\"}]}", BATCH_OBJECT,
                     PROBLEM_INVALID_BODY, "/ops/0");
 }
-END_TEST
 
-START_TEST(limits_of_lines)
+TEST(limits_of_lines)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -331,10 +323,9 @@ START_TEST(limits_of_lines)
     ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, "JSON values");
     buf_deinit(&body);
 }
-END_TEST
 
 /* Each follows a valid operation. */
-START_TEST(invalid_operations_are_rejected)
+TEST(invalid_operations_are_rejected)
 {
     static const struct {
         const char *op, *pointer;
@@ -385,9 +376,8 @@ START_TEST(invalid_operations_are_rejected)
         ck_batch_refused(body, PROBLEM_INVALID_BODY, cases[i].pointer);
     }
 }
-END_TEST
 
-START_TEST(key_length)
+TEST(key_length)
 {
     for (size_t size = VARVE_KEY_BYTES_MAX; size <= VARVE_KEY_BYTES_MAX + 1; size++) {
         struct problem problem = {0};
@@ -409,9 +399,8 @@ START_TEST(key_length)
         buf_deinit(&body);
     }
 }
-END_TEST
 
-START_TEST(all_errors_are_collected_up_to_a_limit)
+TEST(all_errors_are_collected_up_to_a_limit)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -437,9 +426,8 @@ START_TEST(all_errors_are_collected_up_to_a_limit)
     ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
     buf_deinit(&body);
 }
-END_TEST
 
-START_TEST(batch_limits)
+TEST(batch_limits)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
@@ -465,11 +453,10 @@ START_TEST(batch_limits)
     ck_problem(&problem, PROBLEM_VALUE_TOO_LARGE, "/ops/1");
     buf_deinit(&body);
 }
-END_TEST
 
 /* A valid body that is truncated at every length, and with each byte replaced, is accepted or
  * properly rejected. */
-START_TEST(damaged_bodies)
+TEST(damaged_bodies)
 {
     struct varve_slice body =
         L("{\"ops\":[{\"op\":\"put\",\"key64\":\"AP8\",\"value\":\"aGk=\",\"encoding\":\"base64\"},"
@@ -501,26 +488,9 @@ START_TEST(damaged_bodies)
         }
     }
 }
-END_TEST
 
 int main(void)
 {
     json_body_setup();
-    const struct test_entry tests[] = {
-        {"batch", batch},
-        {"slices_stay_valid", slices_stay_valid},
-        {"invalid_batches_are_rejected", invalid_batches_are_rejected},
-        {"malformed_json_is_rejected", malformed_json_is_rejected},
-        {"white_space_between_tokens", white_space_between_tokens},
-        {"position_of_an_error", position_of_an_error},
-        {"lines", lines},
-        {"lines_of_a_stream", lines_of_a_stream},
-        {"limits_of_lines", limits_of_lines},
-        {"invalid_operations_are_rejected", invalid_operations_are_rejected},
-        {"key_length", key_length},
-        {"all_errors_are_collected_up_to_a_limit", all_errors_are_collected_up_to_a_limit},
-        {"batch_limits", batch_limits},
-        {"damaged_bodies", damaged_bodies},
-    };
-    return SUPPORT_RUN("batch_body", tests);
+    return suite_run(NULL, NULL);
 }

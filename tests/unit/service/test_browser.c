@@ -53,7 +53,7 @@ static int judge_host(struct scene *scene, const char *host)
     return JUDGE(scene, line);
 }
 
-START_TEST(hosts_of_a_server_without_tokens)
+TEST(hosts_of_a_server_without_tokens)
 {
     static const char *const good[] = {
         "localhost", "LOCALHOST:7070", "127.0.0.1:9", "[::1]:7070", "127.0.0.2", "localhost.:1",
@@ -80,9 +80,8 @@ START_TEST(hosts_of_a_server_without_tokens)
     ck_assert_int_eq(judge_host(&scene, "b.example"), PROBLEM_UNKNOWN_HOST);
     ck_assert_int_eq(judge_host(&scene, "localhost"), 0);
 }
-END_TEST
 
-START_TEST(names_of_the_local_network)
+TEST(names_of_the_local_network)
 {
     static const char *const of_browsers[] = {"Accept-Encoding: gzip, deflate",
                                               "Accept-Language: de", "Origin: http://varve:7070",
@@ -95,9 +94,8 @@ START_TEST(names_of_the_local_network)
     snprintf(scene.config.server_names, sizeof scene.config.server_names, "varve");
     ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[0]), 0);
 }
-END_TEST
 
-START_TEST(probes_name_an_address)
+TEST(probes_name_an_address)
 {
     struct scene scene;
     scene_init(&scene);
@@ -106,9 +104,8 @@ START_TEST(probes_name_an_address)
     ck_assert_int_eq(judge_host(&scene, "[fe80::7]"), 0);
     ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
 }
-END_TEST
 
-START_TEST(any_host_is_accepted)
+TEST(any_host_is_accepted)
 {
     struct scene scene;
     for (int way = 0; way < 3; way++) {
@@ -128,9 +125,8 @@ START_TEST(any_host_is_accepted)
         ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
     }
 }
-END_TEST
 
-START_TEST(absolute_targets)
+TEST(absolute_targets)
 {
     static const struct {
         const char *target;
@@ -154,7 +150,6 @@ START_TEST(absolute_targets)
     ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
     ck_assert_int_eq(JUDGE(&scene, "User-Agent: of HTTP/1.0"), PROBLEM_UNKNOWN_HOST);
 }
-END_TEST
 
 static int judge_origin(struct scene *scene, const char *host, const char *origin)
 {
@@ -164,7 +159,7 @@ static int judge_origin(struct scene *scene, const char *host, const char *origi
     return JUDGE(scene, lines[0], lines[1]);
 }
 
-START_TEST(origins)
+TEST(origins)
 {
     static const char *const foreign[] = {
         "http://evil.example",
@@ -208,9 +203,8 @@ START_TEST(origins)
                      PROBLEM_FOREIGN_ORIGIN);
     ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "https://localhost:7070"), 0);
 }
-END_TEST
 
-START_TEST(sites)
+TEST(sites)
 {
     struct scene scene;
     scene_init(&scene);
@@ -229,9 +223,8 @@ START_TEST(sites)
     ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: cross-site"),
                      PROBLEM_FOREIGN_ORIGIN);
 }
-END_TEST
 
-START_TEST(settings)
+TEST(settings)
 {
     static const struct {
         const char *name, *text, *kept; /* NULL: rejected */
@@ -256,20 +249,4 @@ START_TEST(settings)
             ck_assert_str_eq((const char *)&config + field->offset, cases[i].kept);
         ck_assert(config_field_reloads(field));
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"hosts_of_a_server_without_tokens", hosts_of_a_server_without_tokens},
-        {"names_of_the_local_network", names_of_the_local_network},
-        {"probes_name_an_address", probes_name_an_address},
-        {"any_host_is_accepted", any_host_is_accepted},
-        {"absolute_targets", absolute_targets},
-        {"origins", origins},
-        {"sites", sites},
-        {"settings", settings},
-    };
-    return SUPPORT_RUN("browser", tests);
 }

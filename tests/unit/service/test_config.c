@@ -73,7 +73,7 @@ static void ck_file_refused(struct varve_slice content, const char *word)
     tmpdir_remove(&dir);
 }
 
-START_TEST(defaults)
+TEST(defaults)
 {
     struct service_config config = {0};
     struct varve_options engine;
@@ -102,9 +102,8 @@ START_TEST(defaults)
     /* The library and the service have the same default for each option of the store. */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
-END_TEST
 
-START_TEST(other_values)
+TEST(other_values)
 {
     struct service_config config;
     ck_load(&config,
@@ -148,9 +147,8 @@ START_TEST(other_values)
     snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES, 0);
     ck_refused(ARGS(text), NULL, "longer");
 }
-END_TEST
 
-START_TEST(addresses)
+TEST(addresses)
 {
     static const struct {
         char *text, *host;
@@ -195,9 +193,8 @@ START_TEST(addresses)
     for (size_t i = 0; i < COUNT(bad); i++)
         ck_refused(ARGS("--insecure", "--listen", bad[i]), NULL, "--listen");
 }
-END_TEST
 
-START_TEST(addresses_that_others_reach)
+TEST(addresses_that_others_reach)
 {
     static char *const texts[] = {"0.0.0.0:80", "10.0.0.1:80", "128.0.0.1:80",
                                   "[::]:80",    "[::2]:80",    "[::ffff:10.0.0.1]:80"};
@@ -217,9 +214,8 @@ START_TEST(addresses_that_others_reach)
         ck_assert_str_eq(config.token_file, "t");
     }
 }
-END_TEST
 
-START_TEST(contradicting_settings_are_rejected)
+TEST(contradicting_settings_are_rejected)
 {
     ck_refused(ARGS("--level0-stop=4"), NULL, "level0_stop");
     ck_refused(ARGS("--tls-cert-file=c"), NULL, "tls_key_file");
@@ -229,9 +225,8 @@ START_TEST(contradicting_settings_are_rejected)
     ck_refused(ARGS("--create-if-missing=false", "--error-if-exists"), NULL, "error_if_exists");
     ck_refused(ARGS("--backup-dir=/a", "--data-dir=/a"), NULL, "backup_dir");
 }
-END_TEST
 
-START_TEST(flags)
+TEST(flags)
 {
     struct service_config config;
     ck_load(&config,
@@ -259,9 +254,8 @@ START_TEST(flags)
     ck_refused(ARGS("--log-level-that-is-longer-than-any-name-of-a-setting-can-ever-be-at-all=1"),
                NULL, "--log-level-that");
 }
-END_TEST
 
-START_TEST(actions)
+TEST(actions)
 {
     struct service_config config;
     ck_assert_int_eq(ck_load(&config, ARGS("--print-config"), NULL), CONFIG_PRINT);
@@ -269,9 +263,8 @@ START_TEST(actions)
     ck_assert_int_eq(ck_load(&config, ARGS("--version"), NULL), CONFIG_VERSION);
     ck_assert_int_eq(ck_load(&config, ARGS("--colour", "--help"), ENV("VARVE_X=1")), CONFIG_HELP);
 }
-END_TEST
 
-START_TEST(variables)
+TEST(variables)
 {
     struct service_config config;
     ck_load(&config, NO_ARGS,
@@ -306,9 +299,8 @@ START_TEST(variables)
     ck_refused(NO_ARGS, ENV("VARVE_SERVICE_HOST=10.96.0.17", "VARVE_PORT=7070"), "VARVE_PORT: ");
     ck_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
 }
-END_TEST
 
-START_TEST(precedence)
+TEST(precedence)
 {
     struct tmpdir dir = {0};
     struct service_config config;
@@ -331,9 +323,8 @@ START_TEST(precedence)
     ck_assert_str_eq(config.data_dir, "data");
     tmpdir_remove(&dir);
 }
-END_TEST
 
-START_TEST(files)
+TEST(files)
 {
     struct tmpdir dir = {0};
     struct service_config config;
@@ -353,9 +344,8 @@ START_TEST(files)
     ck_assert(!config.engine.sync_writes);
     tmpdir_remove(&dir);
 }
-END_TEST
 
-START_TEST(invalid_files_are_rejected)
+TEST(invalid_files_are_rejected)
 {
     ck_file_refused(L("log_level = info\ncolour = blue\n"), "line 2: colour: there is no such");
     ck_file_refused(L("\n\nlog_level = loud\n"), "line 3: log_level: \"loud\"");
@@ -387,9 +377,8 @@ START_TEST(invalid_files_are_rejected)
     ck_file_refused(buf_slice(&text), "line 2: log_level: \"loud\"");
     buf_deinit(&text);
 }
-END_TEST
 
-START_TEST(unreadable_files)
+TEST(unreadable_files)
 {
     struct tmpdir dir = {0};
     struct service_config config;
@@ -404,10 +393,9 @@ START_TEST(unreadable_files)
     ck_assert_ptr_nonnull(strstr(error.text, strerror(EISDIR)));
     tmpdir_remove(&dir);
 }
-END_TEST
 
 /* Reads back the printed configuration, with no setting at its default. */
-START_TEST(printed_form)
+TEST(printed_form)
 {
     struct tmpdir dir = {0};
     struct service_config config, back;
@@ -433,7 +421,6 @@ START_TEST(printed_form)
     buf_deinit(&out);
     buf_deinit(&again);
 }
-END_TEST
 
 struct changes {
     unsigned taken, left;
@@ -451,7 +438,7 @@ static void count_change(void *context, const struct config_change *change)
 }
 
 /* A reload applies the settings that can change, keeps the others and reports both. */
-START_TEST(reload_applies_changeable_settings)
+TEST(reload_applies_changeable_settings)
 {
     struct service_config running, fresh;
     struct changes changes = {0};
@@ -479,9 +466,8 @@ START_TEST(reload_applies_changeable_settings)
     config_take_over(&fresh, &same, NULL, NULL);
     ck_assert(memcmp(&fresh, &same, sizeof same) == 0);
 }
-END_TEST
 
-START_TEST(help)
+TEST(help)
 {
     struct buf out = {0};
     ck_ok(config_help(&out));
@@ -499,11 +485,10 @@ START_TEST(help)
         ck_assert_msg(strstr((char *)out.data, words[i]) != NULL, "no %s", words[i]);
     buf_deinit(&out);
 }
-END_TEST
 
 /* The documented file contains each setting exactly once, commented out, with its default, and no
  * others. */
-START_TEST(shipped_file)
+TEST(shipped_file)
 {
     struct service_config config;
     bool seen[CONFIG_FIELD_COUNT] = {0};
@@ -524,28 +509,4 @@ START_TEST(shipped_file)
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++)
         ck_assert_msg(seen[i], "%s is not in the file", config_fields[i].name);
     ck_load(&config, ARGS("--config=" VARVED_CONF), NULL);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"defaults", defaults},
-        {"other_values", other_values},
-        {"addresses", addresses},
-        {"addresses_that_others_reach", addresses_that_others_reach},
-        {"contradicting_settings_are_rejected", contradicting_settings_are_rejected},
-        {"flags", flags},
-        {"actions", actions},
-        {"variables", variables},
-        {"precedence", precedence},
-        {"files", files},
-        {"invalid_files_are_rejected", invalid_files_are_rejected},
-        {"unreadable_files", unreadable_files},
-        {"printed_form", printed_form},
-        {"reload_applies_changeable_settings", reload_applies_changeable_settings},
-        {"help", help},
-        {"shipped_file", shipped_file},
-    };
-    return SUPPORT_RUN("config", tests);
 }

@@ -5,7 +5,7 @@
 #include "support.h"
 
 /* Defaults are written in the form in which values are printed, and they are within the bounds. */
-START_TEST(table)
+TEST(table)
 {
     struct service_config config;
     config_init(&config);
@@ -22,20 +22,18 @@ START_TEST(table)
     ck_assert(!config_setting_at(&config, CONFIG_FIELD_COUNT, &beyond));
     ck_assert_ptr_null(config_field_find("colour"));
 }
-END_TEST
 
-START_TEST(former_names)
+TEST(former_names)
 {
     ck_assert_ptr_nonnull(config_field_find("answer_min_rate"));
     ck_assert_ptr_eq(config_field_find("answer_min_rate"), config_field_find("response_min_rate"));
     ck_assert_ptr_eq(config_field_find("answers_in_flight_bytes"),
                      config_field_find("responses_in_flight_bytes"));
 }
-END_TEST
 
 /* Every number is accepted at its bounds and rejected one beyond them. No option of the store has
  * narrower bounds. */
-START_TEST(number_bounds)
+TEST(number_bounds)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
@@ -81,9 +79,8 @@ START_TEST(number_bounds)
         }
     }
 }
-END_TEST
 
-START_TEST(sizes_and_durations)
+TEST(sizes_and_durations)
 {
     static const struct {
         char *text;
@@ -135,16 +132,4 @@ START_TEST(sizes_and_durations)
     for (size_t i = 0; i < COUNT(bad_durations); i++)
         ck_assert_msg(!config_field_set(duration, &config, bad_durations[i], reason), "%s",
                       bad_durations[i]);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"table", table},
-        {"former_names", former_names},
-        {"number_bounds", number_bounds},
-        {"sizes_and_durations", sizes_and_durations},
-    };
-    return SUPPORT_RUN("config field", tests);
 }

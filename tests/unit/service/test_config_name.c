@@ -5,7 +5,7 @@
 
 #define ENV(...) ((char *const[]){__VA_ARGS__, NULL})
 
-START_TEST(suggestions_for_typos)
+TEST(suggestions_for_typos)
 {
     static const struct {
         const char *name, *meant;
@@ -30,10 +30,9 @@ START_TEST(suggestions_for_typos)
             ck_assert_str_eq(near, cases[i].meant);
     }
 }
-END_TEST
 
 /* All variables that Kubernetes sets for Services with several names, ports and families. */
-START_TEST(service_links)
+TEST(service_links)
 {
     char *const environment[] = {
         "VARVE_SERVICE_HOST=10.96.0.17",
@@ -61,10 +60,9 @@ START_TEST(service_links)
         ck_assert_msg(config_name_is_service_link(environment[i], environment), "%s",
                       environment[i]);
 }
-END_TEST
 
 /* Variables that a user may have set by mistake. */
-START_TEST(no_service_links)
+TEST(no_service_links)
 {
     char *const environment[] = {
         "VARVE_PORT=7070",
@@ -90,15 +88,4 @@ START_TEST(no_service_links)
     for (size_t i = 0; environment[i] != NULL; i++)
         ck_assert_msg(!config_name_is_service_link(environment[i], environment), "%s",
                       environment[i]);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"suggestions_for_typos", suggestions_for_typos},
-        {"service_links", service_links},
-        {"no_service_links", no_service_links},
-    };
-    return SUPPORT_RUN("config name", tests);
 }

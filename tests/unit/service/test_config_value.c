@@ -24,7 +24,7 @@ static void ck_read(const char *text, enum config_source source, const char *wan
     ck_assert_str_eq(back, value);
 }
 
-START_TEST(everywhere)
+TEST(everywhere)
 {
     static const struct {
         const char *text, *value; /* NULL: rejected */
@@ -83,9 +83,8 @@ START_TEST(everywhere)
         for (enum config_source source = CONFIG_FROM_FILE; source <= CONFIG_FROM_FLAG; source++)
             ck_read(cases[i].text, source, cases[i].value);
 }
-END_TEST
 
-START_TEST(comments)
+TEST(comments)
 {
     static const struct {
         const char *text, *in_file, *in_flag;
@@ -111,9 +110,8 @@ START_TEST(comments)
     }
     ck_read("\"data #2\"", CONFIG_FROM_ENVIRONMENT, "data #2");
 }
-END_TEST
 
-START_TEST(lengths)
+TEST(lengths)
 {
     char text[CONFIG_TEXT_BYTES + 3];
     memset(text, 'x', sizeof text);
@@ -129,15 +127,4 @@ START_TEST(lengths)
     text[CONFIG_TEXT_BYTES + 2] = '\0';
     ck_read(text, CONFIG_FROM_FILE, NULL);
     ck_read(text + 1, CONFIG_FROM_FILE, NULL);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"everywhere", everywhere},
-        {"comments", comments},
-        {"lengths", lengths},
-    };
-    return SUPPORT_RUN("config value", tests);
 }

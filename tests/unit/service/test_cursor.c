@@ -26,7 +26,7 @@ static void ck_round_trip(const struct cursor *cursor)
     buf_deinit(&storage);
 }
 
-START_TEST(round_trip)
+TEST(round_trip)
 {
     for (int reverse = 0; reverse < 2; reverse++) {
         struct cursor cursor = {.reverse = reverse, .last_key = L("a")};
@@ -42,9 +42,8 @@ START_TEST(round_trip)
     }
     ck_assert_uint_ne(cursor_bound_hash(L("")), cursor_bound_hash(L("\0")));
 }
-END_TEST
 
-START_TEST(longest_keys)
+TEST(longest_keys)
 {
     uint8_t key[VARVE_KEY_BYTES_MAX + 1];
     memset(key, 0xff, sizeof key);
@@ -71,11 +70,10 @@ START_TEST(longest_keys)
     buf_deinit(&text);
     buf_deinit(&storage);
 }
-END_TEST
 
 /* Replaces every character by every other byte, with keys of several lengths, for all forms of
  * base64 endings. */
-START_TEST(altered_characters)
+TEST(altered_characters)
 {
     struct cursor back = {0};
     struct buf text = {0}, storage = {0};
@@ -100,9 +98,8 @@ START_TEST(altered_characters)
     buf_deinit(&text);
     buf_deinit(&storage);
 }
-END_TEST
 
-START_TEST(truncated_or_extended)
+TEST(truncated_or_extended)
 {
     struct buf text = {0}, storage = {0};
     struct cursor back = {0};
@@ -127,16 +124,4 @@ START_TEST(truncated_or_extended)
     ck_status(cursor_decode(L("AAAAAA"), &storage, &back), VARVE_INVALID);
     buf_deinit(&text);
     buf_deinit(&storage);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"round_trip", round_trip},
-        {"longest_keys", longest_keys},
-        {"altered_characters", altered_characters},
-        {"truncated_or_extended", truncated_or_extended},
-    };
-    return SUPPORT_RUN("cursor", tests);
 }

@@ -3,7 +3,7 @@
 
 #include "service/entity_tag.h"
 
-START_TEST(test_format)
+TEST(test_format)
 {
     char text[ENTITY_TAG_BYTES];
     entity_tag_format(42, ENTITY_RAW, text);
@@ -13,9 +13,8 @@ START_TEST(test_format)
     entity_tag_format(UINT64_MAX, ENTITY_UTF8, text);
     ck_assert_str_eq(text, "\"18446744073709551615-utf8\"");
 }
-END_TEST
 
-START_TEST(test_listed)
+TEST(test_listed)
 {
     static const struct {
         const char *list;
@@ -34,9 +33,8 @@ START_TEST(test_listed)
         ck_assert_msg(listed == cases[i].listed, "%s", cases[i].list);
     }
 }
-END_TEST
 
-START_TEST(test_malformed)
+TEST(test_malformed)
 {
     static const char *const lists[] = {
         "",         " ",         ",",         "42",       "\"42",    "42\"",    "w/\"42\"",
@@ -54,7 +52,6 @@ START_TEST(test_malformed)
         free(bytes);
     }
 }
-END_TEST
 
 static void ck_tags(const char *list, bool any, size_t count, const uint64_t *revisions)
 {
@@ -67,7 +64,7 @@ static void ck_tags(const char *list, bool any, size_t count, const uint64_t *re
     entity_tags_deinit(&tags);
 }
 
-START_TEST(test_revisions)
+TEST(test_revisions)
 {
     static const uint64_t revisions[] = {42, 7, UINT64_MAX};
     static const char *const none[] = {
@@ -86,9 +83,8 @@ START_TEST(test_revisions)
     for (size_t i = 0; i < COUNT(none); i++)
         ck_tags(none[i], false, 0, NULL);
 }
-END_TEST
 
-START_TEST(test_weak_tags)
+TEST(test_weak_tags)
 {
     struct entity_tags tags = {0};
     ck_ok(entity_tags_add(&tags, varve_slice_str("W/\"42-json\", \"7\""), true));
@@ -102,9 +98,8 @@ START_TEST(test_weak_tags)
     ck_assert(entity_tags_have(&tags, 42));
     entity_tags_deinit(&tags);
 }
-END_TEST
 
-START_TEST(test_several_lists)
+TEST(test_several_lists)
 {
     static const struct {
         const char *first, *second;
@@ -120,15 +115,4 @@ START_TEST(test_several_lists)
         ck_status(status, cases[i].fits ? VARVE_OK : VARVE_INVALID);
         entity_tags_deinit(&tags);
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"format", test_format},       {"listed", test_listed},
-        {"malformed", test_malformed}, {"revisions", test_revisions},
-        {"weak_tags", test_weak_tags}, {"several_lists", test_several_lists},
-    };
-    return SUPPORT_RUN("entity_tag", tests);
 }

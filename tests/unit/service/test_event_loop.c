@@ -203,21 +203,19 @@ static void serve(bool lingers)
     stop();
 }
 
-START_TEST(test_suspended_request_continues)
+TEST(test_suspended_request_continues)
 {
     serve(false);
 }
-END_TEST
 
-START_TEST(test_delayed_request_continues)
+TEST(test_delayed_request_continues)
 {
     serve(true);
 }
-END_TEST
 
 /* After a response the loop sleeps in the daemon. A request may rarely arrive just after the loop
  * has woken up for another reason, so not all of them have to see the change. */
-START_TEST(test_request_sees_settings_changed_during_sleep)
+TEST(test_request_sees_settings_changed_during_sleep)
 {
     int seen = 0;
     request_lingers = true;
@@ -236,10 +234,9 @@ START_TEST(test_request_sees_settings_changed_during_sleep)
     stop();
     ck_assert_int_gt(seen, REQUESTS / 2);
 }
-END_TEST
 
 /* The loop waits for a write that still uses the request's memory, even after the drain timeout. */
-START_TEST(test_end_waits_for_delivery)
+TEST(test_end_waits_for_delivery)
 {
     request_lingers = false;
     start();
@@ -250,17 +247,4 @@ START_TEST(test_end_waits_for_delivery)
     deliver();
     stop();
     ck_assert(!atomic_load(&ended_early));
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"suspended_request_continues", test_suspended_request_continues},
-        {"delayed_request_continues", test_delayed_request_continues},
-        {"request_sees_settings_changed_during_sleep",
-         test_request_sees_settings_changed_during_sleep},
-        {"end_waits_for_delivery", test_end_waits_for_delivery},
-    };
-    return SUPPORT_RUN("event_loop", tests);
 }

@@ -15,7 +15,7 @@ static struct fields read_fields(const struct header *headers, size_t count)
     return fields;
 }
 
-START_TEST(each_field_is_found)
+TEST(each_field_is_found)
 {
     static const char *const names[] = {
 #define NAME(name, text, once) text,
@@ -35,9 +35,8 @@ START_TEST(each_field_is_found)
         ck_assert(!field_set_has(read_fields(&header, 1).set, (enum field)i));
     }
 }
-END_TEST
 
-START_TEST(repeated_fields)
+TEST(repeated_fields)
 {
     static const struct {
         const char *name;
@@ -59,9 +58,8 @@ START_TEST(repeated_fields)
             ck_problem(&problem, PROBLEM_BAD_FRAMING, cases[i].name);
     }
 }
-END_TEST
 
-START_TEST(decisions)
+TEST(decisions)
 {
     static const struct {
         const char *name, *value;
@@ -106,10 +104,9 @@ START_TEST(decisions)
         }
     }
 }
-END_TEST
 
 /* Repeated fields are all checked, not only the first one. */
-START_TEST(every_field_of_a_name_counts)
+TEST(every_field_of_a_name_counts)
 {
     const struct header headers[] = {{L("Content-Encoding"), L("identity")},
                                      {L("content-encoding"), L("gzip")}};
@@ -122,16 +119,4 @@ START_TEST(every_field_of_a_name_counts)
     ck_assert_ptr_null(fields_find(&fields, FIELD_HOST));
     ck_status(fields_check(&fields, FIELD_USE_PUT, "PUT", &problem), VARVE_INVALID);
     ck_problem(&problem, PROBLEM_UNSUPPORTED_ENCODING, NULL);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"each_field_is_found", each_field_is_found},
-        {"repeated_fields", repeated_fields},
-        {"decisions", decisions},
-        {"every_field_of_a_name_counts", every_field_of_a_name_counts},
-    };
-    return SUPPORT_RUN("fields", tests);
 }

@@ -5,25 +5,23 @@
 
 #define LOOPS 2u
 
-START_TEST(test_enough_for_all)
+TEST(test_enough_for_all)
 {
     struct file_shares shares = file_shares_divide(1 << 20, LOOPS, 4096, 4000);
     ck_assert_uint_eq(shares.tables, 4000);
     ck_assert_uint_eq(file_shares_served(shares.connections, 4096), 4096);
     ck_assert_uint_eq(file_shares_served(0, 4096), 4096);
 }
-END_TEST
 
-START_TEST(test_few_connections_leave_more_to_tables)
+TEST(test_few_connections_leave_more_to_tables)
 {
     struct file_shares shares = file_shares_divide(1024, LOOPS, 8, 4000);
     ck_assert_uint_eq(shares.tables, 1024 - 256 - 8 - FILE_SHARES_REFUSED);
     ck_assert_uint_eq(file_shares_served(shares.connections, 8), 8);
 }
-END_TEST
 
 /* With any limit both sides get some descriptors, and together no more than the limit. */
-START_TEST(test_any_limit)
+TEST(test_any_limit)
 {
     static const size_t asked[] = {1, 16, 100, 4096, 1000000};
     for (size_t files = 96; files < 6000; files += 7) {
@@ -39,15 +37,4 @@ START_TEST(test_any_limit)
             }
         }
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"enough_for_all", test_enough_for_all},
-        {"few_connections_leave_more_to_tables", test_few_connections_leave_more_to_tables},
-        {"any_limit", test_any_limit},
-    };
-    return SUPPORT_RUN("file_shares", tests);
 }

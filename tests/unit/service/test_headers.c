@@ -65,7 +65,7 @@ static void ck_framing_refused(const char *const *lines, enum problem_code code)
 
 #define LINES(...) ((const char *const[]){__VA_ARGS__, NULL})
 
-START_TEST(good_framing)
+TEST(good_framing)
 {
     ck_framing(LINES("Host: a"), false, false, 0);
     ck_framing(LINES("Host: a", "Content-Length: 0"), false, true, 0);
@@ -76,9 +76,8 @@ START_TEST(good_framing)
     ck_framing(LINES("transfer-encoding:  CHUNKED"), true, false, 0);
     ck_framing(LINES("Accept: a", "Accept: b", "X-A!#$%&'*+-.^_`|~9z: 1"), false, false, 0);
 }
-END_TEST
 
-START_TEST(bad_framing)
+TEST(bad_framing)
 {
     const char *const *const cases[] = {
         LINES("Transfer-Encoding: chunked", "Content-Length: 4"),
@@ -113,9 +112,8 @@ START_TEST(bad_framing)
     for (size_t i = 0; i < COUNT(cases); i++)
         ck_framing_refused(cases[i], PROBLEM_BAD_FRAMING);
 }
-END_TEST
 
-START_TEST(names_are_tokens)
+TEST(names_are_tokens)
 {
     static const char marks[] = "!#$%&'*+-.^_`|~";
     for (int c = 0; c < 256; c++) {
@@ -131,9 +129,8 @@ START_TEST(names_are_tokens)
     ck_framing_refused(LINES(": 1"), PROBLEM_BAD_FRAMING);
     ck_framing_refused(LINES("Content-Length : 4"), PROBLEM_BAD_FRAMING);
 }
-END_TEST
 
-START_TEST(lengths_beyond_64_bits)
+TEST(lengths_beyond_64_bits)
 {
     static const char *const lengths[] = {
         "Content-Length: 18446744073709551615",
@@ -143,7 +140,6 @@ START_TEST(lengths_beyond_64_bits)
     for (size_t i = 0; i < COUNT(lengths); i++)
         ck_framing(LINES(lengths[i]), false, true, UINT64_MAX);
 }
-END_TEST
 
 /* Returns the chosen representation, or -1. */
 static int choose(const char *const *lines)
@@ -168,7 +164,7 @@ static void ck_accept(const char *value, int expected)
     ck_assert_msg(choice == expected, "%s gives %d", line, choice);
 }
 
-START_TEST(accept_json)
+TEST(accept_json)
 {
     static const char *const values[] = {
         "",
@@ -197,9 +193,8 @@ START_TEST(accept_json)
         ck_accept(values[i], REPRESENTATION_JSON);
     ck_assert_int_eq(choose(LINES("Host: a")), REPRESENTATION_JSON);
 }
-END_TEST
 
-START_TEST(accept_raw)
+TEST(accept_raw)
 {
     static const char *const values[] = {
         "application/octet-stream",
@@ -218,9 +213,8 @@ START_TEST(accept_raw)
     ck_assert_int_eq(choose(LINES("Accept: text/plain", "accept: application/octet-stream")),
                      REPRESENTATION_RAW);
 }
-END_TEST
 
-START_TEST(accept_none)
+TEST(accept_none)
 {
     static const char *const values[] = {
         "text/plain",
@@ -249,7 +243,6 @@ START_TEST(accept_none)
     for (size_t i = 0; i < COUNT(values); i++)
         ck_accept(values[i], -1);
 }
-END_TEST
 
 static void ck_type(const char *value, bool takes_raw, int expected)
 {
@@ -271,7 +264,7 @@ static void ck_type(const char *value, bool takes_raw, int expected)
     }
 }
 
-START_TEST(content_types)
+TEST(content_types)
 {
     static const char *const json[] = {
         "",
@@ -323,9 +316,8 @@ START_TEST(content_types)
     ck_ok(content_type_choose(&none, REPRESENTATION_RAW, &representation, &problem));
     ck_assert_int_eq(representation, REPRESENTATION_JSON);
 }
-END_TEST
 
-START_TEST(request_ids_of_clients)
+TEST(request_ids_of_clients)
 {
     char longest[LIMIT_REQUEST_ID_BYTES + 1];
     memset(longest, '~', LIMIT_REQUEST_ID_BYTES);
@@ -340,9 +332,8 @@ START_TEST(request_ids_of_clients)
         ck_assert_uint_eq(id.size, strlen(values[i]));
     }
 }
-END_TEST
 
-START_TEST(generated_request_ids)
+TEST(generated_request_ids)
 {
     char too_long[LIMIT_REQUEST_ID_BYTES + 2];
     memset(too_long, 'x', sizeof too_long - 1);
@@ -361,22 +352,4 @@ START_TEST(generated_request_ids)
     request_id_choose(&first, &none, 1, 1);
     request_id_choose(&second, &none, 1, 2);
     ck_assert_str_ne(first.text, second.text);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"good_framing", good_framing},
-        {"bad_framing", bad_framing},
-        {"names_are_tokens", names_are_tokens},
-        {"lengths_beyond_64_bits", lengths_beyond_64_bits},
-        {"accept_json", accept_json},
-        {"accept_raw", accept_raw},
-        {"accept_none", accept_none},
-        {"content_types", content_types},
-        {"request_ids_of_clients", request_ids_of_clients},
-        {"generated_request_ids", generated_request_ids},
-    };
-    return SUPPORT_RUN("headers", tests);
 }

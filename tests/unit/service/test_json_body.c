@@ -46,7 +46,7 @@ static void ck_put_refused(struct varve_slice body, enum problem_code code, cons
     buf_deinit(&out);
 }
 
-START_TEST(put_bodies)
+TEST(put_bodies)
 {
     ck_put(L("{\"value\":\"aGk=\"}"), L("hi"));
     ck_put(L("{\"value\":\"\"}"), L(""));
@@ -59,9 +59,8 @@ START_TEST(put_bodies)
     ck_put(L("{\"\\u0076alue\":\"aGk=\"}"), L("hi"));
     ck_put(L("{\"value\":\"[[[{{{,,,\",\"encoding\":\"utf8\"}"), L("[[[{{{,,,"));
 }
-END_TEST
 
-START_TEST(time_to_live)
+TEST(time_to_live)
 {
     ck_put(L("{\"value\":\"\",\"ttl\":1}"), L(""));
     ck_assert_uint_eq(ttl_s, 1);
@@ -70,9 +69,8 @@ START_TEST(time_to_live)
     ck_put(L("{\"value\":\"\"}"), L(""));
     ck_assert_uint_eq(ttl_s, 0);
 }
-END_TEST
 
-START_TEST(put_bodies_with_malformed_json)
+TEST(put_bodies_with_malformed_json)
 {
     static const struct varve_slice bodies[] = {
 #define B(literal) {(const uint8_t *)(literal), sizeof(literal) - 1}
@@ -120,9 +118,8 @@ START_TEST(put_bodies_with_malformed_json)
     for (size_t i = 0; i < COUNT(bodies); i++)
         ck_put_refused(bodies[i], PROBLEM_INVALID_JSON, NULL);
 }
-END_TEST
 
-START_TEST(invalid_put_bodies_are_rejected)
+TEST(invalid_put_bodies_are_rejected)
 {
     static const struct {
         const char *body, *pointer;
@@ -162,9 +159,8 @@ START_TEST(invalid_put_bodies_are_rejected)
     for (size_t i = 0; i < COUNT(cases); i++)
         ck_put_refused(varve_slice_str(cases[i].body), PROBLEM_INVALID_BODY, cases[i].pointer);
 }
-END_TEST
 
-START_TEST(unknown_member_is_named)
+TEST(unknown_member_is_named)
 {
     struct problem problem = {0};
     struct buf out = {0};
@@ -184,9 +180,8 @@ START_TEST(unknown_member_is_named)
     ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
     buf_deinit(&body);
 }
-END_TEST
 
-START_TEST(value_limit)
+TEST(value_limit)
 {
     for (size_t size = VALUE_MAX - 1; size <= VALUE_MAX + 2; size++) {
         struct problem problem = {0};
@@ -208,7 +203,6 @@ START_TEST(value_limit)
         buf_deinit(&out);
     }
 }
-END_TEST
 
 /* Appends the text `count` times. Checks the status only once, because assertions are slow. */
 static void repeat(struct buf *out, const char *text, size_t count)
@@ -220,7 +214,7 @@ static void repeat(struct buf *out, const char *text, size_t count)
 }
 
 /* The nesting limit. The object itself is one level. */
-START_TEST(depth)
+TEST(depth)
 {
     struct problem problem = {0};
     struct buf body = {0}, out = {0};
@@ -263,9 +257,8 @@ START_TEST(depth)
     ck_put_refused(buf_slice(&body), PROBLEM_INVALID_BODY, "/value");
     buf_deinit(&body);
 }
-END_TEST
 
-START_TEST(number_of_values)
+TEST(number_of_values)
 {
     struct problem problem = {0};
     struct buf body = {0}, out = {0};
@@ -279,20 +272,9 @@ START_TEST(number_of_values)
     ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON values");
     buf_deinit(&body);
 }
-END_TEST
 
 int main(void)
 {
     json_body_setup();
-    const struct test_entry tests[] = {
-        {"put_bodies", put_bodies},
-        {"time_to_live", time_to_live},
-        {"put_bodies_with_malformed_json", put_bodies_with_malformed_json},
-        {"invalid_put_bodies_are_rejected", invalid_put_bodies_are_rejected},
-        {"unknown_member_is_named", unknown_member_is_named},
-        {"value_limit", value_limit},
-        {"depth", depth},
-        {"number_of_values", number_of_values},
-    };
-    return SUPPORT_RUN("json_body", tests);
+    return suite_run(NULL, NULL);
 }

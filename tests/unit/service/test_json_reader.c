@@ -17,7 +17,7 @@ static enum varve_status read_text(struct varve_slice text, bool is_operation,
     return status;
 }
 
-START_TEST(common_forms)
+TEST(common_forms)
 {
     static const char put[] = " {\"op\" : \"put\",\t\"key\":\"a/b\",\r\n\"value\":\"aGk=\","
                               "\"encoding\":\"base64\",\"ttl\":315360000} \n";
@@ -38,16 +38,14 @@ START_TEST(common_forms)
     ck_assert(json_member_is(&members.op, "check"));
     ck_assert(!json_member_is_given(&members.value));
 }
-END_TEST
 
-START_TEST(put_body_rejects_members_of_operations)
+TEST(put_body_rejects_members_of_operations)
 {
     struct json_members members;
     ck_ok(read_text(L("{\"value\":\"\",\"ttl\":0}"), false, &members));
     ck_status(read_text(L("{\"value\":\"\",\"op\":\"put\"}"), false, &members), VARVE_INVALID);
     ck_status(read_text(L("{\"value\":\"\",\"revision\":1}"), false, &members), VARVE_INVALID);
 }
-END_TEST
 
 static void ck_member(const struct json_member *member, const json_t *value)
 {
@@ -93,7 +91,7 @@ static bool agrees(struct varve_slice text)
     return status == VARVE_OK;
 }
 
-START_TEST(forms_of_values)
+TEST(forms_of_values)
 {
     static const struct varve_slice texts[] = {
 #define T(literal) {(const uint8_t *)(literal), sizeof(literal) - 1}
@@ -142,10 +140,9 @@ START_TEST(forms_of_values)
     for (size_t i = 0; i < COUNT(texts); i++)
         (void)agrees(texts[i]);
 }
-END_TEST
 
 /* Replaces every position of an operation by every byte, and deletes it. */
-START_TEST(agrees_with_jansson)
+TEST(agrees_with_jansson)
 {
     static const char good[] = "{\"op\":\"put\",\"key\":\"k~\x7f\",\"value\":\"aGk=\", \"ttl\":10}";
     size_t taken = 0;
@@ -161,16 +158,4 @@ START_TEST(agrees_with_jansson)
         taken += agrees(varve_slice_of(text, sizeof good - 2));
     }
     ck_assert_uint_gt(taken, sizeof good);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"common_forms", common_forms},
-        {"put_body_rejects_members_of_operations", put_body_rejects_members_of_operations},
-        {"forms_of_values", forms_of_values},
-        {"agrees_with_jansson", agrees_with_jansson},
-    };
-    return SUPPORT_RUN("json_reader", tests);
 }

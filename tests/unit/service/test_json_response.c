@@ -8,7 +8,7 @@
 
 #define AT(number) ((struct json_stamp){.revision = (number)})
 
-START_TEST(items)
+TEST(items)
 {
     static const struct {
         struct varve_slice key, value;
@@ -47,10 +47,9 @@ START_TEST(items)
         buf_deinit(&out);
     }
 }
-END_TEST
 
 /* Each byte as a key: only ASCII characters other than NUL are encoded as text. */
-START_TEST(every_byte_as_key)
+TEST(every_byte_as_key)
 {
     for (int c = 0; c < 256; c++) {
         uint8_t key[1] = {(uint8_t)c};
@@ -71,9 +70,8 @@ START_TEST(every_byte_as_key)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(pages)
+TEST(pages)
 {
     struct buf out = {0};
     struct json_page page;
@@ -91,9 +89,8 @@ START_TEST(pages)
             "\"next_cursor\":\"CURSOR\",\"revision\":9}");
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(page_ends_at_its_bytes)
+TEST(page_ends_at_its_bytes)
 {
     struct buf out = {0}, big = {0};
     struct json_page page;
@@ -123,9 +120,8 @@ START_TEST(page_ends_at_its_bytes)
     buf_deinit(&out);
     buf_deinit(&big);
 }
-END_TEST
 
-START_TEST(batch_results)
+TEST(batch_results)
 {
     struct json_results results = {0};
     struct buf out = {0};
@@ -149,9 +145,8 @@ START_TEST(batch_results)
     json_results_deinit(&results);
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(expiring_values)
+TEST(expiring_values)
 {
     const struct json_stamp stamp = {.revision = 3, .expires_at = 1900000000};
     struct json_results results = {0};
@@ -184,9 +179,8 @@ START_TEST(expiring_values)
     json_results_deinit(&results);
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(batch_response_has_a_limit)
+TEST(batch_response_has_a_limit)
 {
     struct json_results results = {0};
     struct buf value = {0}, out = {0};
@@ -208,19 +202,4 @@ START_TEST(batch_response_has_a_limit)
     json_results_deinit(&results);
     buf_deinit(&value);
     buf_deinit(&out);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"items", items},
-        {"every_byte_as_key", every_byte_as_key},
-        {"pages", pages},
-        {"page_ends_at_its_bytes", page_ends_at_its_bytes},
-        {"batch_results", batch_results},
-        {"expiring_values", expiring_values},
-        {"batch_answer_has_a_limit", batch_response_has_a_limit},
-    };
-    return SUPPORT_RUN("json_response", tests);
 }

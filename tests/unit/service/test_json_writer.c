@@ -17,7 +17,7 @@ static void ck_as_jansson(const struct buf *out, json_t *value)
     json_decref(value);
 }
 
-START_TEST(every_byte_of_ascii)
+TEST(every_byte_of_ascii)
 {
     for (int c = 0; c < 128; c++) {
         char text[] = {'a', (char)c, 'z'};
@@ -30,9 +30,8 @@ START_TEST(every_byte_of_ascii)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(texts)
+TEST(texts)
 {
     static const char *const values[] = {
         "",
@@ -59,9 +58,8 @@ START_TEST(texts)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(numbers)
+TEST(numbers)
 {
     static const uint64_t values[] = {0, 1, 9, 10, 99, 100, 4294967296, INT64_MAX};
     for (size_t i = 0; i < COUNT(values); i++) {
@@ -74,9 +72,8 @@ START_TEST(numbers)
         buf_deinit(&out);
     }
 }
-END_TEST
 
-START_TEST(values_beyond_jansson)
+TEST(values_beyond_jansson)
 {
     struct buf out = {0};
     struct json_writer w;
@@ -93,9 +90,8 @@ START_TEST(values_beyond_jansson)
     ck_text(buf_slice(&out), "[18446744073709551615,0.1,-2.5e+300,null,null,3]");
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(nested)
+TEST(nested)
 {
     struct buf out = {0};
     struct json_writer w;
@@ -127,9 +123,8 @@ START_TEST(nested)
                                   1, 2, "end", "last"));
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(base64_values)
+TEST(base64_values)
 {
     struct buf out = {0};
     struct json_writer w;
@@ -143,9 +138,8 @@ START_TEST(base64_values)
     ck_text(buf_slice(&out), "[\"+/+//g==\",\"\",\"-_-__g\"]");
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(lossy_bytes)
+TEST(lossy_bytes)
 {
     struct buf out = {0};
     struct json_writer w;
@@ -156,9 +150,8 @@ START_TEST(lossy_bytes)
                              "\\u009b\\u202e\"");
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(resumes)
+TEST(resumes)
 {
     struct buf out = {0};
     struct json_writer w;
@@ -169,20 +162,4 @@ START_TEST(resumes)
     ck_ok(json_writer_status(&w));
     ck_text(buf_slice(&out), "[1,2]");
     buf_deinit(&out);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"every_byte_of_ascii", every_byte_of_ascii},
-        {"texts", texts},
-        {"numbers", numbers},
-        {"values_beyond_jansson", values_beyond_jansson},
-        {"nested", nested},
-        {"base64_values", base64_values},
-        {"lossy_bytes", lossy_bytes},
-        {"resumes", resumes},
-    };
-    return SUPPORT_RUN("json_writer", tests);
 }

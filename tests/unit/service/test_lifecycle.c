@@ -126,18 +126,11 @@ static void try_all(const struct run *run, unsigned depth)
     }
 }
 
-START_TEST(test_all_orders)
+TEST(test_all_orders)
 {
     struct run run = {0};
     lifecycle_begin(&run.life);
     runs_ended = 0;
     try_all(&run, DEPTH);
     ck_assert_uint_gt(runs_ended, 1000);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {{"all_orders", test_all_orders}};
-    return SUPPORT_RUN("lifecycle", tests);
 }

@@ -80,7 +80,7 @@ static unsigned read_lines(struct scene *scene, unsigned count)
     return lines;
 }
 
-START_TEST(test_stalled_reader)
+TEST(test_stalled_reader)
 {
     struct scene scene;
     scene_init(&scene);
@@ -95,9 +95,8 @@ START_TEST(test_stalled_reader)
     ck_assert_uint_eq(read_lines(&scene, 1), 1);
     scene_deinit(&scene);
 }
-END_TEST
 
-START_TEST(test_space_for_important_lines)
+TEST(test_space_for_important_lines)
 {
     struct scene scene;
     scene_init(&scene);
@@ -107,9 +106,8 @@ START_TEST(test_space_for_important_lines)
     ck_assert_uint_eq(read_lines(&scene, count - 10 + 1), count - 10 + 1);
     scene_deinit(&scene);
 }
-END_TEST
 
-START_TEST(test_end_without_a_reader)
+TEST(test_end_without_a_reader)
 {
     struct scene scene;
     scene_init(&scene);
@@ -118,7 +116,6 @@ START_TEST(test_end_without_a_reader)
     close(scene.read_fd);
     close(scene.write_fd);
 }
-END_TEST
 
 static void *read_all(void *context)
 {
@@ -127,7 +124,7 @@ static void *read_all(void *context)
     return NULL;
 }
 
-START_TEST(test_end_waits_for_a_reader)
+TEST(test_end_waits_for_a_reader)
 {
     struct scene scene;
     pthread_t reader;
@@ -141,10 +138,9 @@ START_TEST(test_end_waits_for_a_reader)
     ck_assert_int_eq(pthread_join(reader, NULL), 0);
     close(scene.read_fd);
 }
-END_TEST
 
 /* The reader is gone: all lines are dropped, and nothing waits. */
-START_TEST(test_closed_reader)
+TEST(test_closed_reader)
 {
     struct scene scene;
     scene_init(&scene);
@@ -156,10 +152,9 @@ START_TEST(test_closed_reader)
     ck_assert_uint_eq(log_writer_dropped(scene.writer), 100);
     scene_deinit(&scene);
 }
-END_TEST
 
 /* The descriptor is non-blocking, as a parent process may leave it: writes fail with EAGAIN. */
-START_TEST(test_non_blocking_descriptor)
+TEST(test_non_blocking_descriptor)
 {
     struct scene scene;
     scene_init(&scene);
@@ -170,9 +165,8 @@ START_TEST(test_non_blocking_descriptor)
     ck_assert_uint_eq(log_writer_dropped(scene.writer), 0);
     scene_deinit(&scene);
 }
-END_TEST
 
-START_TEST(test_limit)
+TEST(test_limit)
 {
     struct log_limit limit = {0};
     const uint64_t begin = 5, over = begin + LOG_LIMIT_WINDOW_MS;
@@ -185,19 +179,9 @@ START_TEST(test_limit)
     ck_assert_uint_eq(log_limit_take_left_out(&limit, over), 0);
     ck_assert(log_limit_passes(&limit, over));
 }
-END_TEST
 
 int main(void)
 {
-    const struct test_entry tests[] = {
-        {"stalled_reader", test_stalled_reader},
-        {"space_for_important_lines", test_space_for_important_lines},
-        {"end_without_a_reader", test_end_without_a_reader},
-        {"end_waits_for_a_reader", test_end_waits_for_a_reader},
-        {"closed_reader", test_closed_reader},
-        {"non_blocking_descriptor", test_non_blocking_descriptor},
-        {"limit", test_limit},
-    };
     signal(SIGPIPE, SIG_IGN);
-    return SUPPORT_RUN("log_writer", tests);
+    return suite_run(NULL, NULL);
 }

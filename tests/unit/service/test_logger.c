@@ -32,7 +32,7 @@ static const char *scene_end(struct scene *scene)
     return scene->text;
 }
 
-START_TEST(test_text_line)
+TEST(test_text_line)
 {
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_TEXT);
@@ -44,9 +44,8 @@ START_TEST(test_text_line)
                                        "\\xc2\\x9b\\xe2\\x80\\xae\n"));
     ck_assert_ptr_eq(strchr(text, '\n'), text + strlen(text) - 1);
 }
-END_TEST
 
-START_TEST(test_json_line)
+TEST(test_json_line)
 {
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_JSON);
@@ -57,9 +56,8 @@ START_TEST(test_json_line)
     ck_assert_str_eq(json_string_value(json_object_get(line, "message")), "a\n\"b\" \\ \x01");
     json_decref(line);
 }
-END_TEST
 
-START_TEST(test_level)
+TEST(test_level)
 {
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_TEXT);
@@ -72,9 +70,8 @@ START_TEST(test_level)
     ck_assert_ptr_null(strstr(text, "left"));
     ck_assert_ptr_nonnull(strstr(text, "warning number 7\n"));
 }
-END_TEST
 
-START_TEST(test_long_line_is_cut)
+TEST(test_long_line_is_cut)
 {
     char message[3 * LOGGER_LINE_BYTES];
     memset(message, '\x01', sizeof message - 1);
@@ -88,9 +85,8 @@ START_TEST(test_long_line_is_cut)
     ck_assert_ptr_nonnull(line);
     json_decref(line);
 }
-END_TEST
 
-START_TEST(test_request_line)
+TEST(test_request_line)
 {
     char target[1000];
     memset(target, '\n', sizeof target);
@@ -113,7 +109,6 @@ START_TEST(test_request_line)
     ck_assert_int_eq(json_string_value(json_object_get(line, "target"))[0], '\n');
     json_decref(line);
 }
-END_TEST
 
 static const struct logger_audit refused_audit = {
     .id = {(const uint8_t *)"id \"1\"", 6},
@@ -126,7 +121,7 @@ static const struct logger_audit refused_audit = {
     .is_refusal = true,
 };
 
-START_TEST(test_audit_line)
+TEST(test_audit_line)
 {
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_TEXT);
@@ -139,9 +134,8 @@ START_TEST(test_audit_line)
                                  "peer=[::1]:99 outcome=insufficient_scope status=403 "
                                  "request_id=id\\x20\"1\"\\x20status=200\n"));
 }
-END_TEST
 
-START_TEST(test_json_audit_line)
+TEST(test_json_audit_line)
 {
     struct scene scene;
     static char long_method[4096];
@@ -156,19 +150,4 @@ START_TEST(test_json_audit_line)
     ck_assert_str_eq(json_string_value(json_object_get(line, "request_id")), "id \"1\"");
     ck_assert_int_eq(json_integer_value(json_object_get(line, "status")), 403);
     json_decref(line);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"text_line", test_text_line},
-        {"json_line", test_json_line},
-        {"level", test_level},
-        {"long_line_is_cut", test_long_line_is_cut},
-        {"request_line", test_request_line},
-        {"audit_line", test_audit_line},
-        {"json_audit_line", test_json_audit_line},
-    };
-    return SUPPORT_RUN("logger", tests);
 }

@@ -27,7 +27,7 @@ static uint64_t limit_with(const char *list)
     return memory_limit_read(path, dir.path);
 }
 
-START_TEST(test_limits_of_groups)
+TEST(test_limits_of_groups)
 {
     tmpdir_make(&dir);
     ck_assert(memory_limit_read("/nonexistent", dir.path) == UINT64_MAX);
@@ -52,9 +52,8 @@ START_TEST(test_limits_of_groups)
     ck_assert(limit_with("5:cpu,cpuacct:/x\n") == UINT64_MAX);
     tmpdir_remove(&dir);
 }
-END_TEST
 
-START_TEST(test_defaults_shrink)
+TEST(test_defaults_shrink)
 {
     for (uint64_t limit = MIB(1); limit < MIB(4096); limit += MIB(7)) {
         struct varve_options options;
@@ -67,9 +66,8 @@ START_TEST(test_defaults_shrink)
         ck_assert(shrunk || options.block_cache_bytes == before.block_cache_bytes);
     }
 }
-END_TEST
 
-START_TEST(test_explicit_sizes_are_kept)
+TEST(test_explicit_sizes_are_kept)
 {
     struct varve_options options;
     varve_options_init(&options);
@@ -80,24 +78,11 @@ START_TEST(test_explicit_sizes_are_kept)
     ck_assert(!memory_shares_fit(MIB(600), &options));
     ck_assert_uint_eq(options.block_cache_bytes, MIB(256));
 }
-END_TEST
 
-START_TEST(test_requests_in_flight)
+TEST(test_requests_in_flight)
 {
     ck_assert_uint_eq(memory_shares_in_flight(UINT64_MAX, MIB(256), MIB(32)), MIB(256));
     ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(256), MIB(32)), MIB(100));
     ck_assert_uint_eq(memory_shares_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
     ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"limits_of_groups", test_limits_of_groups},
-        {"defaults_shrink", test_defaults_shrink},
-        {"explicit_sizes_are_kept", test_explicit_sizes_are_kept},
-        {"requests_in_flight", test_requests_in_flight},
-    };
-    return SUPPORT_RUN("memory_shares", tests);
 }

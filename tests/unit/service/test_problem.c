@@ -26,7 +26,7 @@ static const char *text_of(const json_t *root, const char *name)
     return text;
 }
 
-START_TEST(body)
+TEST(body)
 {
     struct problem problem = {0};
     struct buf out = {0};
@@ -40,9 +40,8 @@ START_TEST(body)
     problem_deinit(&problem);
     buf_deinit(&out);
 }
-END_TEST
 
-START_TEST(every_code)
+TEST(every_code)
 {
     for (enum problem_code code = 0; code < PROBLEM_COUNT; code++) {
         struct problem problem = {0};
@@ -68,9 +67,8 @@ START_TEST(every_code)
         problem_deinit(&problem);
     }
 }
-END_TEST
 
-START_TEST(connections_and_retries)
+TEST(connections_and_retries)
 {
     for (enum problem_code code = 0; code < PROBLEM_COUNT; code++) {
         struct problem problem = {0};
@@ -86,10 +84,9 @@ START_TEST(connections_and_retries)
         problem_deinit(&problem);
     }
 }
-END_TEST
 
 /* Each status of the store has the HTTP status that the public header documents. */
-START_TEST(statuses_of_the_store)
+TEST(statuses_of_the_store)
 {
     static const enum varve_status statuses[] = {
 #define STATUS_VALUE(name, number, text, http) VARVE_##name,
@@ -107,9 +104,8 @@ START_TEST(statuses_of_the_store)
         problem_deinit(&problem);
     }
 }
-END_TEST
 
-START_TEST(errors)
+TEST(errors)
 {
     struct problem problem = {0};
     (void)problem_set(&problem, PROBLEM_INVALID_BODY, "x");
@@ -130,9 +126,8 @@ START_TEST(errors)
     json_decref(root);
     problem_deinit(&problem);
 }
-END_TEST
 
-START_TEST(hostile_texts)
+TEST(hostile_texts)
 {
     struct problem problem = {0};
     (void)problem_set(&problem, PROBLEM_INVALID_PARAMETER, "\"%s\"", "\xff\x01\n\\ \xc3\xa9 \xe2");
@@ -143,9 +138,8 @@ START_TEST(hostile_texts)
     json_decref(root);
     problem_deinit(&problem);
 }
-END_TEST
 
-START_TEST(long_texts_are_cut)
+TEST(long_texts_are_cut)
 {
     struct problem problem = {0};
     char text[2000];
@@ -159,9 +153,8 @@ START_TEST(long_texts_are_cut)
     json_decref(root);
     problem_deinit(&problem);
 }
-END_TEST
 
-START_TEST(allow)
+TEST(allow)
 {
     struct problem problem = {0};
     (void)problem_set(&problem, PROBLEM_METHOD_NOT_ALLOWED, "x");
@@ -171,9 +164,8 @@ START_TEST(allow)
     json_decref(root);
     problem_deinit(&problem);
 }
-END_TEST
 
-START_TEST(conditions)
+TEST(conditions)
 {
     struct problem problem = {0};
     (void)problem_set(&problem, PROBLEM_PRECONDITION_FAILED, "x");
@@ -198,21 +190,4 @@ START_TEST(conditions)
                      2 * (LIMIT_BATCH_OPS - 1));
     json_decref(root);
     problem_deinit(&problem);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"body", body},
-        {"every_code", every_code},
-        {"connections_and_retries", connections_and_retries},
-        {"statuses_of_the_store", statuses_of_the_store},
-        {"errors", errors},
-        {"hostile_texts", hostile_texts},
-        {"long_texts_are_cut", long_texts_are_cut},
-        {"allow", allow},
-        {"conditions", conditions},
-    };
-    return SUPPORT_RUN("problem", tests);
 }

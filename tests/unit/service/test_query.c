@@ -16,7 +16,7 @@ static void ck_decodes(struct varve_slice raw, bool form, struct varve_slice exp
     buf_deinit(&decoded);
 }
 
-START_TEST(escapes_with_upper_and_lower_case_digits)
+TEST(escapes_with_upper_and_lower_case_digits)
 {
     for (int c = 0; c < 256; c++) {
         char upper[8], lower[8];
@@ -27,9 +27,8 @@ START_TEST(escapes_with_upper_and_lower_case_digits)
         ck_decodes(varve_slice_str(lower), true, varve_slice_of(&byte, 1));
     }
 }
-END_TEST
 
-START_TEST(decoded_once)
+TEST(decoded_once)
 {
     ck_decodes(L("%2541"), false, L("%41"));
     ck_decodes(L("%25%34%31"), false, L("%41"));
@@ -39,9 +38,8 @@ START_TEST(decoded_once)
     ck_decodes(L(""), true, L(""));
     ck_decodes(L("%00%2F%ff/../.%2e"), false, L("\0/\xff/../.."));
 }
-END_TEST
 
-START_TEST(unescaped_bytes_are_kept)
+TEST(unescaped_bytes_are_kept)
 {
     uint8_t raw[255];
     size_t size = 0;
@@ -56,9 +54,8 @@ START_TEST(unescaped_bytes_are_kept)
     ck_assert_ptr_eq(result.data, raw); /* borrowed, not copied */
     ck_assert_uint_eq(decoded.capacity, 0);
 }
-END_TEST
 
-START_TEST(bad_escapes)
+TEST(bad_escapes)
 {
     static const char *const texts[] = {"%",    "%4",   "a%",    "a%4",  "%4G",
                                         "%G4",  "%%41", "%4%31", "% 1",  "%+1",
@@ -76,9 +73,8 @@ START_TEST(bad_escapes)
         }
     }
 }
-END_TEST
 
-START_TEST(parameters)
+TEST(parameters)
 {
     struct query query = {0};
     struct problem problem = {0};
@@ -98,7 +94,6 @@ START_TEST(parameters)
     query_deinit(&query);
     query_deinit(&query);
 }
-END_TEST
 
 static void ck_query_refused(struct varve_slice raw, const char *word)
 {
@@ -109,7 +104,7 @@ static void ck_query_refused(struct varve_slice raw, const char *word)
     query_deinit(&query);
 }
 
-START_TEST(invalid_queries_are_rejected)
+TEST(invalid_queries_are_rejected)
 {
     ck_query_refused(L("a=1&a=1"), "\"a\" occurs twice");
     ck_query_refused(L("abc&b&%61bc=2"), "\"abc\" occurs twice");
@@ -118,9 +113,8 @@ START_TEST(invalid_queries_are_rejected)
     ck_query_refused(L("=1&=2"), "twice");
     ck_query_refused(L("a&b&c&d&e&f&g&h&i&j&k&l&m&n&o&p&q"), "too many");
 }
-END_TEST
 
-START_TEST(unknown_parameters_are_named)
+TEST(unknown_parameters_are_named)
 {
     static const char *const known[] = {"limit", "sync", NULL};
     struct query query = {0};
@@ -144,9 +138,8 @@ START_TEST(unknown_parameters_are_named)
         query_deinit(&query);
     }
 }
-END_TEST
 
-START_TEST(bools)
+TEST(bools)
 {
     struct query query = {0};
     struct problem problem = {0};
@@ -166,7 +159,6 @@ START_TEST(bools)
     }
     query_deinit(&query);
 }
-END_TEST
 
 static enum varve_status get_uint(const char *text, uint64_t min, uint64_t max, uint64_t *ret)
 {
@@ -180,7 +172,7 @@ static enum varve_status get_uint(const char *text, uint64_t min, uint64_t max, 
     return status;
 }
 
-START_TEST(numbers)
+TEST(numbers)
 {
     uint64_t value = 77;
     ck_ok(get_uint("m=1", 1, 1000, &value));
@@ -206,9 +198,8 @@ START_TEST(numbers)
         ck_assert_msg(get_uint(bad[i], 1, 1000, &value) == VARVE_INVALID, "%s", bad[i]);
     ck_assert_uint_eq(value, 77);
 }
-END_TEST
 
-START_TEST(flags_and_encodings)
+TEST(flags_and_encodings)
 {
     struct query query = {0};
     struct problem problem = {0};
@@ -234,10 +225,9 @@ START_TEST(flags_and_encodings)
     ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "\"h\"");
     query_deinit(&query);
 }
-END_TEST
 
 /* The maximum number of base64 parameters, each read twice: all slices stay valid. */
-START_TEST(bytes)
+TEST(bytes)
 {
     struct query query = {0};
     struct problem problem = {0};
@@ -274,9 +264,8 @@ START_TEST(bytes)
     ck_assert(!given);
     query_deinit(&query);
 }
-END_TEST
 
-START_TEST(invalid_bytes_are_rejected)
+TEST(invalid_bytes_are_rejected)
 {
     static const struct {
         const char *query, *word;
@@ -298,24 +287,4 @@ START_TEST(invalid_bytes_are_rejected)
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, cases[i].word);
         query_deinit(&query);
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"escapes_with_upper_and_lower_case_digits", escapes_with_upper_and_lower_case_digits},
-        {"decoded_once", decoded_once},
-        {"unescaped_bytes_are_kept", unescaped_bytes_are_kept},
-        {"bad_escapes", bad_escapes},
-        {"parameters", parameters},
-        {"invalid_queries_are_rejected", invalid_queries_are_rejected},
-        {"unknown_parameters_are_named", unknown_parameters_are_named},
-        {"bools", bools},
-        {"numbers", numbers},
-        {"flags_and_encodings", flags_and_encodings},
-        {"bytes", bytes},
-        {"invalid_bytes_are_rejected", invalid_bytes_are_rejected},
-    };
-    return SUPPORT_RUN("query", tests);
 }

@@ -54,7 +54,7 @@ static void ck_refused(const char *text, enum problem_code code, const char *wor
     asked_deinit(&asked);
 }
 
-START_TEST(bounds)
+TEST(bounds)
 {
     ck_range("", L(""), L(""), false);
     ck_range("start=a", L("a"), L(""), false);
@@ -69,9 +69,8 @@ START_TEST(bounds)
     ck_range("start=a&end=a", L("a"), L("a"), true);
     ck_range("start=a&end=a%00", L("a"), L("a\0"), false);
 }
-END_TEST
 
-START_TEST(prefixes)
+TEST(prefixes)
 {
     ck_range("prefix=", L(""), L(""), false);
     ck_range("prefix64=", L(""), L(""), false);
@@ -82,9 +81,8 @@ START_TEST(prefixes)
     ck_range("prefix=%ff", L("\xff"), L(""), false);
     ck_range("prefix64=____", L("\xff\xff\xff"), L(""), false);
 }
-END_TEST
 
-START_TEST(invalid_bounds_are_rejected)
+TEST(invalid_bounds_are_rejected)
 {
     static const struct {
         const char *text, *word;
@@ -116,9 +114,8 @@ START_TEST(invalid_bounds_are_rejected)
     for (size_t i = 0; i < COUNT(cases); i++)
         ck_refused(cases[i].text, PROBLEM_INVALID_PARAMETER, cases[i].word);
 }
-END_TEST
 
-START_TEST(count)
+TEST(count)
 {
     struct asked asked;
     ck_ok(ask_as(&asked, L("count_only=true&prefix=a&reverse=true"), RANGE_COUNT));
@@ -133,9 +130,8 @@ START_TEST(count)
         asked_deinit(&asked);
     }
 }
-END_TEST
 
-START_TEST(stream)
+TEST(stream)
 {
     struct asked asked;
     ck_ok(ask_as(&asked, L("reverse=true"), RANGE_STREAM));
@@ -148,9 +144,8 @@ START_TEST(stream)
     ck_problem(&asked.problem, PROBLEM_INVALID_PARAMETER, "\"limit\"");
     asked_deinit(&asked);
 }
-END_TEST
 
-START_TEST(bound_lengths)
+TEST(bound_lengths)
 {
     static const char *const names[] = {"start", "end", "prefix"};
     char text[VARVE_KEY_BYTES_MAX + 64];
@@ -163,9 +158,8 @@ START_TEST(bound_lengths)
         ck_refused(text, PROBLEM_INVALID_PARAMETER, names[i]);
     }
 }
-END_TEST
 
-START_TEST(page)
+TEST(page)
 {
     struct asked asked;
     ck_ok(ask(&asked, L("")));
@@ -184,7 +178,6 @@ START_TEST(page)
     asked_deinit(&asked);
     asked_deinit(&asked);
 }
-END_TEST
 
 /* Requests a first page with `first`, then the page after `last_key` with its cursor and `more`. */
 static enum varve_status resume(struct asked *asked, const char *first, struct varve_slice last_key,
@@ -216,7 +209,7 @@ static void ck_resumes(const char *first, struct varve_slice last_key, const cha
     asked_deinit(&asked);
 }
 
-START_TEST(cursors)
+TEST(cursors)
 {
     ck_resumes("", L("k"), "", L("k\0"), L(""));
     ck_resumes("start=a&end=z", L("k"), "", L("k\0"), L("z"));
@@ -233,9 +226,8 @@ START_TEST(cursors)
     ck_resumes("", L("k"), "start=&end=", L("k\0"), L(""));
     ck_resumes("", L("k"), "limit=5&keys_only=true&encoding=utf8", L("k\0"), L(""));
 }
-END_TEST
 
-START_TEST(cursors_of_another_query)
+TEST(cursors_of_another_query)
 {
     static const struct {
         const char *first, *more;
@@ -264,19 +256,17 @@ START_TEST(cursors_of_another_query)
         asked_deinit(&asked);
     }
 }
-END_TEST
 
-START_TEST(invalid_cursors)
+TEST(invalid_cursors)
 {
     static const char *const texts[] = {"cursor=",       "cursor",      "cursor=x",  "cursor=AAAA",
                                         "cursor=%00%00", "cursor=null", "cursor=%20"};
     for (size_t i = 0; i < COUNT(texts); i++)
         ck_refused(texts[i], PROBLEM_INVALID_CURSOR, NULL);
 }
-END_TEST
 
 /* The cursor of the second page still belongs to the first page's query. */
-START_TEST(cursor_of_a_second_page)
+TEST(cursor_of_a_second_page)
 {
     struct asked asked;
     struct buf text = {0};
@@ -290,9 +280,8 @@ START_TEST(cursor_of_a_second_page)
     asked_deinit(&asked);
     buf_deinit(&text);
 }
-END_TEST
 
-START_TEST(cursor_after_the_longest_key)
+TEST(cursor_after_the_longest_key)
 {
     uint8_t key[VARVE_KEY_BYTES_MAX];
     struct asked asked;
@@ -322,24 +311,4 @@ START_TEST(cursor_after_the_longest_key)
     ck_ok(resume(&asked, "start=a&end=b&reverse=true", L("a"), ""));
     ck_assert(asked.range.none);
     asked_deinit(&asked);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"bounds", bounds},
-        {"prefixes", prefixes},
-        {"invalid_bounds_are_rejected", invalid_bounds_are_rejected},
-        {"count", count},
-        {"stream", stream},
-        {"bound_lengths", bound_lengths},
-        {"page", page},
-        {"cursors", cursors},
-        {"cursors_of_another_query", cursors_of_another_query},
-        {"invalid_cursors", invalid_cursors},
-        {"cursor_of_a_second_page", cursor_of_a_second_page},
-        {"cursor_after_the_longest_key", cursor_after_the_longest_key},
-    };
-    return SUPPORT_RUN("range_query", tests);
 }

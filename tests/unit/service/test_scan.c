@@ -73,7 +73,7 @@ static uint64_t count_all(struct fixture *f, const char *query, size_t *ret_step
     return f->scan->count;
 }
 
-START_TEST(counts)
+TEST(counts)
 {
     struct fixture f;
     size_t steps = 0;
@@ -93,9 +93,8 @@ START_TEST(counts)
     ck_assert_uint_eq(f.scan->revision, 2);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(scan_sees_one_snapshot)
+TEST(scan_sees_one_snapshot)
 {
     struct fixture f;
     fixture_init(&f);
@@ -108,9 +107,8 @@ START_TEST(scan_sees_one_snapshot)
     ck_assert_uint_eq(f.scan->revision, 1);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(cut)
+TEST(cut)
 {
     struct fixture f;
     fixture_init(&f);
@@ -125,7 +123,6 @@ START_TEST(cut)
     ck_assert_uint_lt(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 2);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* Returns all chunks concatenated and checks their size. The caller frees the result with
  * buf_deinit. */
@@ -203,7 +200,7 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
     buf_deinit(&expected);
 }
 
-START_TEST(items_of_all_sizes)
+TEST(items_of_all_sizes)
 {
     struct fixture f;
     fixture_init(&f);
@@ -219,9 +216,8 @@ START_TEST(items_of_all_sizes)
     check_items(&f, "encoding=utf8&reverse=true", VALUE_UTF8, true);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(keys_of_a_stream)
+TEST(keys_of_a_stream)
 {
     struct fixture f;
     size_t chunks = 0;
@@ -238,9 +234,8 @@ START_TEST(keys_of_a_stream)
     buf_deinit(&expected);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(empty_stream)
+TEST(empty_stream)
 {
     struct fixture f;
     size_t chunks = 0;
@@ -254,9 +249,8 @@ START_TEST(empty_stream)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(limited_stream)
+TEST(limited_stream)
 {
     struct fixture f;
     size_t chunks = 0;
@@ -282,9 +276,8 @@ START_TEST(limited_stream)
     buf_deinit(&found);
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(cancelled_stream)
+TEST(cancelled_stream)
 {
     struct fixture f;
     struct buf chunk = {0};
@@ -304,7 +297,6 @@ START_TEST(cancelled_stream)
     buf_deinit(&chunk);
     fixture_deinit(&f);
 }
-END_TEST
 
 #define HIDDEN_STEPS 3u
 #define HIDDEN (HIDDEN_STEPS * LIMIT_SCAN_STEP_HIDDEN)
@@ -349,7 +341,7 @@ static void check_page(struct fixture *f, const char *query, size_t expected_ste
     buf_deinit(&page);
 }
 
-START_TEST(pages_over_deleted_keys)
+TEST(pages_over_deleted_keys)
 {
     static const char *const truncated[] = {"keys_only=true&limit=1",
                                             "keys_only=true&limit=1&reverse=true"};
@@ -375,9 +367,8 @@ START_TEST(pages_over_deleted_keys)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
-START_TEST(counts_over_deleted_keys)
+TEST(counts_over_deleted_keys)
 {
     struct fixture f;
     size_t steps = 0;
@@ -389,10 +380,9 @@ START_TEST(counts_over_deleted_keys)
     ck_assert_uint_eq(steps, HIDDEN_STEPS + 1);
     fixture_deinit(&f);
 }
-END_TEST
 
 /* One chunk that takes many steps to fill. */
-START_TEST(streams_over_deleted_keys)
+TEST(streams_over_deleted_keys)
 {
     static const struct {
         const char *query, *end;
@@ -420,10 +410,9 @@ START_TEST(streams_over_deleted_keys)
     }
     fixture_deinit(&f);
 }
-END_TEST
 
 /* A scan that is cancelled among deleted keys returns no entries. */
-START_TEST(cancelled_among_deleted_keys)
+TEST(cancelled_among_deleted_keys)
 {
     struct fixture f;
     struct buf page = {0};
@@ -443,12 +432,11 @@ START_TEST(cancelled_among_deleted_keys)
     buf_deinit(&page);
     fixture_deinit(&f);
 }
-END_TEST
 
 #define LARGE_BYTES (LIMIT_SCAN_STEP_BYTES / 2)
 
 /* The values are not returned but must be skipped, two per step. */
-START_TEST(keys_of_large_values)
+TEST(keys_of_large_values)
 {
     struct fixture f;
     struct buf out = {0};
@@ -478,25 +466,4 @@ START_TEST(keys_of_large_values)
     buf_deinit(&out);
     free(value);
     fixture_deinit(&f);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"counts", counts},
-        {"scan_sees_one_snapshot", scan_sees_one_snapshot},
-        {"cut", cut},
-        {"items_of_all_sizes", items_of_all_sizes},
-        {"keys_of_a_stream", keys_of_a_stream},
-        {"empty_stream", empty_stream},
-        {"limited_stream", limited_stream},
-        {"cancelled_stream", cancelled_stream},
-        {"pages_over_deleted_keys", pages_over_deleted_keys},
-        {"counts_over_deleted_keys", counts_over_deleted_keys},
-        {"streams_over_deleted_keys", streams_over_deleted_keys},
-        {"cancelled_among_deleted_keys", cancelled_among_deleted_keys},
-        {"keys_of_large_values", keys_of_large_values},
-    };
-    return SUPPORT_RUN("scan", tests);
 }

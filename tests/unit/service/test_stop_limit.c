@@ -34,27 +34,16 @@ static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
     return WEXITSTATUS(status);
 }
 
-START_TEST(test_hanging_process_exits)
+TEST(test_hanging_process_exits)
 {
     char text[1024];
     ck_assert_int_eq(child_run(20, true, text), LATE_CODE);
     ck_assert_ptr_nonnull(strstr(text, "the store has not closed"));
 }
-END_TEST
 
-START_TEST(test_finished_process_exits_normally)
+TEST(test_finished_process_exits_normally)
 {
     char text[1024];
     ck_assert_int_eq(child_run(3600000, false, text), 0);
     ck_assert_str_eq(text, "");
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"hanging_process_exits", test_hanging_process_exits},
-        {"finished_process_exits_normally", test_finished_process_exits_normally},
-    };
-    return SUPPORT_RUN("stop_limit", tests);
 }

@@ -43,7 +43,7 @@ static void ck_refused(enum request_method method, struct varve_slice raw, enum 
     target_deinit(&target);
 }
 
-START_TEST(keys_are_bytes)
+TEST(keys_are_bytes)
 {
     static const struct {
         const char *raw, *key;
@@ -83,9 +83,8 @@ START_TEST(keys_are_bytes)
     ck_key(METHOD_DELETE, L("/kv/a%00b"), L("a\0b"));
     ck_key(METHOD_GET, L("/kv/range%00"), L("range\0"));
 }
-END_TEST
 
-START_TEST(every_byte_in_every_form)
+TEST(every_byte_in_every_form)
 {
     static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     for (int c = 0; c < 256; c++) {
@@ -105,9 +104,8 @@ START_TEST(every_byte_in_every_form)
         }
     }
 }
-END_TEST
 
-START_TEST(keys_in_the_query)
+TEST(keys_in_the_query)
 {
     ck_key(METHOD_GET, L("/kv?key=range"), L("range"));
     ck_key(METHOD_GET, L("/kv?key=batch&raw"), L("batch"));
@@ -116,9 +114,8 @@ START_TEST(keys_in_the_query)
     ck_key(METHOD_PUT, L("/kv?key64=AP8="), L("\0\xff"));
     ck_key(METHOD_HEAD, L("/kv?%6bey=a"), L("a"));
 }
-END_TEST
 
-START_TEST(reserved_names)
+TEST(reserved_names)
 {
     static const char *const ranges[] = {"/kv/range", "/kv/%72ange", "/kv/%72%61%6E%67%65",
                                          "/kv/range?limit=1", "http://h/kv/range"};
@@ -136,9 +133,8 @@ START_TEST(reserved_names)
     ck_key(METHOD_PUT, L("/kv/%62atch"), L("batch"));
     ck_key(METHOD_DELETE, L("/kv/batch"), L("batch"));
 }
-END_TEST
 
-START_TEST(other_paths)
+TEST(other_paths)
 {
     static const char *const paths[] = {
         "/", "/health", "/kvx", "/KV/a",   "/kv.", "//kv/a",      "*",
@@ -157,9 +153,8 @@ START_TEST(other_paths)
     target_deinit(&target);
     target_deinit(&target);
 }
-END_TEST
 
-START_TEST(invalid_targets_are_rejected)
+TEST(invalid_targets_are_rejected)
 {
     static const enum request_method methods[] = {METHOD_GET, METHOD_PUT, METHOD_DELETE};
     static const char *const keys[] = {"/kv/",      "/kv/?raw",    "/kv",        "/kv?",
@@ -176,9 +171,8 @@ START_TEST(invalid_targets_are_rejected)
             ck_refused(methods[m], varve_slice_str(parameters[i]), PROBLEM_INVALID_PARAMETER, NULL);
     }
 }
-END_TEST
 
-START_TEST(methods)
+TEST(methods)
 {
     static const struct {
         const char *raw, *allow;
@@ -208,9 +202,8 @@ START_TEST(methods)
     for (size_t i = 0; i < COUNT(others); i++)
         ck_assert_int_eq(request_method_parse(others[i]), METHOD_OTHER);
 }
-END_TEST
 
-START_TEST(lengths)
+TEST(lengths)
 {
     struct buf raw = {0};
     uint8_t key[VARVE_KEY_BYTES_MAX];
@@ -229,9 +222,8 @@ START_TEST(lengths)
     ck_refused(METHOD_GET, buf_slice(&raw), PROBLEM_TARGET_TOO_LONG, NULL);
     buf_deinit(&raw);
 }
-END_TEST
 
-START_TEST(known_parameters)
+TEST(known_parameters)
 {
     static const char *const names[] = {"raw", "encoding", NULL};
     static const struct {
@@ -255,21 +247,4 @@ START_TEST(known_parameters)
         problem_deinit(&problem);
         target_deinit(&target);
     }
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"keys_are_bytes", keys_are_bytes},
-        {"every_byte_in_every_form", every_byte_in_every_form},
-        {"keys_in_the_query", keys_in_the_query},
-        {"reserved_names", reserved_names},
-        {"other_paths", other_paths},
-        {"invalid_targets_are_rejected", invalid_targets_are_rejected},
-        {"methods", methods},
-        {"lengths", lengths},
-        {"known_parameters", known_parameters},
-    };
-    return SUPPORT_RUN("target", tests);
 }

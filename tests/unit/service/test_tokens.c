@@ -41,7 +41,7 @@ static void ck_refused(struct varve_slice text, const char *word)
     free(copy);
 }
 
-START_TEST(tokens_are_found_by_their_text)
+TEST(tokens_are_found_by_their_text)
 {
     struct token_list *list = ck_parse(L("\xef\xbb\xbf# a comment, " ONE
                                          "\n\n \t \n  a-1._Z \t read,write   " ONE " \r\n\t# more\n"
@@ -68,9 +68,8 @@ START_TEST(tokens_are_found_by_their_text)
         ck_assert_ptr_null(token_list_find(list, unknown[i]));
     token_list_free(list);
 }
-END_TEST
 
-START_TEST(upper_case_digests_are_accepted)
+TEST(upper_case_digests_are_accepted)
 {
     char line[] = "a read " ONE;
     for (char *at = line + strlen("a read sha256:"); *at != '\0'; at++)
@@ -79,9 +78,8 @@ START_TEST(upper_case_digests_are_accepted)
     ck_assert_ptr_nonnull(token_list_find(list, L("one")));
     token_list_free(list);
 }
-END_TEST
 
-START_TEST(bad_lines_are_named)
+TEST(bad_lines_are_named)
 {
     static const struct {
         const char *text, *word;
@@ -124,9 +122,8 @@ START_TEST(bad_lines_are_named)
     ck_refused(L("a\0 read " ONE), "a name must");
     ck_refused(L("a re\0ad " ONE), "scopes");
 }
-END_TEST
 
-START_TEST(limits)
+TEST(limits)
 {
     static char text[LIMIT_TOKENS * 100 + 200];
     char name[TOKEN_NAME_BYTES + 8];
@@ -145,10 +142,9 @@ START_TEST(limits)
     snprintf(text + size, sizeof text - size, "more read " ONE);
     ck_refused(varve_slice_str(text), "too many");
 }
-END_TEST
 
 /* Replacing any byte by any other one never crashes and never creates a valid token. */
-START_TEST(altered_files)
+TEST(altered_files)
 {
     static const char good[] = "a read,write " ONE "\nb admin " TWO "\n";
     for (size_t at = 0; at < sizeof good - 1; at++) {
@@ -177,7 +173,6 @@ START_TEST(altered_files)
         token_list_free(list);
     }
 }
-END_TEST
 
 static enum varve_status load(const char *path, struct varve_error *ret_error)
 {
@@ -196,7 +191,7 @@ static void write_file(const char *path, struct varve_slice content)
     ck_assert_int_eq(fclose(file), 0);
 }
 
-START_TEST(files)
+TEST(files)
 {
     const bool of_root = geteuid() == 0; /* the permissions with which Kubernetes mounts secrets */
     const struct {
@@ -234,10 +229,9 @@ START_TEST(files)
     ck_assert_ptr_nonnull(strstr(error.text, "larger"));
     tmpdir_remove(&dir);
 }
-END_TEST
 
 /* Only root can change the owner of a file. */
-START_TEST(file_of_somebody_else)
+TEST(file_of_somebody_else)
 {
     struct tmpdir dir = {0};
     struct varve_error error = {0};
@@ -252,7 +246,6 @@ START_TEST(file_of_somebody_else)
     ck_assert_ptr_nonnull(strstr(error.text, "belongs to user 1"));
     tmpdir_remove(&dir);
 }
-END_TEST
 
 static enum varve_status identify(const struct token_list *tokens, const char *authorization,
                                   struct access *ret_access, struct problem *ret_problem)
@@ -266,7 +259,7 @@ static enum varve_status identify(const struct token_list *tokens, const char *a
     return access_identify(tokens, &fields, ret_access, ret_problem);
 }
 
-START_TEST(authorization)
+TEST(authorization)
 {
     struct token_list *list = ck_parse(L("a read " ONE "\nb write,admin " TWO));
     static const char *const good[] = {"Bearer one", "bearer one", "BEARER   one"};
@@ -298,9 +291,8 @@ START_TEST(authorization)
     }
     token_list_free(list);
 }
-END_TEST
 
-START_TEST(scopes)
+TEST(scopes)
 {
     struct problem problem = {0};
     struct access all = {0};
@@ -324,21 +316,4 @@ START_TEST(scopes)
     ck_problem(&problem, PROBLEM_INSUFFICIENT_SCOPE, "admin");
     ck_status(access_require(&none, TOKEN_READ | TOKEN_WRITE, &problem), VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INSUFFICIENT_SCOPE, "read or write");
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"tokens_are_found_by_their_text", tokens_are_found_by_their_text},
-        {"upper_case_digests_are_accepted", upper_case_digests_are_accepted},
-        {"bad_lines_are_named", bad_lines_are_named},
-        {"limits", limits},
-        {"altered_files", altered_files},
-        {"files", files},
-        {"file_of_somebody_else", file_of_somebody_else},
-        {"authorization", authorization},
-        {"scopes", scopes},
-    };
-    return SUPPORT_RUN("tokens", tests);
 }

@@ -19,7 +19,7 @@ static size_t shortest(uint32_t point)
     return point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4;
 }
 
-START_TEST(every_code_point_in_every_length)
+TEST(every_code_point_in_every_length)
 {
     for (uint32_t point = 0; point < 0x200000; point++) {
         for (size_t size = 1; size <= 4; size++) {
@@ -38,9 +38,8 @@ START_TEST(every_code_point_in_every_length)
         }
     }
 }
-END_TEST
 
-START_TEST(truncated_and_stray_bytes)
+TEST(truncated_and_stray_bytes)
 {
     static const uint8_t bad[][4] = {{0x80}, {0xbf}, {0xc0}, {0xc1}, {0xf5}, {0xff}};
     for (size_t i = 0; i < COUNT(bad); i++)
@@ -59,11 +58,10 @@ START_TEST(truncated_and_stray_bytes)
     ck_assert(utf8_is_valid(L("")));
     ck_assert_uint_eq(utf8_char_size(L("")), 0);
 }
-END_TEST
 
 /* An invalid byte at every position of a text whose ASCII parts are skipped eight bytes at a
  * time. */
-START_TEST(invalid_byte_at_every_position)
+TEST(invalid_byte_at_every_position)
 {
     for (size_t at = 0; at < 40; at++) {
         uint8_t text[40];
@@ -76,25 +74,12 @@ START_TEST(invalid_byte_at_every_position)
         ck_assert(!utf8_is_text(varve_slice_of(text, sizeof text)));
     }
 }
-END_TEST
 
-START_TEST(text)
+TEST(text)
 {
     ck_assert(utf8_is_text(L("")));
     ck_assert(utf8_is_text(L("a\x01\x7f\xc3\xa9")));
     ck_assert(!utf8_is_text(L("\0")));
     ck_assert(!utf8_is_text(L("a\0b")));
     ck_assert(!utf8_is_text(L("a\xff")));
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"every_code_point_in_every_length", every_code_point_in_every_length},
-        {"truncated_and_stray_bytes", truncated_and_stray_bytes},
-        {"invalid_byte_at_every_position", invalid_byte_at_every_position},
-        {"text", text},
-    };
-    return SUPPORT_RUN("utf8", tests);
 }

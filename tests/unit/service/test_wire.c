@@ -70,7 +70,7 @@ static void ck_gap_refused(struct parsed *parsed)
 
 static const char good[] = "GET /kv/a?b HTTP/1.1\r\nHost: a\r\nX-Empty:\r\nX-Far:    b c \r\n\r\n";
 
-START_TEST(test_well_formed)
+TEST(test_well_formed)
 {
     static const char *const texts[] = {good, "PUT / HTTP/1.1\r\nhost:x\r\n\r\n",
                                         "GET / HTTP/1.0\r\n\r\n",
@@ -83,9 +83,8 @@ START_TEST(test_well_formed)
         ck_ok(wire_check(&parsed.wire, &problem));
     }
 }
-END_TEST
 
-START_TEST(test_invalid_method)
+TEST(test_invalid_method)
 {
     static const char *const texts[] = {"G@T / HTTP/1.1\r\nHost: a\r\n\r\n",
                                         "G\x01T / HTTP/1.1\r\nHost: a\r\n\r\n",
@@ -96,26 +95,23 @@ START_TEST(test_invalid_method)
         ck_refused(&parsed);
     }
 }
-END_TEST
 
-START_TEST(test_missing_host)
+TEST(test_missing_host)
 {
     struct parsed parsed;
     parse(&parsed, "GET / HTTP/1.1\r\nHots: a\r\n\r\n");
     ck_refused(&parsed);
 }
-END_TEST
 
-START_TEST(test_space_in_target)
+TEST(test_space_in_target)
 {
     struct parsed parsed;
     parse(&parsed, good);
     parsed.wire.target = L("/kv/a b");
     ck_refused(&parsed);
 }
-END_TEST
 
-START_TEST(test_nul_in_target)
+TEST(test_nul_in_target)
 {
     struct parsed parsed;
     parse(&parsed, good);
@@ -123,18 +119,16 @@ START_TEST(test_nul_in_target)
     parsed.wire.target = varve_slice_str(parsed.wire.target_at);
     ck_gap_refused(&parsed);
 }
-END_TEST
 
-START_TEST(test_nul_in_value)
+TEST(test_nul_in_value)
 {
     struct parsed parsed;
     parse(&parsed, good);
     parsed.headers[2].value.size--;
     ck_gap_refused(&parsed);
 }
-END_TEST
 
-START_TEST(test_dropped_or_folded_line)
+TEST(test_dropped_or_folded_line)
 {
     for (size_t dropped = 1; dropped < 3; dropped++) {
         struct parsed parsed;
@@ -145,38 +139,19 @@ START_TEST(test_dropped_or_folded_line)
         ck_gap_refused(&parsed);
     }
 }
-END_TEST
 
-START_TEST(test_bare_line_feed)
+TEST(test_bare_line_feed)
 {
     struct parsed parsed;
     parse(&parsed, good);
     parsed.headers[0].value.size++;
     ck_gap_refused(&parsed);
 }
-END_TEST
 
-START_TEST(test_header_that_ends_early)
+TEST(test_header_that_ends_early)
 {
     struct parsed parsed;
     parse(&parsed, good);
     parsed.wire.size += 3; /* ": 1" and its line end, mistaken for the end of the headers */
     ck_gap_refused(&parsed);
-}
-END_TEST
-
-int main(void)
-{
-    const struct test_entry tests[] = {
-        {"well_formed", test_well_formed},
-        {"invalid_method", test_invalid_method},
-        {"missing_host", test_missing_host},
-        {"space_in_target", test_space_in_target},
-        {"nul_in_target", test_nul_in_target},
-        {"nul_in_value", test_nul_in_value},
-        {"dropped_or_folded_line", test_dropped_or_folded_line},
-        {"bare_line_feed", test_bare_line_feed},
-        {"header_that_ends_early", test_header_that_ends_early},
-    };
-    return SUPPORT_RUN("wire", tests);
 }

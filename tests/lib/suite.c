@@ -1,0 +1,35 @@
+/*
+ * The list of tests is sorted by line, because constructors run in no defined order.
+ */
+#include "suite.h"
+
+#include "must.h"
+
+static struct suite_entry *entries;
+
+void suite_register(struct suite_entry *entry)
+{
+    struct suite_entry **link = &entries;
+    while (*link != NULL && (*link)->test.line < entry->test.line)
+        link = &(*link)->next;
+    entry->next = *link;
+    *link = entry;
+}
+
+int suite_run(SFun setup, SFun teardown)
+{
+    must(entries != NULL);
+    Suite *suite = suite_create(entries->test.file);
+    for (const struct suite_entry *entry = entries; entry != NULL; entry = entry->next) {
+        TCase *tcase = tcase_create(entry->test.name);
+        tcase_set_timeout(tcase, 0);
+        tcase_add_checked_fixture(tcase, setup, teardown);
+        tcase_add_loop_test(tcase, &entry->test, entry->first, entry->end);
+        suite_add_tcase(suite, tcase);
+    }
+    SRunner *runner = srunner_create(suite);
+    srunner_run_all(runner, CK_ENV);
+    bool passed = srunner_ntests_run(runner) > 0 && srunner_ntests_failed(runner) == 0;
+    srunner_free(runner);
+    return passed ? EXIT_SUCCESS : EXIT_FAILURE;
+}
