@@ -188,7 +188,7 @@ static void run_daemon(struct event_loop *loop, int sleep_ms)
 
 static bool may_sleep_in_daemon(const struct event_loop *loop)
 {
-    return loop->moved && !loop->quiesced && loop->waiting == loop->half_closed.count == 0 &&
+    return loop->moved && !loop->quiesced && loop->waiting == 0 && loop->half_closed.count == 0 &&
            loop->connections.count <= DAEMON_SLEEP_CONNECTIONS_MAX;
 }
 
@@ -231,7 +231,7 @@ static void interrupt_waits(struct event_loop *loop)
 {
     struct varve_db *db = service_db(loop->service);
     uint64_t until_ms = atomic_load_explicit(&loop->patient_until_ms, memory_order_relaxed);
-    if (loop->waiting > loop->now_ms >= until_ms && db != NULL)
+    if (loop->waiting > 0 && loop->now_ms >= until_ms && db != NULL)
         varve_interrupt(db);
 }
 
