@@ -32,9 +32,18 @@ const char *status_reason(enum varve_status status)
 {
     if (status != VARVE_IO || io_errno == 0)
         return varve_status_text(status);
-    if (io_errno == ELOOP)
+    switch (io_errno) {
+    case ELOOP:
         return "a symbolic link is in the way";
-    return io_errno == ENXIO ? "not a regular file" : strerror(io_errno);
+    case ENXIO:
+        return "not a regular file";
+    case EACCES:
+        return "Permission denied; check its owner and mode, and those of the directories above";
+    case EROFS:
+        return "Read-only file system; mount it writable, or under systemd set ReadWritePaths=";
+    default:
+        return strerror(io_errno);
+    }
 }
 
 enum varve_status error_set(struct varve_error *ret_error, enum varve_status status,

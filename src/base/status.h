@@ -20,8 +20,8 @@ enum varve_status status_raise(enum varve_status status);
 enum varve_status status_raise_errno(enum varve_status status, int error);
 
 /* The reason for this thread's last failure with this status: the system's own words ("Permission
- * denied") if a system call failed, else the text of the status. Valid until this thread's next
- * call. */
+ * denied") if a system call failed, with advice for common mistakes of setup, else the text of the
+ * status. Valid until this thread's next call. */
 const char *status_reason(enum varve_status status);
 
 /* Fills `ret_error` and returns `status` through status_raise. `ret_error` and `path` may be NULL.

@@ -248,13 +248,14 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
         status = partial_take(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(
-        ret_error, status, dir->partial, STATUS_NO_OFFSET,
-        status == VARVE_LOCKED      ? "another process is creating it"
-        : status == VARVE_EXISTS    ? "exists already, and contains files that varve did not create"
-        : status == VARVE_NOT_FOUND ? "cannot be made: its parent directory does not exist"
-                                    : "cannot be made: %s",
-        status_reason(status));
+    return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
+                     status == VARVE_LOCKED ? "another process is creating it"
+                     : status == VARVE_EXISTS
+                         ? "exists already, and contains files that varve did not create"
+                     : status == VARVE_NOT_FOUND
+                         ? "cannot be made: its parent directory does not exist; create that"
+                         : "cannot be made: %s",
+                     status_reason(status));
 }
 
 /* Syncs the directory that holds `path`. */

@@ -88,6 +88,8 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     if (status == VARVE_CORRUPT &&
         varve_slice_compare(buf_slice(&content), varve_slice_str(CURRENT_IN_REPAIR)) == 0)
         text = "a repair was interrupted; run varve-tool repair again";
+    if (status == VARVE_IO)
+        text = status_reason(status);
     buf_deinit(&content);
     if (text != NULL)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", text);

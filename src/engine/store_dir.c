@@ -115,7 +115,7 @@ static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool c
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
                          status == VARVE_NOT_FOUND
-                             ? "cannot be made: its parent directory does not exist"
+                             ? "cannot be made: its parent directory does not exist; create that"
                              : "cannot make or read the directory: %s",
                          status_reason(status));
     return VARVE_OK;

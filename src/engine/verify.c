@@ -142,7 +142,9 @@ static enum varve_status all_check(struct verify *verify)
     struct varve_error what = {0};
     enum varve_status status = store_scan_read(files->env, files->dir, &files->scan);
     if (status != VARVE_OK)
-        (void)error_set(&what, status, files->dir, STATUS_NO_OFFSET, "listing failed: %s",
+        (void)error_set(&what, status, files->dir, STATUS_NO_OFFSET,
+                        status == VARVE_NOT_FOUND ? "there is no such directory"
+                                                  : "listing failed: %s",
                         status_reason(status));
     if (status == VARVE_OK)
         status = manifest_state_init(&verify->state);

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
 #include <varve/db.h>
 
@@ -205,6 +206,8 @@ static void run_opening(struct thread_job *job)
     enum varve_status status = varve_backup_clear(dir, &count);
     if (status == VARVE_OK)
         status = content_read(service, "", &content);
+    if (status == VARVE_OK && access(dir, W_OK | X_OK) != 0)
+        status = status_raise_errno(VARVE_IO, errno);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
                      status == VARVE_NOT_FOUND ? "create this folder" : status_reason(status));

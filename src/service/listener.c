@@ -26,8 +26,12 @@ struct address {
 static enum varve_status socket_error(struct varve_error *ret_error, const char *address)
 {
     enum varve_status status = errno == EADDRINUSE ? VARVE_LOCKED : VARVE_IO;
-    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot listen on %s: %s", address,
-                     strerror(errno));
+    const char *advice = errno == EADDRINUSE      ? "; ss -ltnp shows which program has it"
+                         : errno == EADDRNOTAVAIL ? "; use an address of this machine"
+                         : errno == EACCES        ? "; a port below 1024 needs CAP_NET_BIND_SERVICE"
+                                                  : "";
+    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot listen on %s: %s%s",
+                     address, strerror(errno), advice);
 }
 
 /* Resolves the host into `address`, whose `text` is set. `setting` is the name of the setting. */

@@ -185,6 +185,15 @@ class NoFolder(unittest.TestCase):
             self.assertIn(missing, log)
             self.assertFalse(os.path.exists(missing))
 
+    def test_unwritable_backup_directory_is_reported_at_the_start(self):
+        daemon = Daemon(["--backup-dir", "/proc/sys"])  # not even root may write there
+        self.addCleanup(daemon.remove)
+        daemon.start()
+        deadline = time.monotonic() + 60
+        while "backup_dir = /proc/sys cannot be used" not in daemon.log():
+            self.assertLess(time.monotonic(), deadline, daemon.log())
+            time.sleep(0.01)
+
 
 class DamagedStore(unittest.TestCase):
     def test_salvage_copies_undamaged_data(self):

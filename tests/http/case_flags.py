@@ -3,6 +3,7 @@ the setting."""
 
 import os
 import re
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -168,6 +169,20 @@ class Flags(unittest.TestCase):
         self.assertEqual(result.returncode, 1, result)
         self.assertIn("Permission denied", result.stderr)
         self.assertIn("%s belongs to user 0, but varved runs as user 65534" % data, result.stderr)
+
+    def test_no_chown_is_advised_for_what_is_no_store(self):
+        for path, text in (("/etc", "Permission denied; check its owner"),
+                           ("/etc/passwd", "is not a directory")):
+            result = self.run_as_nobody("--data-dir", path, "--listen=127.0.0.1:%d" % free_port())
+            self.assertIn(text, result.stderr)
+            self.assertNotIn("chown", result.stderr)
+
+    def test_failed_start_says_what_to_do(self):
+        with socket.create_server(("127.0.0.1", 0)) as taken:
+            for port, text in ((taken.getsockname()[1], "ss -ltnp"), (free_port(), "create that")):
+                result = run_varved("--data-dir", self.dir.name + "/missing/data",
+                                    "--listen=127.0.0.1:%d" % port)
+                self.assertIn(text, result.stderr)
 
     def test_credentials_that_a_reload_cannot_see(self):
         """systemd gives credentials to the service, but not to the commands of ExecReload."""
