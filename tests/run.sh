@@ -62,7 +62,7 @@ packages_of() {
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
         ;;
-    install) echo check python3 ;;
+    install) echo check python3 bash-completion zsh fish ;;
     readme) echo python3 curl openssl ;;
     systemd) echo check python3 systemd ;;
     esac

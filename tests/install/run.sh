@@ -156,6 +156,9 @@ sed -n '/^```c$/,/^```$/p' README.md | sed '/^```/d' >"$work/example.c"
 ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees
 ok "each program has a manual page" programs_have_pages
+for shell in bash zsh fish; do
+    ok "$shell completes each program" python3 tests/install/complete.py $shell
+done
 ok "soname" soname_is libvarve.so.0
 ok "the shared library exports what the headers declare" exports_are_declared --dynamic "$shared"
 ok "the static library exports what the headers declare" exports_are_declared "$static"

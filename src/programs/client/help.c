@@ -94,14 +94,19 @@ static void print_zsh(void)
         "        esac\n"
         "    fi\n"
         "}\n"
-        "compdef _varve varve\n");
+        "# Loaded from fpath, this file is the first completion itself.\n"
+        "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
+        "fi\n");
 }
 
 static void print_fish(void)
 {
-    for (size_t i = 0; commands[i] != NULL; i++)
-        printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '%s'\n", commands[i]->name,
-               commands[i]->summary);
+    for (size_t i = 0; commands[i] != NULL; i++) {
+        printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '", commands[i]->name);
+        for (const char *at = commands[i]->summary; *at != '\0'; at++)
+            printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
+        printf("'\n");
+    }
     printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export' -f "
            "-a '(varve ls --limit 50 -- (commandline -ct) 2>/dev/null)'\n");
 }

@@ -1,0 +1,11 @@
+#compdef varved varve-tool varve-bench
+# zsh completion of options and commands, from what --help says
+if [[ $service != varve-tool ]]; then
+    _arguments -- '*-(dir|file)=*:path:_files'
+elif ((CURRENT == 2)); then
+    compadd -- $(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
+elif [[ $PREFIX = -* ]]; then
+    compadd -- $(varve-tool --help | grep -F "  $words[2] " | grep -o -e '--[a-z-]*')
+else
+    _files
+fi
