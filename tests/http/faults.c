@@ -12,6 +12,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -35,6 +36,7 @@ enum kind {
     SYNC_HANGS,   /* blocks until the switch is cleared */
     DISK_FULL,    /* ENOSPC for every pwrite, and no free blocks */
     SPACE_HANGS,  /* statvfs blocks until the switch is cleared */
+    OPEN_FAILS,   /* with EMFILE, for any file */
     KINDS,
 };
 
@@ -115,6 +117,17 @@ static void damage(int fd, void *data, ssize_t size)
 {
     if (size > 0 && strikes(READ_DAMAGED, fd))
         ((uint8_t *)data)[draw() % (size_t)size] ^= (uint8_t)(1u << draw() % 8);
+}
+
+int openat64(int dir, const char *path, int flags, ...)
+{
+    NEXT(openat64);
+    va_list args;
+    va_start(args, flags);
+    bool creates = (flags & O_CREAT) != 0 || (flags & O_TMPFILE) == O_TMPFILE;
+    mode_t mode = creates ? va_arg(args, mode_t) : 0;
+    va_end(args);
+    return strikes(OPEN_FAILS, -1) ? fail(EMFILE) : next(dir, path, flags, mode);
 }
 
 ssize_t pread64(int fd, void *data, size_t size, off64_t offset)

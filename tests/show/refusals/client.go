@@ -26,7 +26,14 @@ func send(given request) (status int, body []byte, err error) {
 		return 0, nil, err
 	}
 	for name, value := range given.Headers {
-		outgoing.Header.Set(name, value)
+		if name == "Host" {
+			outgoing.Host = value
+		} else if value != "" {
+			outgoing.Header.Set(name, value)
+		} else if name == "Content-Length" { // a body of unknown length, without chunks
+			outgoing.Body = io.NopCloser(bytes.NewReader(body))
+			outgoing.TransferEncoding = []string{"identity"}
+		}
 	}
 	response, err := http.DefaultClient.Do(outgoing)
 	if err != nil {

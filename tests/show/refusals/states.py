@@ -1,0 +1,183 @@
+"""The states in which varved refuses requests. Each function starts the server and brings it into
+one of them."""
+
+import contextlib
+import pathlib
+import re
+import resource
+import signal
+import socket
+import struct
+import threading
+import time
+
+import harness
+from case_access import TOKENS, bearer, token_lines, write_private
+from nemesis import ALWAYS, Switches
+
+MIB = 1 << 20
+USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
+LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
+LARGEST_KEYS = ["largest%d" % number for number in range(18)]  # more than a batch may read
+
+
+def wait_until(holds, what):
+    deadline = time.monotonic() + 60
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError("waiting for " + what)
+        time.sleep(0.01)
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+class Server(contextlib.ExitStack):
+    """A varved with a new store and with fault injection."""
+
+    def __init__(self, port):
+        super().__init__()
+        self.switches = Switches(".")
+        self.daemon = harness.Daemon(env=self.switches.env())
+        self.daemon.port = port
+        self.callback(self.daemon.remove)
+
+    def start(self, *args, wait=True):
+        self.daemon.args = args
+        self.daemon.start(wait)
+
+    def ask(self, method, target, body=None, status=200):
+        fields = USUAL.items() if method == "PUT" else ()
+        response = self.daemon.request(method, target, body, fields)
+        assert response.status == status, response
+        return response
+
+    def start_with_table(self, *args):
+        self.start(*args)
+        self.ask("PUT", "/kv/k", b"x")
+        self.ask("POST", "/admin/flush?wait=true")
+
+    def inject(self, fault):
+        self.switches.set(fault, ALWAYS)
+
+
+def with_tokens(server):
+    write_private("tokens", token_lines(TOKENS))
+    server.start("--token-file=tokens")
+
+
+def without_tokens(server):
+    server.start()
+
+
+def with_largest_values(server):
+    server.start("--compression=lz4", "--sync=false")
+    for key in LARGEST_KEYS:
+        server.ask("PUT", "/kv/" + key, bytes(16 * MIB))
+
+
+def with_backup(server):
+    server.start("--backup-dir", server.daemon.dir)
+    server.ask("POST", "/admin/backup", b'{"name":"monday"}')
+
+
+def backup_folder_missing(server):
+    server.start("--backup-dir=missing")
+
+
+def reads_fail(server):
+    server.start_with_table()
+    server.inject("read_fails")
+
+
+def table_damaged(server):
+    server.start_with_table()
+    server.inject("read_damaged")
+
+
+def masked_crc(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    crc ^= 0xffffffff
+    return struct.pack("<I", ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff)
+
+
+def compression_unknown(server):
+    """The first block of a table has a valid checksum, and a compression that does not exist."""
+    server.start_with_table()
+    [table] = pathlib.Path(server.daemon.data_dir).glob("*.sst")
+    data, place = table.read_bytes(), struct.pack("<QQ", int(table.stem), 0)
+    end = next(at for at in range(len(data)) if data.startswith(masked_crc(place + data[:at]), at))
+    block = data[:end - 1] + b"\x7f"
+    with table.open("r+b") as file:
+        file.write(block + masked_crc(place + block))
+
+
+def body_budget_used(server):
+    server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
+                 "--request-timeout-ms=1h")
+    request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
+    server.enter_context(server.daemon.connect()).send(request[:-1])
+    wait_until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
+               in server.ask("GET", "/metrics").body, "the body")
+
+
+def connections_used(server):
+    server.start("--max-connections=1", "--idle-timeout-ms=1h")
+    wait_until(lambda: server.enter_context(server.daemon.connect())
+               .request("GET", "/version").status == 200, "the only connection")
+
+
+def memory_used(server):
+    server.start()
+    pid = server.daemon.process.pid
+    used_kib = re.search(r"VmData:\s*(\d+)", pathlib.Path("/proc/%d/status" % pid).read_text())[1]
+    resource.prlimit(pid, resource.RLIMIT_DATA, [int(used_kib) * 1024 + LARGE_BYTES // 2] * 2)
+
+
+def descriptors_used(server):
+    server.start("--backup-dir", server.daemon.dir)
+    server.inject("open_fails")
+
+
+def opening(server):
+    server.inject("sync_hangs")
+    server.start(wait=False)
+    wait_until(lambda: is_listening(server.daemon.port), "varved")
+
+
+def stopping_in_compaction(server):
+    def stop():
+        wait_until(server.switches.failed, "a compaction")
+        server.daemon.signal(signal.SIGTERM)
+
+    server.start_with_table("--drain-timeout-ms=2s")
+    server.inject("read_hangs")
+    thread = threading.Thread(target=stop)
+    thread.start()
+    server.callback(thread.join)
+
+
+def next_sync_fails(server):
+    server.start()
+    server.inject("sync_fails")
+
+
+def sync_has_failed(server):
+    next_sync_fails(server)
+    server.ask("PUT", "/kv/k", b"x", 503)
+
+
+def disk_full(server):
+    server.start()
+    server.inject("disk_full")
+    server.ask("PUT", "/kv/k", bytes(LARGE_BYTES), 507)
+
+
+# One request ends these states.
+FOR_ONE_REQUEST = {reads_fail, compression_unknown, stopping_in_compaction, next_sync_fails}
