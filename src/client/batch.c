@@ -12,11 +12,9 @@ static void write_put(struct json_writer *writer, const struct varve_client_op *
     json_write_name(writer, "value");
     json_write_base64(writer, op->value);
     if (op->expires_at != 0) {
-        json_write_name(writer, "expires_at");
-        json_write_uint(writer, op->expires_at);
+        json_member_uint(writer, "expires_at", op->expires_at);
     } else if (op->ttl_s != 0) {
-        json_write_name(writer, "ttl");
-        json_write_uint(writer, op->ttl_s);
+        json_member_uint(writer, "ttl", op->ttl_s);
     }
 }
 
@@ -26,17 +24,13 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
     struct json_writer writer;
     json_writer_init(&writer, body);
     json_write_object_begin(&writer);
-    if (op->kind != VARVE_CLIENT_PUT || op->expires_at == 0) {
-        json_write_name(&writer, "op");
-        json_write_text(&writer, names[op->kind]);
-    }
+    if (op->kind != VARVE_CLIENT_PUT || op->expires_at == 0)
+        json_member_text(&writer, "op", names[op->kind]);
     item_write_key(&writer, op->key);
     if (op->kind == VARVE_CLIENT_PUT)
         write_put(&writer, op);
-    if (op->kind == VARVE_CLIENT_CHECK) {
-        json_write_name(&writer, "revision");
-        json_write_uint(&writer, op->revision);
-    }
+    if (op->kind == VARVE_CLIENT_CHECK)
+        json_member_uint(&writer, "revision", op->revision);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(body, '\n') : status;

@@ -245,12 +245,9 @@ static enum varve_status make_backup(struct varve_client *client, const char *na
     buf_clear(&client->body);
     json_writer_init(&writer, &client->body);
     json_write_object_begin(&writer);
-    json_write_name(&writer, "name");
-    json_write_bytes_lossy(&writer, varve_slice_str(name));
-    if (salvages) {
-        json_write_name(&writer, "salvage");
-        json_write_bool(&writer, true);
-    }
+    json_member_bytes_lossy(&writer, "name", varve_slice_str(name));
+    if (salvages)
+        json_member_bool(&writer, "salvage", true);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     if (status == VARVE_OK)

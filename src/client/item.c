@@ -114,30 +114,21 @@ void item_write(struct json_writer *writer, const struct varve_client_item *item
     if (!keys_only) {
         json_write_name(writer, "value");
         json_write_base64(writer, item->value);
-        json_write_name(writer, "encoding");
-        json_write_text(writer, "base64");
+        json_member_text(writer, "encoding", "base64");
     }
-    json_write_name(writer, "revision");
-    json_write_uint(writer, item->revision);
-    if (item->expires_at != 0) {
-        json_write_name(writer, "expires_at");
-        json_write_uint(writer, item->expires_at);
-    }
+    json_member_uint(writer, "revision", item->revision);
+    if (item->expires_at != 0)
+        json_member_uint(writer, "expires_at", item->expires_at);
     json_write_object_end(writer);
 }
 
 void item_write_end(struct json_writer *writer, const struct item_end *end)
 {
     json_write_object_begin(writer);
-    json_write_name(writer, "count");
-    json_write_uint(writer, end->count);
-    json_write_name(writer, "revision");
-    json_write_uint(writer, end->revision);
-    json_write_name(writer, "truncated");
-    json_write_bool(writer, end->truncated);
-    if (end->damaged > 0) {
-        json_write_name(writer, "damaged");
-        json_write_uint(writer, end->damaged);
-    }
+    json_member_uint(writer, "count", end->count);
+    json_member_uint(writer, "revision", end->revision);
+    json_member_bool(writer, "truncated", end->truncated);
+    if (end->damaged > 0)
+        json_member_uint(writer, "damaged", end->damaged);
     json_write_object_end(writer);
 }

@@ -6,8 +6,7 @@
  *     struct json_writer w;
  *     json_writer_init(&w, &out);
  *     json_write_object_begin(&w);
- *     json_write_name(&w, "revision");
- *     json_write_uint(&w, 42);
+ *     json_member_uint(&w, "revision", 42);
  *     json_write_object_end(&w);
  *     return json_writer_status(&w);
  */
@@ -64,5 +63,37 @@ void json_write_base64_part(struct json_writer *writer, struct varve_slice bytes
 void json_write_string_end(struct json_writer *writer);
 /* Writes a value that is already encoded as JSON. */
 void json_write_raw(struct json_writer *writer, struct varve_slice json);
+
+/* Write a member of an object: its name, and its value as the functions above do. */
+static inline void json_member_uint(struct json_writer *writer, const char *name, uint64_t number)
+{
+    json_write_name(writer, name);
+    json_write_uint(writer, number);
+}
+
+static inline void json_member_double(struct json_writer *writer, const char *name, double number)
+{
+    json_write_name(writer, name);
+    json_write_double(writer, number);
+}
+
+static inline void json_member_bool(struct json_writer *writer, const char *name, bool value)
+{
+    json_write_name(writer, name);
+    json_write_bool(writer, value);
+}
+
+static inline void json_member_text(struct json_writer *writer, const char *name, const char *utf8)
+{
+    json_write_name(writer, name);
+    json_write_text(writer, utf8);
+}
+
+static inline void json_member_bytes_lossy(struct json_writer *writer, const char *name,
+                                           struct varve_slice bytes)
+{
+    json_write_name(writer, name);
+    json_write_bytes_lossy(writer, bytes);
+}
 
 #endif

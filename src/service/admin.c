@@ -31,12 +31,9 @@ static enum exchange_step response_status(struct exchange *exchange, unsigned co
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
-    json_write_name(&w, "status");
-    json_write_text(&w, status);
-    if (reason != NULL) {
-        json_write_name(&w, "reason");
-        json_write_bytes_lossy(&w, varve_slice_str(reason));
-    }
+    json_member_text(&w, "status", status);
+    if (reason != NULL)
+        json_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
     json_write_object_end(&w);
     enum varve_status written = json_writer_status(&w);
     return written == VARVE_OK ? exchange_respond(exchange, code, json_media_type())
@@ -148,20 +145,14 @@ static enum exchange_step handle_version(struct exchange *exchange)
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
-    json_write_name(&w, "name");
-    json_write_text(&w, "varve");
-    json_write_name(&w, "version");
-    json_write_text(&w, varve_version());
-    json_write_name(&w, "format_version");
-    json_write_uint(&w, varve_format_version());
+    json_member_text(&w, "name", "varve");
+    json_member_text(&w, "version", varve_version());
+    json_member_uint(&w, "format_version", varve_format_version());
     json_write_name(&w, "build");
     json_write_object_begin(&w);
-    json_write_name(&w, "compiler");
-    json_write_text(&w, __VERSION__);
-    json_write_name(&w, "libmicrohttpd");
-    json_write_text(&w, wire_library_version());
-    json_write_name(&w, "jansson");
-    json_write_text(&w, jansson_version_str());
+    json_member_text(&w, "compiler", __VERSION__);
+    json_member_text(&w, "libmicrohttpd", wire_library_version());
+    json_member_text(&w, "jansson", jansson_version_str());
     json_write_object_end(&w);
     json_write_object_end(&w);
     enum varve_status status = json_writer_status(&w);

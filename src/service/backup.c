@@ -28,18 +28,12 @@ static enum exchange_step respond_info(struct exchange *exchange, const char *na
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
-    json_write_name(&w, "name");
-    json_write_text(&w, name);
-    json_write_name(&w, "revision");
-    json_write_uint(&w, info->revision);
-    json_write_name(&w, "files");
-    json_write_uint(&w, info->files);
-    json_write_name(&w, "bytes");
-    json_write_uint(&w, info->bytes);
-    if (info->tables_damaged > 0) {
-        json_write_name(&w, "tables_damaged");
-        json_write_uint(&w, info->tables_damaged);
-    }
+    json_member_text(&w, "name", name);
+    json_member_uint(&w, "revision", info->revision);
+    json_member_uint(&w, "files", info->files);
+    json_member_uint(&w, "bytes", info->bytes);
+    if (info->tables_damaged > 0)
+        json_member_uint(&w, "tables_damaged", info->tables_damaged);
     json_write_object_end(&w);
     enum varve_status status = json_writer_status(&w);
     return status == VARVE_OK

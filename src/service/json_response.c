@@ -36,8 +36,7 @@ static void write_key(struct json_writer *w, struct varve_slice key)
 
 static void write_encoding(struct json_writer *w, enum value_encoding encoding)
 {
-    json_write_name(w, "encoding");
-    json_write_text(w, value_encoding_name(encoding));
+    json_member_text(w, "encoding", value_encoding_name(encoding));
 }
 
 /* Returns the encoding that is used for this value if `wanted` was requested. */
@@ -65,16 +64,14 @@ static void write_value(struct json_writer *w, struct varve_slice value, enum va
 
 static void write_revision(struct json_writer *w, uint64_t revision)
 {
-    json_write_name(w, "revision");
-    json_write_uint(w, revision);
+    json_member_uint(w, "revision", revision);
 }
 
 static void write_expiry(struct json_writer *w, uint64_t expires_at)
 {
     if (expires_at == 0)
         return;
-    json_write_name(w, "expires_at");
-    json_write_uint(w, expires_at);
+    json_member_uint(w, "expires_at", expires_at);
 }
 
 static void write_stamp(struct json_writer *w, struct json_stamp stamp)
@@ -98,8 +95,7 @@ static void write_key_item(struct json_writer *w, struct varve_slice key, size_t
 {
     json_write_object_begin(w);
     write_key(w, key);
-    json_write_name(w, "size");
-    json_write_uint(w, value_bytes);
+    json_member_uint(w, "size", value_bytes);
     write_stamp(w, stamp);
     json_write_object_end(w);
 }
@@ -148,8 +144,7 @@ enum varve_status json_response_key(struct buf *out, struct varve_slice key, siz
 
 static void write_truncated(struct json_writer *w, struct varve_slice next_cursor)
 {
-    json_write_name(w, "truncated");
-    json_write_bool(w, next_cursor.size > 0);
+    json_member_bool(w, "truncated", next_cursor.size > 0);
     if (next_cursor.size > 0) {
         json_write_name(w, "next_cursor");
         json_write_string(w, next_cursor);
@@ -222,8 +217,7 @@ enum varve_status json_page_end(struct json_page *page, struct varve_slice next_
     struct json_writer w;
     json_writer_resume(&w, page->out, page->count > 0);
     json_write_array_end(&w);
-    json_write_name(&w, "count");
-    json_write_uint(&w, page->count);
+    json_member_uint(&w, "count", page->count);
     write_truncated(&w, next_cursor);
     write_revision(&w, revision);
     json_write_object_end(&w);
@@ -309,14 +303,11 @@ enum varve_status json_response_stream_end(struct buf *out, uint64_t count, uint
     struct json_writer w;
     json_writer_init(&w, out);
     json_write_object_begin(&w);
-    json_write_name(&w, "count");
-    json_write_uint(&w, count);
+    json_member_uint(&w, "count", count);
     write_revision(&w, revision);
     write_truncated(&w, next_cursor);
-    if (damaged > 0) {
-        json_write_name(&w, "damaged");
-        json_write_uint(&w, damaged);
-    }
+    if (damaged > 0)
+        json_member_uint(&w, "damaged", damaged);
     json_write_object_end(&w);
     return json_writer_status(&w);
 }
@@ -326,8 +317,7 @@ enum varve_status json_response_count(struct buf *out, uint64_t count, uint64_t 
     struct json_writer w;
     json_writer_init(&w, out);
     json_write_object_begin(&w);
-    json_write_name(&w, "count");
-    json_write_uint(&w, count);
+    json_member_uint(&w, "count", count);
     write_revision(&w, revision);
     json_write_object_end(&w);
     return json_writer_status(&w);
@@ -343,8 +333,7 @@ static void begin_result(struct json_results *results, struct json_writer *w, co
 {
     json_writer_resume(w, &results->text, results->text.size > 0);
     json_write_object_begin(w);
-    json_write_name(w, "op");
-    json_write_text(w, op);
+    json_member_text(w, "op", op);
 }
 
 size_t json_results_bytes_max(const struct json_results *results)
@@ -390,8 +379,7 @@ enum varve_status json_results_add_get(struct json_results *results, struct varv
         return status_raise(VARVE_TOO_LARGE); /* too large, so encoding can be skipped */
     struct json_writer w;
     begin_result(results, &w, "get");
-    json_write_name(&w, "found");
-    json_write_bool(&w, true);
+    json_member_bool(&w, "found", true);
     write_value(&w, value, encoding);
     if (stamp.revision != JSON_REVISION_OF_BATCH) {
         write_revision(&w, stamp.revision);
@@ -410,8 +398,7 @@ enum varve_status json_results_add_missing(struct json_results *results)
 {
     struct json_writer w;
     begin_result(results, &w, "get");
-    json_write_name(&w, "found");
-    json_write_bool(&w, false);
+    json_member_bool(&w, "found", false);
     return end_result(results, &w);
 }
 

@@ -9,18 +9,6 @@
 #include "service/process_info.h"
 #include "json/json_writer.h"
 
-static void write_uint(struct json_writer *w, const char *name, uint64_t value)
-{
-    json_write_name(w, name);
-    json_write_uint(w, value);
-}
-
-static void write_double(struct json_writer *w, const char *name, double value)
-{
-    json_write_name(w, name);
-    json_write_double(w, value);
-}
-
 static void begin_group(struct json_writer *w, const char *name)
 {
     json_write_name(w, name);
@@ -33,8 +21,8 @@ static void begin_figures(struct json_writer *w, const char *group, const struct
     begin_group(w, group);
     for (size_t i = 0; i < metrics_figure_count; i++) {
         if (strcmp(metrics_figures[i].group, group) == 0)
-            write_uint(w, metrics_figures[i].member,
-                       metrics_figure_value(&metrics_figures[i], stats));
+            json_member_uint(w, metrics_figures[i].member,
+                             metrics_figure_value(&metrics_figures[i], stats));
     }
 }
 
@@ -47,14 +35,14 @@ static double ratio(uint64_t part, uint64_t whole)
 static void write_scans(struct json_writer *w, const struct metrics *metrics)
 {
     begin_group(w, "scans");
-    write_uint(w, "now",
-               atomic_load(&metrics->service->scans) + atomic_load(&metrics->service->streams));
-    write_uint(w, "streams_now", atomic_load(&metrics->service->streams));
-    write_uint(w, "streams_started", atomic_load(&metrics->meter.streams_started));
-    write_uint(w, "stream_items", atomic_load(&metrics->meter.stream_items));
+    json_member_uint(
+        w, "now", atomic_load(&metrics->service->scans) + atomic_load(&metrics->service->streams));
+    json_member_uint(w, "streams_now", atomic_load(&metrics->service->streams));
+    json_member_uint(w, "streams_started", atomic_load(&metrics->meter.streams_started));
+    json_member_uint(w, "stream_items", atomic_load(&metrics->meter.stream_items));
     for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++)
-        write_uint(w, scan_cut_label((enum scan_cut)cut),
-                   atomic_load(&metrics->meter.scans_cut[cut]));
+        json_member_uint(w, scan_cut_label((enum scan_cut)cut),
+                         atomic_load(&metrics->meter.scans_cut[cut]));
     json_write_object_end(w);
 }
 
@@ -64,31 +52,31 @@ static void write_server(struct json_writer *w, const struct metrics *metrics)
     struct process_info info = {0};
     process_info_read(&info);
     begin_group(w, "server");
-    json_write_name(w, "version");
-    json_write_text(w, varve_version());
-    write_uint(w, "format_version", varve_format_version());
-    write_uint(w, "uptime_seconds", (uint64_t)(time(NULL) - service->started_at));
-    write_uint(w, "http_threads", service->loop_count);
-    write_uint(w, "connections", atomic_load(&service->connections));
-    write_uint(w, "connections_refused", atomic_load(&metrics->meter.connections_refused));
-    write_uint(w, "connections_timed_out", atomic_load(&metrics->meter.connections_timed_out));
-    write_uint(w, "body_bytes_in_flight", atomic_load(&service->body_bytes));
-    write_uint(w, "response_bytes_in_flight", atomic_load(&service->response_bytes));
-    write_uint(w, "responses_refused", atomic_load(&service->responses_refused));
+    json_member_text(w, "version", varve_version());
+    json_member_uint(w, "format_version", varve_format_version());
+    json_member_uint(w, "uptime_seconds", (uint64_t)(time(NULL) - service->started_at));
+    json_member_uint(w, "http_threads", service->loop_count);
+    json_member_uint(w, "connections", atomic_load(&service->connections));
+    json_member_uint(w, "connections_refused", atomic_load(&metrics->meter.connections_refused));
+    json_member_uint(w, "connections_timed_out",
+                     atomic_load(&metrics->meter.connections_timed_out));
+    json_member_uint(w, "body_bytes_in_flight", atomic_load(&service->body_bytes));
+    json_member_uint(w, "response_bytes_in_flight", atomic_load(&service->response_bytes));
+    json_member_uint(w, "responses_refused", atomic_load(&service->responses_refused));
     write_scans(w, metrics);
-    write_uint(w, "reloads", atomic_load(&service->reloads));
-    write_uint(w, "reloads_failed", atomic_load(&service->reloads_failed));
-    write_uint(w, "log_lines_dropped", logger_dropped(service->logger));
+    json_member_uint(w, "reloads", atomic_load(&service->reloads));
+    json_member_uint(w, "reloads_failed", atomic_load(&service->reloads_failed));
+    json_member_uint(w, "log_lines_dropped", logger_dropped(service->logger));
     begin_group(w, "auth_failures");
     for (int denial = 0; denial < METER_DENIAL_COUNT; denial++)
-        write_uint(w, meter_denial_name((enum meter_denial)denial),
-                   atomic_load(&metrics->meter.denials[denial]));
+        json_member_uint(w, meter_denial_name((enum meter_denial)denial),
+                         atomic_load(&metrics->meter.denials[denial]));
     json_write_object_end(w);
-    write_uint(w, "bytes_in", atomic_load(&metrics->meter.bytes_in));
-    write_uint(w, "bytes_out", atomic_load(&metrics->meter.bytes_out));
-    write_double(w, "cpu_seconds", info.cpu_seconds);
-    write_uint(w, "resident_bytes", info.resident_bytes);
-    write_uint(w, "open_fds", info.open_fds);
+    json_member_uint(w, "bytes_in", atomic_load(&metrics->meter.bytes_in));
+    json_member_uint(w, "bytes_out", atomic_load(&metrics->meter.bytes_out));
+    json_member_double(w, "cpu_seconds", info.cpu_seconds);
+    json_member_uint(w, "resident_bytes", info.resident_bytes);
+    json_member_uint(w, "open_fds", info.open_fds);
     json_write_object_end(w);
 }
 
@@ -96,8 +84,8 @@ static void write_commands(struct json_writer *w, const struct meter *meter)
 {
     begin_group(w, "commands");
     for (size_t i = 0; i < metrics_command_figure_count; i++)
-        write_uint(w, metrics_command_figures[i].member,
-                   metrics_figure_value(&metrics_command_figures[i], meter));
+        json_member_uint(w, metrics_command_figures[i].member,
+                         metrics_figure_value(&metrics_command_figures[i], meter));
     json_write_object_end(w);
 }
 
@@ -105,10 +93,8 @@ static void write_config(struct json_writer *w, const struct service_config *con
 {
     struct config_setting setting;
     begin_group(w, "config");
-    for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
-        json_write_name(w, setting.name);
-        json_write_bytes_lossy(w, varve_slice_str(setting.text));
-    }
+    for (size_t i = 0; config_setting_at(config, i, &setting); i++)
+        json_member_bytes_lossy(w, setting.name, varve_slice_str(setting.text));
     json_write_object_end(w);
 }
 
@@ -122,12 +108,12 @@ static void write_ops(struct json_writer *w, const struct meter *meter)
     for (int op = 0; op < METER_OP_COUNT; op++) {
         const struct histogram *histogram = &meter->latency_us[op];
         begin_group(w, meter_op_name((enum meter_op)op));
-        write_uint(w, "count", atomic_load(&histogram->count));
+        json_member_uint(w, "count", atomic_load(&histogram->count));
         for (size_t i = 0; i < sizeof percentiles / sizeof percentiles[0]; i++)
-            write_uint(w, percentiles[i].name,
-                       histogram_percentile(histogram, percentiles[i].percent));
-        write_uint(w, "max_us", atomic_load(&histogram->max));
-        write_uint(w, "deferred", atomic_load(&meter->deferred[op]));
+            json_member_uint(w, percentiles[i].name,
+                             histogram_percentile(histogram, percentiles[i].percent));
+        json_member_uint(w, "max_us", atomic_load(&histogram->max));
+        json_member_uint(w, "deferred", atomic_load(&meter->deferred[op]));
         json_write_object_end(w);
     }
     json_write_object_end(w);
@@ -137,12 +123,12 @@ static void write_latency(struct json_writer *w, const char *name,
                           const struct varve_latency_stats *latency)
 {
     begin_group(w, name);
-    write_uint(w, "count", latency->count);
-    write_uint(w, "p50_us", latency->p50_us);
-    write_uint(w, "p95_us", latency->p95_us);
-    write_uint(w, "p99_us", latency->p99_us);
-    write_uint(w, "p999_us", latency->p999_us);
-    write_uint(w, "max_us", latency->max_us);
+    json_member_uint(w, "count", latency->count);
+    json_member_uint(w, "p50_us", latency->p50_us);
+    json_member_uint(w, "p95_us", latency->p95_us);
+    json_member_uint(w, "p99_us", latency->p99_us);
+    json_member_uint(w, "p999_us", latency->p999_us);
+    json_member_uint(w, "max_us", latency->max_us);
     json_write_object_end(w);
 }
 
@@ -152,7 +138,7 @@ static void write_memory_and_log(struct json_writer *w, const struct metrics *me
     begin_figures(w, "memtable", stats);
     json_write_object_end(w);
     begin_figures(w, "wal", stats);
-    write_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
+    json_member_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
     write_latency(w, "sync", &metrics->latency[VARVE_LATENCY_SYNC]);
     write_latency(w, "group", &metrics->latency[VARVE_LATENCY_GROUP]);
     json_write_object_end(w);
@@ -161,13 +147,13 @@ static void write_memory_and_log(struct json_writer *w, const struct metrics *me
 static void write_memory(struct json_writer *w, const struct varve_stats *stats)
 {
     begin_figures(w, "memory", stats);
-    write_uint(w, "used_bytes", stats->memory_used_bytes);
-    write_uint(w, "memtable_bytes", stats->memory_memtable_bytes);
-    write_uint(w, "cache_bytes", stats->memory_cache_bytes);
-    write_uint(w, "table_bytes", stats->memory_table_bytes);
-    write_uint(w, "read_bytes", stats->memory_read_bytes);
-    write_uint(w, "writer_bytes", stats->memory_writer_bytes);
-    write_uint(w, "queue_bytes", stats->memory_queue_bytes);
+    json_member_uint(w, "used_bytes", stats->memory_used_bytes);
+    json_member_uint(w, "memtable_bytes", stats->memory_memtable_bytes);
+    json_member_uint(w, "cache_bytes", stats->memory_cache_bytes);
+    json_member_uint(w, "table_bytes", stats->memory_table_bytes);
+    json_member_uint(w, "read_bytes", stats->memory_read_bytes);
+    json_member_uint(w, "writer_bytes", stats->memory_writer_bytes);
+    json_member_uint(w, "queue_bytes", stats->memory_queue_bytes);
     json_write_object_end(w);
 }
 
@@ -177,11 +163,11 @@ static void write_levels(struct json_writer *w, const struct varve_stats *stats)
     json_write_array_begin(w);
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
         json_write_object_begin(w);
-        write_uint(w, "level", level);
-        write_uint(w, "runs", stats->levels[level].runs);
-        write_uint(w, "tables", stats->levels[level].tables);
-        write_uint(w, "bytes", stats->levels[level].bytes);
-        write_uint(w, "entries", stats->levels[level].entries);
+        json_member_uint(w, "level", level);
+        json_member_uint(w, "runs", stats->levels[level].runs);
+        json_member_uint(w, "tables", stats->levels[level].tables);
+        json_member_uint(w, "bytes", stats->levels[level].bytes);
+        json_member_uint(w, "entries", stats->levels[level].entries);
         json_write_object_end(w);
     }
     json_write_array_end(w);
@@ -199,13 +185,12 @@ static void write_merged(struct json_writer *w, const struct varve_stats *stats)
             if (merged->count == 0)
                 continue;
             json_write_object_begin(w);
-            write_uint(w, "level", level);
-            json_write_name(w, "reason");
-            json_write_text(w, varve_compaction_reason_name(reason));
-            write_uint(w, "count", merged->count);
-            write_uint(w, "bytes_read", merged->bytes_read);
-            write_uint(w, "bytes_written", merged->bytes_written);
-            write_double(w, "seconds", (double)merged->us / 1e6);
+            json_member_uint(w, "level", level);
+            json_member_text(w, "reason", varve_compaction_reason_name(reason));
+            json_member_uint(w, "count", merged->count);
+            json_member_uint(w, "bytes_read", merged->bytes_read);
+            json_member_uint(w, "bytes_written", merged->bytes_written);
+            json_member_double(w, "seconds", (double)merged->us / 1e6);
             json_write_object_end(w);
         }
     }
@@ -216,38 +201,36 @@ static void write_merging(struct json_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
     begin_figures(w, "compaction", stats);
-    write_uint(w, "compactions", stats->compactions);
-    write_uint(w, "bytes_read", stats->compaction_bytes_read);
-    write_uint(w, "bytes_written", stats->compaction_bytes_written);
+    json_member_uint(w, "compactions", stats->compactions);
+    json_member_uint(w, "bytes_read", stats->compaction_bytes_read);
+    json_member_uint(w, "bytes_written", stats->compaction_bytes_written);
     write_latency(w, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
     write_latency(w, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
     write_merged(w, stats);
     json_write_object_end(w);
     begin_figures(w, "amplification", stats);
-    write_double(w, "write", stats->amplification.write);
-    write_double(w, "write_with_wal", stats->amplification.write_with_log);
-    write_double(w, "runs_per_get", stats->amplification.runs_per_get);
-    write_double(w, "blocks_per_get", stats->amplification.blocks_per_get);
-    write_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
-    write_double(w, "space", stats->amplification.space);
+    json_member_double(w, "write", stats->amplification.write);
+    json_member_double(w, "write_with_wal", stats->amplification.write_with_log);
+    json_member_double(w, "runs_per_get", stats->amplification.runs_per_get);
+    json_member_double(w, "blocks_per_get", stats->amplification.blocks_per_get);
+    json_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
+    json_member_double(w, "space", stats->amplification.space);
     json_write_object_end(w);
 }
 
 static void write_reading(struct json_writer *w, const struct varve_stats *stats)
 {
     begin_figures(w, "bloom", stats);
-    write_double(w, "false_positive_rate", stats->amplification.false_positives);
+    json_member_double(w, "false_positive_rate", stats->amplification.false_positives);
     json_write_object_end(w);
     begin_figures(w, "index", stats);
     json_write_object_end(w);
     begin_figures(w, "cache", stats);
-    write_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
+    json_member_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
     json_write_object_end(w);
     begin_figures(w, "stalls", stats);
-    json_write_name(w, "state");
-    json_write_text(w, metrics_stall_name(stats->stall));
-    json_write_name(w, "cause");
-    json_write_text(w, metrics_stall_cause_name(stats->stall_cause));
+    json_member_text(w, "state", metrics_stall_name(stats->stall));
+    json_member_text(w, "cause", metrics_stall_cause_name(stats->stall_cause));
     json_write_object_end(w);
 }
 
@@ -256,9 +239,9 @@ static void write_disk(struct json_writer *w, const struct metrics *metrics)
     const struct varve_stats *stats = &metrics->stats;
     struct disk_space *space = &metrics->service->disk_space;
     begin_figures(w, "disk", stats);
-    write_uint(w, "wal_bytes", stats->wal_live_bytes);
-    write_uint(w, "size_bytes", atomic_load(&space->size_bytes));
-    write_uint(w, "free_bytes", atomic_load(&space->free_bytes));
+    json_member_uint(w, "wal_bytes", stats->wal_live_bytes);
+    json_member_uint(w, "size_bytes", atomic_load(&space->size_bytes));
+    json_member_uint(w, "free_bytes", atomic_load(&space->free_bytes));
     json_write_object_end(w);
 }
 
@@ -267,8 +250,7 @@ static void write_history(struct json_writer *w, uint64_t history)
 {
     char text[17];
     snprintf(text, sizeof text, "%016" PRIx64, history);
-    json_write_name(w, "history");
-    json_write_text(w, text);
+    json_member_text(w, "history", text);
 }
 
 static void write_store(struct json_writer *w, const struct varve_stats *stats)
@@ -279,10 +261,9 @@ static void write_store(struct json_writer *w, const struct varve_stats *stats)
         [VARVE_STATE_READ_ONLY] = "read_only",
     };
     begin_figures(w, "store", stats);
-    json_write_name(w, "state");
-    json_write_text(w, states[stats->state]);
+    json_member_text(w, "state", states[stats->state]);
     write_history(w, stats->history);
-    write_double(w, "clock_lead_seconds", (double)stats->clock_lead_ms / 1e3);
+    json_member_double(w, "clock_lead_seconds", (double)stats->clock_lead_ms / 1e3);
     json_write_object_end(w);
     begin_figures(w, "recovery", stats);
     json_write_object_end(w);

@@ -200,8 +200,7 @@ static void write_type(struct json_writer *w, const char *code)
         if (*at == '_')
             *at = '-';
     }
-    json_write_name(w, "type");
-    json_write_text(w, type);
+    json_member_text(w, "type", type);
 }
 
 static void write_instance(struct json_writer *w, struct varve_slice request_id)
@@ -209,8 +208,7 @@ static void write_instance(struct json_writer *w, struct varve_slice request_id)
     char text[32 + LIMIT_REQUEST_ID_BYTES];
     int size = snprintf(text, sizeof text, "urn:varve:request:%.*s", (int)request_id.size,
                         (const char *)request_id.data);
-    json_write_name(w, "instance");
-    json_write_bytes_lossy(w, varve_slice_of(text, (size_t)size));
+    json_member_bytes_lossy(w, "instance", varve_slice_of(text, (size_t)size));
 }
 
 static void write_errors(struct json_writer *w, const struct problem *problem)
@@ -219,10 +217,8 @@ static void write_errors(struct json_writer *w, const struct problem *problem)
     json_write_array_begin(w);
     for (size_t i = 0; i < problem->error_count; i++) {
         json_write_object_begin(w);
-        json_write_name(w, "pointer");
-        json_write_bytes_lossy(w, varve_slice_str(problem->errors[i].pointer));
-        json_write_name(w, "detail");
-        json_write_bytes_lossy(w, varve_slice_str(problem->errors[i].detail));
+        json_member_bytes_lossy(w, "pointer", varve_slice_str(problem->errors[i].pointer));
+        json_member_bytes_lossy(w, "detail", varve_slice_str(problem->errors[i].detail));
         json_write_object_end(w);
     }
     json_write_array_end(w);
@@ -236,10 +232,8 @@ static void write_failed_ops(struct json_writer *w, const struct problem *proble
         struct problem_failed_op op;
         memcpy(&op, problem->failed_ops.data + at, sizeof op);
         json_write_object_begin(w);
-        json_write_name(w, "index");
-        json_write_uint(w, op.index);
-        json_write_name(w, "current_revision");
-        json_write_uint(w, op.current_revision);
+        json_member_uint(w, "index", op.index);
+        json_member_uint(w, "current_revision", op.current_revision);
         json_write_object_end(w);
     }
     json_write_array_end(w);
@@ -254,35 +248,22 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
     json_writer_init(&w, out);
     json_write_object_begin(&w);
     write_type(&w, kind->code);
-    json_write_name(&w, "title");
-    json_write_text(&w, kind->title);
-    json_write_name(&w, "status");
-    json_write_uint(&w, (uint64_t)kind->status);
-    if (problem->detail[0] != '\0') {
-        json_write_name(&w, "detail");
-        json_write_bytes_lossy(&w, varve_slice_str(problem->detail));
-    }
+    json_member_text(&w, "title", kind->title);
+    json_member_uint(&w, "status", (uint64_t)kind->status);
+    if (problem->detail[0] != '\0')
+        json_member_bytes_lossy(&w, "detail", varve_slice_str(problem->detail));
     write_instance(&w, request_id);
-    json_write_name(&w, "code");
-    json_write_text(&w, kind->code);
-    if (problem->has_limit) {
-        json_write_name(&w, "limit");
-        json_write_uint(&w, problem->limit);
-    }
-    if (problem->has_actual) {
-        json_write_name(&w, "actual");
-        json_write_uint(&w, problem->actual);
-    }
-    if (problem->allow != NULL) {
-        json_write_name(&w, "allow");
-        json_write_text(&w, problem->allow);
-    }
+    json_member_text(&w, "code", kind->code);
+    if (problem->has_limit)
+        json_member_uint(&w, "limit", problem->limit);
+    if (problem->has_actual)
+        json_member_uint(&w, "actual", problem->actual);
+    if (problem->allow != NULL)
+        json_member_text(&w, "allow", problem->allow);
     if (problem->error_count > 0)
         write_errors(&w, problem);
-    if (problem->has_current_revision) {
-        json_write_name(&w, "current_revision");
-        json_write_uint(&w, problem->current_revision);
-    }
+    if (problem->has_current_revision)
+        json_member_uint(&w, "current_revision", problem->current_revision);
     if (problem->failed_ops.size > 0)
         write_failed_ops(&w, problem);
     json_write_object_end(&w);

@@ -92,23 +92,16 @@ static enum cli_exit read_ops(struct batch *batch, const char *path, FILE *file)
 static void write_result(struct json_writer *writer, const struct varve_client_op *op)
 {
     json_write_object_begin(writer);
-    json_write_name(writer, "op");
-    json_write_text(writer, kinds[op->kind]);
-    if (op->kind == VARVE_CLIENT_GET) {
-        json_write_name(writer, "found");
-        json_write_bool(writer, op->revision != 0);
-    }
+    json_member_text(writer, "op", kinds[op->kind]);
+    if (op->kind == VARVE_CLIENT_GET)
+        json_member_bool(writer, "found", op->revision != 0);
     if (op->kind == VARVE_CLIENT_GET && op->revision != 0) {
         json_write_name(writer, "value");
         json_write_base64(writer, op->value);
-        json_write_name(writer, "encoding");
-        json_write_text(writer, "base64");
-        json_write_name(writer, "revision");
-        json_write_uint(writer, op->revision);
-        if (op->expires_at != 0) {
-            json_write_name(writer, "expires_at");
-            json_write_uint(writer, op->expires_at);
-        }
+        json_member_text(writer, "encoding", "base64");
+        json_member_uint(writer, "revision", op->revision);
+        if (op->expires_at != 0)
+            json_member_uint(writer, "expires_at", op->expires_at);
     }
     json_write_object_end(writer);
 }
@@ -119,8 +112,7 @@ static enum varve_status print_results(const struct batch *batch, uint64_t revis
     struct buf text = {0};
     json_writer_init(&writer, &text);
     json_write_object_begin(&writer);
-    json_write_name(&writer, "revision");
-    json_write_uint(&writer, revision);
+    json_member_uint(&writer, "revision", revision);
     json_write_name(&writer, "results");
     json_write_array_begin(&writer);
     for (size_t i = 0; i < batch->count; i++)

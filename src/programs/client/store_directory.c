@@ -295,16 +295,12 @@ static void write_stats(struct json_writer *writer, struct varve_db *db)
         {"wal_spare_bytes", stats.wal_spare_bytes},
         {"recovery_us", stats.recovery_us},
     };
-    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++) {
-        json_write_name(writer, figures[i].name);
-        json_write_uint(writer, figures[i].value);
-    }
+    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
+        json_member_uint(writer, figures[i].name, figures[i].value);
     json_write_name(writer, "disk"); /* the same name as in a server's statistics */
     json_write_object_begin(writer);
-    json_write_name(writer, "tables_damaged");
-    json_write_uint(writer, stats.tables_damaged);
-    json_write_name(writer, "backup_bytes");
-    json_write_uint(writer, stats.copied_bytes);
+    json_member_uint(writer, "tables_damaged", stats.tables_damaged);
+    json_member_uint(writer, "backup_bytes", stats.copied_bytes);
     json_write_object_end(writer);
 }
 
@@ -322,19 +318,15 @@ static enum varve_status directory_read(struct store *store, enum varve_client_d
     if (which == VARVE_CLIENT_STATS) {
         write_stats(&writer, dir->db);
     } else if (which == VARVE_CLIENT_VERSION) {
-        json_write_name(&writer, "version");
-        json_write_text(&writer, varve_version());
-        json_write_name(&writer, "format_version");
-        json_write_uint(&writer, varve_format_version());
+        json_member_text(&writer, "version", varve_version());
+        json_member_uint(&writer, "format_version", varve_format_version());
     } else {
-        json_write_name(&writer, "status");
-        json_write_text(&writer, !is_ready                  ? "no_space"
-                                 : stats.tables_damaged > 0 ? "damaged"
-                                                            : "ok");
-        if (!is_ready) {
-            json_write_name(&writer, "reason");
-            json_write_bytes_lossy(&writer, varve_slice_str(stats.state_reason));
-        }
+        json_member_text(&writer, "status",
+                         !is_ready                  ? "no_space"
+                         : stats.tables_damaged > 0 ? "damaged"
+                                                    : "ok");
+        if (!is_ready)
+            json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats.state_reason));
     }
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);

@@ -63,10 +63,8 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
     }
     struct json_writer writer;
     begin_json(dump, &writer);
-    json_write_name(&writer, "damaged");
-    json_write_bytes_lossy(&writer, varve_slice_str(text));
-    json_write_name(&writer, "offset");
-    json_write_uint(&writer, offset);
+    json_member_bytes_lossy(&writer, "damaged", varve_slice_str(text));
+    json_member_uint(&writer, "offset", offset);
     json_write_object_end(&writer);
     put_json(dump, &writer);
 }
@@ -99,14 +97,10 @@ static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
     struct json_writer writer;
     begin_json(dump, &writer);
     write_key(&writer, "key", entry->key);
-    json_write_name(&writer, "revision");
-    json_write_uint(&writer, entry->revision);
-    json_write_name(&writer, "kind");
-    json_write_text(&writer, kind_name(entry->kind));
-    if (entry->expires_at != 0) {
-        json_write_name(&writer, "expires_at");
-        json_write_uint(&writer, entry->expires_at);
-    }
+    json_member_uint(&writer, "revision", entry->revision);
+    json_member_text(&writer, "kind", kind_name(entry->kind));
+    if (entry->expires_at != 0)
+        json_member_uint(&writer, "expires_at", entry->expires_at);
     if (entry->kind != ENTRY_DELETE && !dump->keys_only) {
         json_write_name(&writer, "value");
         json_write_base64(&writer, entry->value);
@@ -381,8 +375,7 @@ static void show_number(struct dump *dump, struct json_writer *writer, bool has,
                         uint64_t number)
 {
     if (has && dump->json) {
-        json_write_name(writer, name);
-        json_write_uint(writer, number);
+        json_member_uint(writer, name, number);
     } else if (has) {
         printf(" %s %llu", name, (unsigned long long)number);
     }

@@ -33,16 +33,11 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
         return;
     }
     json_write_object_begin(w);
-    json_write_name(w, "kind");
-    json_write_text(w, is_damage ? "damaged" : "unfinished");
-    json_write_name(w, "path");
-    json_write_bytes_lossy(w, varve_slice_str(found->path));
-    if (found->offset != UINT64_MAX) {
-        json_write_name(w, "offset");
-        json_write_uint(w, found->offset);
-    }
-    json_write_name(w, "text");
-    json_write_bytes_lossy(w, varve_slice_str(found->text));
+    json_member_text(w, "kind", is_damage ? "damaged" : "unfinished");
+    json_member_bytes_lossy(w, "path", varve_slice_str(found->path));
+    if (found->offset != UINT64_MAX)
+        json_member_uint(w, "offset", found->offset);
+    json_member_bytes_lossy(w, "text", varve_slice_str(found->text));
     json_write_object_end(w);
 }
 
@@ -50,10 +45,8 @@ static void json_begin(struct findings *findings, const char *path, const char *
 {
     json_writer_init(&findings->writer, &findings->text);
     json_write_object_begin(&findings->writer);
-    json_write_name(&findings->writer, "path");
-    json_write_bytes_lossy(&findings->writer, varve_slice_str(path));
-    json_write_name(&findings->writer, "kind");
-    json_write_text(&findings->writer, kind);
+    json_member_bytes_lossy(&findings->writer, "path", varve_slice_str(path));
+    json_member_text(&findings->writer, "kind", kind);
     json_write_name(&findings->writer, "findings");
     json_write_array_begin(&findings->writer);
 }
@@ -71,12 +64,9 @@ static int json_end(struct findings *findings, enum varve_status status,
 {
     struct json_writer *w = &findings->writer;
     json_write_array_end(w);
-    for (size_t i = 0; i < count; i++) {
-        json_write_name(w, figures[i].name);
-        json_write_uint(w, figures[i].value);
-    }
-    json_write_name(w, "status");
-    json_write_text(w, varve_status_name(status));
+    for (size_t i = 0; i < count; i++)
+        json_member_uint(w, figures[i].name, figures[i].value);
+    json_member_text(w, "status", varve_status_name(status));
     json_write_object_end(w);
     enum varve_status written = json_writer_status(w);
     if (written == VARVE_OK)
