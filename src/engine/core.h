@@ -23,22 +23,47 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 
+/* Counters that varve_stats_read copies to the members of struct varve_stats with these names. */
+#define CORE_COUNTERS(X)                                                                           \
+    X(puts)                                                                                        \
+    X(deletes)                                                                                     \
+    X(gets)                                                                                        \
+    X(gets_found)                                                                                  \
+    X(seeks)                                                                                       \
+    X(batches)                                                                                     \
+    X(user_write_bytes)                                                                            \
+    X(get_runs)                                                                                    \
+    X(get_blocks)                                                                                  \
+    X(wal_bytes)                                                                                   \
+    X(wal_groups)                                                                                  \
+    X(wal_syncs)                                                                                   \
+    X(wal_segments_recycled)                                                                       \
+    X(flushes)                                                                                     \
+    X(flush_bytes)                                                                                 \
+    X(trivial_moves)                                                                               \
+    X(stalls)                                                                                      \
+    X(stall_us)                                                                                    \
+    X(slowdowns)                                                                                   \
+    X(slowdown_us)                                                                                 \
+    X(early_flushes)                                                                               \
+    X(memory_stalls)                                                                               \
+    X(bloom_checks)                                                                                \
+    X(bloom_useful)                                                                                \
+    X(bloom_false_positives)                                                                       \
+    X(snapshots)    /* currently open */                                                           \
+    X(iterators)    /* currently open */                                                           \
+    X(copies)       /* running checkpoints and backups */                                          \
+    X(copied_bytes) /* their bytes of I/O */
+
 /* Relaxed counters, since open. */
 struct counters {
-    _Atomic uint64_t puts, deletes, gets, gets_found, seeks, batches, user_write_bytes;
-    _Atomic uint64_t get_runs, get_blocks;
-    _Atomic uint64_t wal_bytes, wal_groups, wal_syncs, wal_segments_recycled;
-    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES];
-    _Atomic uint64_t flushes, flush_bytes;
+#define DECLARE(name) _Atomic uint64_t name;
+    CORE_COUNTERS(DECLARE)
+#undef DECLARE
     struct compaction_counters {
         _Atomic uint64_t count, bytes_read, bytes_written, us;
     } compactions[VARVE_LEVELS_MAX][COMPACTION_REASONS]; /* by output level */
-    _Atomic uint64_t trivial_moves;
-    _Atomic uint64_t stalls, stall_us, slowdowns, slowdown_us;
-    _Atomic uint64_t early_flushes, memory_stalls;
-    _Atomic uint64_t bloom_checks, bloom_useful, bloom_false_positives;
-    _Atomic uint64_t snapshots, iterators; /* currently open */
-    _Atomic uint64_t copies, copied_bytes; /* running checkpoints and backups; their bytes of I/O */
+    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES]; /* away from what readers count */
 };
 #define COUNT(counter, n) atomic_fetch_add_explicit(&(counter), (n), memory_order_relaxed)
 

@@ -31,21 +31,11 @@ const char *varve_compaction_reason_name(size_t reason)
 static void counters_read(struct varve_db *db, struct varve_stats *stats)
 {
     const struct counters *c = &db->core.counters;
-    stats->puts = READ(c->puts);
-    stats->deletes = READ(c->deletes);
-    stats->gets = READ(c->gets);
-    stats->gets_found = READ(c->gets_found);
-    stats->seeks = READ(c->seeks);
-    stats->batches = READ(c->batches);
-    stats->user_write_bytes = READ(c->user_write_bytes);
-    stats->wal_bytes = READ(c->wal_bytes);
-    stats->wal_groups = READ(c->wal_groups);
-    stats->wal_syncs = READ(c->wal_syncs);
-    stats->wal_segments_recycled = READ(c->wal_segments_recycled);
+#define COPY(name) stats->name = READ(c->name);
+    CORE_COUNTERS(COPY)
+#undef COPY
     for (size_t i = 0; i < VARVE_GROUP_SIZES; i++)
         stats->wal_group_sizes[i] = READ(c->wal_group_sizes[i]);
-    stats->flushes = READ(c->flushes);
-    stats->flush_bytes = READ(c->flush_bytes);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < COMPACTION_REASONS; r++) {
             const struct compaction_counters *counters = &c->compactions[l][r];
@@ -59,20 +49,6 @@ static void counters_read(struct varve_db *db, struct varve_stats *stats)
             stats->compaction_bytes_written += merged->bytes_written;
         }
     }
-    stats->trivial_moves = READ(c->trivial_moves);
-    stats->stalls = READ(c->stalls);
-    stats->stall_us = READ(c->stall_us);
-    stats->slowdowns = READ(c->slowdowns);
-    stats->slowdown_us = READ(c->slowdown_us);
-    stats->get_runs = READ(c->get_runs);
-    stats->get_blocks = READ(c->get_blocks);
-    stats->bloom_checks = READ(c->bloom_checks);
-    stats->bloom_useful = READ(c->bloom_useful);
-    stats->bloom_false_positives = READ(c->bloom_false_positives);
-    stats->snapshots = READ(c->snapshots);
-    stats->iterators = READ(c->iterators);
-    stats->copies = READ(c->copies);
-    stats->copied_bytes = READ(c->copied_bytes);
 }
 
 static const struct run *largest_run(const struct version *version)
@@ -219,8 +195,6 @@ static void memory_read(struct varve_db *db, struct varve_stats *stats)
     stats->memory_read_bytes = memory_budget_used_by(memory, MEMORY_READS);
     stats->memory_writer_bytes = memory_budget_used_by(memory, MEMORY_WRITERS);
     stats->memory_queue_bytes = memory_budget_used_by(memory, MEMORY_QUEUE);
-    stats->early_flushes = READ(db->core.counters.early_flushes);
-    stats->memory_stalls = READ(db->core.counters.memory_stalls);
 }
 
 void varve_stats_read(struct varve_db *db, struct varve_stats *ret_stats)
