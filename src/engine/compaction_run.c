@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "engine/compaction_damage.h"
+#include "engine/compaction_parts.h"
 #include "engine/compaction_pick.h"
 #include "engine/compaction_quarantine.h"
 #include "engine/merge.h"
@@ -403,12 +404,7 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
 
 uint64_t compaction_input_bytes(const struct compaction *compaction)
 {
-    const struct compaction_plan *plan = &compaction->plan;
-    uint64_t bytes = 0;
-    for (size_t s = 0; s < plan->source_count; s++)
-        for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
-            bytes += plan->sources[s].run.tables[t]->meta.file_bytes;
-    return bytes;
+    return plan_bytes(&compaction->plan);
 }
 
 static void compaction_free(struct compaction *compaction)

@@ -104,6 +104,18 @@ bool core_disk_has_space(const struct core *core)
            free_bytes >= DISK_SPACE_BYTES;
 }
 
+bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = filename_path(path, core->dir, kind, id);
+    if (status == VARVE_OK)
+        status = env_remove(core->env, path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
+                  status_reason(status));
+    return status == VARVE_OK;
+}
+
 enum varve_status core_check_interrupted(struct core *core)
 {
     return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CLOSED : VARVE_OK;

@@ -173,6 +173,10 @@ bool core_is_quiet(const struct core *core);
  * sizes. */
 bool core_disk_has_space(const struct core *core);
 
+/* Removes a file of the store, and returns true if it did. Logs a failure, unless the file does not
+ * exist. */
+bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id);
+
 /* VARVE_CLOSED after varve_interrupt. For everything that a caller waits for. */
 MUST_CHECK enum varve_status core_check_interrupted(struct core *core);
 

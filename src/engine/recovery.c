@@ -39,17 +39,6 @@ static struct manifest_state *state_of(struct recovery *recovery)
     return &recovery->wal->versions->manifest.mu.state;
 }
 
-static void file_remove(struct wal_set *wal, enum file_kind kind, uint64_t id)
-{
-    char path[FILENAME_BYTES_MAX];
-    enum varve_status status = filename_path(path, wal->core->dir, kind, id);
-    if (status == VARVE_OK)
-        status = env_remove(wal->core->env, path);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        log_write(&wal->core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
-                  status_reason(status));
-}
-
 /* Says what to do about damage, unless the error does already. */
 static enum varve_status damage_advise(struct recovery *recovery, enum varve_status status,
                                        const char *advice)
@@ -71,9 +60,9 @@ static enum varve_status new_store_begin(struct recovery *recovery)
         return error_set(recovery->error, VARVE_NOT_FOUND, wal->core->dir, STATUS_NO_OFFSET,
                          "there is no store here");
     for (size_t i = 0; i < scan->manifests.count; i++)
-        file_remove(wal, FILE_MANIFEST, scan->manifests.ids[i]);
+        core_remove_file(wal->core, FILE_MANIFEST, scan->manifests.ids[i]);
     if (scan->has_current_temporary)
-        file_remove(wal, FILE_CURRENT_TEMPORARY, 0);
+        core_remove_file(wal->core, FILE_CURRENT_TEMPORARY, 0);
     scan->id_max = 0;
     scan->manifests.count = 0;
     recovery->first_segment = 1;
@@ -418,7 +407,7 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
             if (aside)
                 file_set_aside(wal, FILE_TABLE, scan->tables.ids[i]);
             else
-                file_remove(wal, FILE_TABLE, scan->tables.ids[i]);
+                core_remove_file(wal->core, FILE_TABLE, scan->tables.ids[i]);
         }
     for (size_t i = 0; i < scan->manifests.count; i++) {
         if (scan->manifests.ids[i] == manifest_id)
@@ -426,15 +415,16 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
         if (aside && scan->manifests.ids[i] == recovery->manifest_id)
             file_set_aside(wal, FILE_MANIFEST, scan->manifests.ids[i]);
         else
-            file_remove(wal, FILE_MANIFEST, scan->manifests.ids[i]);
+            core_remove_file(wal->core, FILE_MANIFEST, scan->manifests.ids[i]);
     }
     if (scan->has_current_temporary)
-        file_remove(wal, FILE_CURRENT_TEMPORARY, 0);
+        core_remove_file(wal->core, FILE_CURRENT_TEMPORARY, 0);
     for (size_t i = 0; i < scan->segments.count; i++)
         if (scan->segments.ids[i] < first)
             wal_retire(wal, scan->segments.ids[i]);
         else if (scan->segments.ids[i] > last)
-            file_remove(wal, FILE_WAL, scan->segments.ids[i]); /* its name is needed again */
+            /* its name is needed again */
+            core_remove_file(wal->core, FILE_WAL, scan->segments.ids[i]);
 }
 
 /* After a failure: removes the files of the new state. False if it may be the current one. */
@@ -447,7 +437,7 @@ static bool commit_undo(struct recovery *recovery)
         manifest_id != recovery->manifest_id)
         return false;
     merge_remove_outputs(wal->core, &recovery->edit, 0);
-    file_remove(wal, FILE_WAL, recovery->last_segment + 1);
+    core_remove_file(wal->core, FILE_WAL, recovery->last_segment + 1);
     manifest_edit_deinit(&recovery->edit);
     recovery->edit = (struct manifest_edit){0};
     return true;

@@ -87,16 +87,10 @@ static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint
 /* True if that freed space. */
 static bool reserve_remove_locked(struct reserve *reserve)
 {
-    char path[FILENAME_BYTES_MAX];
     bool had = atomic_load(&reserve->bytes) > 0;
-    enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
-    if (status == VARVE_OK)
-        status = env_remove(reserve->core->env, path);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        log_write(&reserve->core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
-                  status_reason(status));
+    bool removed = core_remove_file(reserve->core, FILE_RESERVE, 0);
     atomic_store(&reserve->bytes, 0);
-    return had && status == VARVE_OK;
+    return had && removed;
 }
 
 /* Extends the reserve to `bytes`. If there is no space for that, removes it. */

@@ -97,10 +97,7 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
         status = env_sync_dir(wal->core->env, wal->core->dir);
     if (status != VARVE_OK) {
         wal_writer_close(&writer);
-        enum varve_status removed = env_remove(wal->core->env, path);
-        if (removed != VARVE_OK && removed != VARVE_NOT_FOUND)
-            log_write(&wal->core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
-                      status_reason(removed));
+        core_remove_file(wal->core, FILE_WAL, id);
         return status;
     }
     *ret_writer = writer;

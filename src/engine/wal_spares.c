@@ -58,17 +58,8 @@ uint64_t wal_spares_take(struct wal_spares *spares)
 
 bool wal_spares_drop(struct wal_spares *spares)
 {
-    struct core *core = spares->core;
-    char path[FILENAME_BYTES_MAX];
     bool dropped = false;
-    for (uint64_t id = 0; (id = wal_spares_take(spares)) != 0;) {
-        enum varve_status status = filename_path(path, core->dir, FILE_WAL, id);
-        if (status == VARVE_OK)
-            status = env_remove(core->env, path);
-        dropped = dropped || status == VARVE_OK;
-        if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-            log_write(&core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
-                      status_reason(status));
-    }
+    for (uint64_t id = 0; (id = wal_spares_take(spares)) != 0;)
+        dropped |= core_remove_file(spares->core, FILE_WAL, id);
     return dropped;
 }
