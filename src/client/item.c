@@ -5,6 +5,7 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
 #include "json/json_cursor.h"
@@ -39,7 +40,7 @@ static struct varve_slice document_of(struct varve_slice object)
     (void)json_take(&cursor, '{');
     while (json_take_value(&cursor, &name) && json_take(&cursor, ':') &&
            json_take_value(&cursor, &value)) {
-        if (varve_slice_compare(name, varve_slice_str("\"value\"")) == 0)
+        if (slice_is(name, "\"value\""))
             return value;
         (void)json_take(&cursor, ',');
     }
@@ -51,8 +52,8 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
 {
     struct varve_slice key = text_of(object, "key"), key64 = text_of(object, "key64");
     struct varve_slice value = text_of(object, "value"), encoding = text_of(object, "encoding");
-    bool is_document = varve_slice_compare(encoding, varve_slice_str("json")) == 0;
-    bool is_text = varve_slice_compare(encoding, varve_slice_str("utf8")) == 0;
+    bool is_document = slice_is(encoding, "json");
+    bool is_text = slice_is(encoding, "utf8");
     if (is_document)
         value = document_of(line);
     struct varve_client_item item = {.key = key, .value = value};
@@ -61,8 +62,7 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
         !item_read_number(object, "revision", &item.revision) ||
         !item_read_number(object, "expires_at", &item.expires_at) ||
         (json_object_get(object, "value") != NULL) != (value.data != NULL) ||
-        (!is_text && !is_document && encoding.size > 0 &&
-         varve_slice_compare(encoding, varve_slice_str("base64")) != 0))
+        (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64")))
         return status_raise(VARVE_INVALID);
 
     buf_clear(bytes);

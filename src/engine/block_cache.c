@@ -27,6 +27,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "os/pages.h"
 #include "os/sync.h"
 
@@ -103,21 +104,6 @@ static size_t block_bytes(const struct cached_block *block)
     return sizeof *block + block->size + BLOCK_PIECES_BYTES;
 }
 
-static size_t larger(size_t a, size_t b)
-{
-    return a > b ? a : b;
-}
-
-static size_t smaller(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
-
-static size_t left_of(size_t bytes, size_t taken)
-{
-    return bytes > taken ? bytes - taken : 0;
-}
-
 /* The memory that is left for the cache if all other users grow by `more_bytes`. */
 static size_t room_now(const struct block_cache *cache, size_t more_bytes)
 {
@@ -127,7 +113,7 @@ static size_t room_now(const struct block_cache *cache, size_t more_bytes)
 /* The cache's budget, or the available memory if that is less. */
 static size_t own_bytes_max(const struct block_cache *cache, size_t room)
 {
-    return larger(smaller(room, cache->budget_bytes), cache->budget_bytes / FLOOR_FRACTION);
+    return max_u64(min_u64(room, cache->budget_bytes), cache->budget_bytes / FLOOR_FRACTION);
 }
 
 /* How much more memory open tables may take; negative if they have too much. */
@@ -137,8 +123,8 @@ static int64_t tables_room(const struct block_cache *cache, size_t more_bytes)
     const size_t room = room_now(cache, more_bytes), most = own_bytes_max(cache, room);
     const size_t own = most - most / BLOCKS_FRACTION;
     const size_t beyond =
-        left_of(smaller(room, cache->together_bytes), cache->budget_bytes / BLOCKS_FRACTION);
-    return (int64_t)larger(own, beyond) - charged;
+        left_of(min_u64(room, cache->together_bytes), cache->budget_bytes / BLOCKS_FRACTION);
+    return (int64_t)max_u64(own, beyond) - charged;
 }
 
 static int64_t reserved_now(const struct block_cache *cache)
@@ -169,9 +155,9 @@ static size_t shard_share(struct block_cache *cache, size_t more_bytes)
                             atomic_load_explicit(&cache->slot_bytes, memory_order_relaxed);
     const size_t taken = charged > 0 ? (size_t)charged : 0, room = room_now(cache, more_bytes);
     const size_t own = left_of(own_bytes_max(cache, room), taken);
-    const size_t beyond = left_of(smaller(room, cache->together_bytes), taken);
+    const size_t beyond = left_of(min_u64(room, cache->together_bytes), taken);
     const size_t least = cache->budget_bytes / BLOCKS_FRACTION + (size_t)reserved_now(cache);
-    return larger(own, smaller(beyond, least)) / SHARD_COUNT;
+    return max_u64(own, min_u64(beyond, least)) / SHARD_COUNT;
 }
 
 static void block_charge(struct block_cache *cache, struct cached_block *block,
@@ -542,7 +528,7 @@ void block_cache_stats(struct block_cache *cache, struct block_cache_stats *ret_
 {
     const size_t room = room_now(cache, 0);
     struct block_cache_stats stats = {
-        .bytes_max = larger(own_bytes_max(cache, room), smaller(room, cache->together_bytes)),
+        .bytes_max = max_u64(own_bytes_max(cache, room), min_u64(room, cache->together_bytes)),
         .block_reads = atomic_load_explicit(&cache->readahead_blocks, memory_order_relaxed),
         .block_read_bytes = atomic_load_explicit(&cache->readahead_bytes, memory_order_relaxed),
     };

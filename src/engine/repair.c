@@ -4,6 +4,7 @@
  */
 #include "engine/repair.h"
 
+#include "base/minmax.h"
 #include "engine/lineage.h"
 #include "engine/repair_log.h"
 #include "engine/repair_merge.h"
@@ -115,11 +116,6 @@ static enum varve_status manifest_choose(struct repair_job *job)
     return status == VARVE_OK ? manifest_discard(job, FILE_MANIFEST, id) : status;
 }
 
-static uint64_t greater(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 /* Writes an empty segment, the manifest and CURRENT. The new store has a history of its own, and
  * skips all revisions that the lost parts may have had. */
 static enum varve_status state_write(struct repair_job *job)
@@ -128,12 +124,12 @@ static enum varve_status state_write(struct repair_job *job)
     struct manifest_state *state = &job->state;
     uint64_t manifest_id = job->next_file_id++, random[2] = {0};
     uint64_t segment =
-        greater(state->last_segment, segments->count > 0 ? segments->ids[segments->count - 1] : 0);
+        max_u64(state->last_segment, segments->count > 0 ? segments->ids[segments->count - 1] : 0);
     struct manifest_writer manifest = {0};
     struct wal_writer wal = {0};
     char path[FILENAME_BYTES_MAX];
 
-    repair_saw(job, greater(state->last_sequence, job->live.last_sequence), state->store_time_ms);
+    repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
     if (job->time_ms == 0) /* no file tells store time, and from 0 on nothing would expire */
         job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
@@ -147,7 +143,7 @@ static enum varve_status state_write(struct repair_job *job)
         .wall_time_ms = state->wall_time_ms + (job->time_ms - state->store_time_ms),
         .first_live_segment = segment + 1,
         .last_segment = segment + 1,
-        .history = greater(random[1], 1),
+        .history = max_u64(random[1], 1),
     };
     if (status == VARVE_OK)
         status = version_new_empty(&next.version);
@@ -177,7 +173,7 @@ static enum varve_status job_run(struct repair_job *job)
     if (status == VARVE_OK)
         status = manifest_choose(job);
     job->first_new_id = job->next_file_id =
-        greater(greater(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
+        max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
     if (status == VARVE_OK)
         status = repair_tables(job);
     if (status == VARVE_OK)

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "base/slice.h"
 #include "engine/file_copy.h"
 #include "engine/store_check.h"
 
@@ -94,7 +95,7 @@ enum varve_status repair_stage_is_marked(const struct store_dir *home, bool *ret
     enum varve_status status = filename_path(path, home->path, FILE_CURRENT, 0);
     if (status == VARVE_OK)
         status = env_read_file(home->env, path, CURRENT_BYTES_MAX, &text);
-    *ret_marked = varve_slice_compare(buf_slice(&text), varve_slice_str(CURRENT_IN_REPAIR)) == 0;
+    *ret_marked = slice_is(buf_slice(&text), CURRENT_IN_REPAIR);
     buf_deinit(&text);
     return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
 }

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "base/coding.h"
+#include "base/minmax.h"
 #include "engine/core.h"
 #include "engine/wal_spares.h"
 
@@ -40,11 +41,6 @@ void reserve_deinit(struct reserve *reserve)
     mutex_deinit(&reserve->mu.lock);
 }
 
-static uint64_t least(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static uint64_t reserve_wanted(struct reserve *reserve, uint64_t total_bytes)
 {
     const struct figures *figures = &reserve->core->figures;
@@ -53,12 +49,12 @@ static uint64_t reserve_wanted(struct reserve *reserve, uint64_t total_bytes)
                          atomic_load(&figures->active_allocated_bytes);
     uint64_t bytes =
         (tables_bytes + reserve->core->options.memtable_bytes) / RESERVE_STORE_FRACTION;
-    bytes = least(bytes, tables_bytes + log_bytes);
+    bytes = min_u64(bytes, tables_bytes + log_bytes);
     if (bytes < RESERVE_BYTES_MIN)
         bytes = RESERVE_BYTES_MIN;
-    bytes = least(bytes, reserve->core->options.memtable_bytes / RESERVE_MEMTABLE_FRACTION);
-    bytes = least(bytes, total_bytes / RESERVE_DISK_FRACTION);
-    return least(bytes, RESERVE_BYTES_MAX) / 4096 * 4096;
+    bytes = min_u64(bytes, reserve->core->options.memtable_bytes / RESERVE_MEMTABLE_FRACTION);
+    bytes = min_u64(bytes, total_bytes / RESERVE_DISK_FRACTION);
+    return min_u64(bytes, RESERVE_BYTES_MAX) / 4096 * 4096;
 }
 
 /* Writes random bytes to this range. */
@@ -70,7 +66,7 @@ static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint
         return status_raise(VARVE_NO_MEMORY);
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && from < until) {
-        size_t size = (size_t)least(until - from, CHUNK_BYTES);
+        size_t size = (size_t)min_u64(until - from, CHUNK_BYTES);
         for (size_t at = 0; at < CHUNK_BYTES; at += sizeof state) { /* xorshift */
             state ^= state << 13;
             state ^= state >> 7;
@@ -226,7 +222,7 @@ void reserve_open(struct reserve *reserve)
         status = env_info(reserve->core->env, path, &info);
     /* A copy of the file may have holes. */
     if (status == VARVE_OK)
-        atomic_store(&reserve->bytes, least(info.size_bytes, info.allocated_bytes));
+        atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
     if (env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes) != VARVE_OK)
         return;
     /* A new store needs it before its first write, because the log alone can fill the disk. A
@@ -234,7 +230,7 @@ void reserve_open(struct reserve *reserve)
      * free. */
     uint64_t wanted = reserve_wanted(reserve, total_bytes);
     if (atomic_load(&reserve->bytes) == 0 && wanted > 0) {
-        atomic_store(&reserve->log_bytes, least(wanted, free_bytes) / RESERVE_LOG_FRACTION);
+        atomic_store(&reserve->log_bytes, min_u64(wanted, free_bytes) / RESERVE_LOG_FRACTION);
         atomic_store(&reserve->released, true);
     }
     reserve_check(reserve);

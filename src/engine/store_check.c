@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/slice.h"
 #include "format/filename.h"
 #include "format/wal_reader.h"
 
@@ -85,8 +86,7 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
         status = current_stranger(content.data, content.size, &text);
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
-    if (status == VARVE_CORRUPT &&
-        varve_slice_compare(buf_slice(&content), varve_slice_str(CURRENT_IN_REPAIR)) == 0)
+    if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
         text = "a repair was interrupted; run varve-tool repair again";
     if (status == VARVE_IO)
         text = status_reason(status);

@@ -1,6 +1,6 @@
 /*
  * json/digits.h: formats numbers for every response, where printf would cost more than the rest of
- * a header field. Thread safe.
+ * a header field, and reads hexadecimal digits. Thread safe.
  */
 #ifndef JSON_DIGITS_H
 #define JSON_DIGITS_H
@@ -30,6 +30,15 @@ static inline void hex_digits_write(uint64_t number, char ret_digits[HEX_DIGITS_
 {
     for (size_t i = HEX_DIGITS_ALL; i-- > 0; number >>= 4)
         ret_digits[i] = "0123456789abcdef"[number & 0xf];
+}
+
+/* Returns the value of a hexadecimal digit in either case; -1 for any other character. */
+static inline int hex_digit_value(uint8_t c)
+{
+    if (c >= '0' && c <= '9')
+        return c - '0';
+    c |= 0x20;
+    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
 #endif

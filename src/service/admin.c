@@ -9,6 +9,7 @@
 
 #include <varve/db.h>
 
+#include "base/slice.h"
 #include "service/exchange.h"
 #include "service/headers.h"
 #include "service/health.h"
@@ -95,8 +96,8 @@ static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_
 {
     const struct query_param *format = query_find(&exchange->target.query, "format");
     if (format != NULL) {
-        *ret_text = varve_slice_compare(format->value, varve_slice_str("prometheus")) == 0;
-        if (*ret_text || varve_slice_compare(format->value, varve_slice_str("json")) == 0)
+        *ret_text = slice_is(format->value, "prometheus");
+        if (*ret_text || slice_is(format->value, "json"))
             return VARVE_OK;
         return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                            "\"format\" must be json or prometheus");

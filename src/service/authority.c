@@ -10,6 +10,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/slice.h"
 #include "service/headers.h"
 
 #define ADDRESS_BYTES 46u /* the longest IPv6 address and its NUL */
@@ -69,7 +70,7 @@ static void classify(struct authority *authority, bool bracketed)
             same_text(without_last_dot(authority->host), varve_slice_str("localhost"));
         return;
     }
-    if (!bracketed && varve_slice_compare(authority->host, varve_slice_str("127.0.0.1")) == 0) {
+    if (!bracketed && slice_is(authority->host, "127.0.0.1")) {
         authority->is_address = authority->is_loopback = true; /* the usual case needs no parser */
         return;
     }

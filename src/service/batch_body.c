@@ -16,6 +16,7 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
 #include "service/json_reader.h"
 #include "service/json_text.h"
 #include "service/limits.h"
@@ -337,7 +338,7 @@ static bool is_stream_end(struct varve_slice line)
     struct json_cursor cursor = json_cursor_of(line);
     struct varve_slice name = {0};
     return json_take(&cursor, '{') && json_take_value(&cursor, &name) &&
-           varve_slice_compare(name, varve_slice_str("\"count\"")) == 0;
+           slice_is(name, "\"count\"");
 }
 
 /* Refuses a stream that was truncated by a limit, because an import would look like a full copy. */

@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "base/slice.h"
 #include "json/digits.h"
 
 void entity_tag_format(uint64_t number, enum entity_form form, char ret_text[ENTITY_TAG_BYTES])
@@ -54,7 +55,7 @@ static bool is_end_of_tag(struct varve_slice end)
 {
     static const char *const ends[] = {"\"", "-gzip\"", "-br\"", "-zstd\"", "-deflate\""};
     for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++)
-        if (varve_slice_compare(end, varve_slice_str(ends[i])) == 0)
+        if (slice_is(end, ends[i]))
             return true;
     return false;
 }

@@ -5,36 +5,23 @@
  */
 #include "service/file_shares.h"
 
+#include "base/minmax.h"
+
 #define BESIDE_LEAST 40u
 #define BESIDE_MOST 256u
 #define FILES_A_LOOP 5u
 #define TABLES_LEAST 16u /* minimum of the option */
 
-static size_t smaller(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
-
-static size_t larger(size_t a, size_t b)
-{
-    return a > b ? a : b;
-}
-
-static size_t left_of(size_t files, size_t taken)
-{
-    return files > taken ? files - taken : 0;
-}
-
 struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {
     const size_t beside =
-        larger(smaller(files / 4, BESIDE_MOST), BESIDE_LEAST + FILES_A_LOOP * loops);
+        max_u64(min_u64(files / 4, BESIDE_MOST), BESIDE_LEAST + FILES_A_LOOP * loops);
     const size_t rest = left_of(files, beside);
     const size_t left = left_of(rest, connections + FILE_SHARES_REFUSED);
-    const size_t granted = larger(smaller(tables, larger(left, rest / 2)), TABLES_LEAST);
+    const size_t granted = max_u64(min_u64(tables, max_u64(left, rest / 2)), TABLES_LEAST);
     return (struct file_shares){
         .tables = granted,
-        .connections = larger(left_of(rest, granted), 2),
+        .connections = max_u64(left_of(rest, granted), 2),
     };
 }
 
@@ -42,10 +29,10 @@ size_t file_shares_served(size_t files, size_t asked)
 {
     if (files == 0)
         return asked;
-    return smaller(asked, files - smaller(FILE_SHARES_REFUSED, files / 2));
+    return min_u64(asked, files - min_u64(FILE_SHARES_REFUSED, files / 2));
 }
 
 size_t file_shares_refused(size_t files, size_t served)
 {
-    return files == 0 ? FILE_SHARES_REFUSED : smaller(FILE_SHARES_REFUSED, left_of(files, served));
+    return files == 0 ? FILE_SHARES_REFUSED : min_u64(FILE_SHARES_REFUSED, left_of(files, served));
 }

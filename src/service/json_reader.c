@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/slice.h"
 #include "service/json_text.h"
 #include "service/limits.h"
 #include "json/base64.h"
@@ -121,8 +122,7 @@ struct varve_slice json_string_slice(const json_t *string)
 
 bool json_string_is(const json_t *value, const char *text)
 {
-    return json_is_string(value) &&
-           varve_slice_compare(json_string_slice(value), varve_slice_str(text)) == 0;
+    return json_is_string(value) && slice_is(json_string_slice(value), text);
 }
 
 bool json_string_has_nul(struct varve_slice text)
@@ -132,8 +132,7 @@ bool json_string_has_nul(struct varve_slice text)
 
 bool json_member_is(const struct json_member *member, const char *text)
 {
-    return member->kind == JSON_MEMBER_STRING &&
-           varve_slice_compare(member->text, varve_slice_str(text)) == 0;
+    return member->kind == JSON_MEMBER_STRING && slice_is(member->text, text);
 }
 
 struct json_member *json_members_find(struct json_members *members, struct varve_slice name,

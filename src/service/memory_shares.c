@@ -11,6 +11,8 @@
 #include <string.h>
 #include <sys/sysinfo.h>
 
+#include "base/minmax.h"
+
 #define LINE_BYTES (PATH_MAX + 256)
 
 /* Divisors of the store's share, which is half of the memory. Four memtables use half of that
@@ -21,16 +23,6 @@
 /* Part of the limit that bodies in flight may use, and responses as well. */
 #define IN_FLIGHT_PART 8u
 #define IN_FLIGHT_DEFAULT ((size_t)256 << 20)
-
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t larger(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 /* The file has one number, or "max". */
 static uint64_t limit_of_group(const char *root, const char *group, const char *name)
@@ -54,7 +46,7 @@ static uint64_t limit_up_to_root(const char *root, char *group, const char *name
     uint64_t limit = limit_of_group(root, group, name);
     for (char *slash = strrchr(group, '/'); slash != NULL; slash = strrchr(group, '/')) {
         *slash = '\0';
-        limit = smaller(limit, limit_of_group(root, group, name));
+        limit = min_u64(limit, limit_of_group(root, group, name));
     }
     return limit;
 }
@@ -85,7 +77,7 @@ uint64_t memory_limit_read(const char *list, const char *root)
     if (file == NULL)
         return limit;
     while (fgets(line, sizeof line, file) != NULL)
-        limit = smaller(limit, limit_of_line(line, root));
+        limit = min_u64(limit, limit_of_line(line, root));
     fclose(file);
     return limit;
 }
@@ -111,14 +103,14 @@ static bool exceeds_defaults(const struct varve_options *options)
 
 bool memory_shares_fit(uint64_t limit, struct varve_options *options)
 {
-    const uint64_t half = larger(limit / 2, BUDGET_MIN);
+    const uint64_t half = max_u64(limit / 2, BUDGET_MIN);
     const uint64_t needed = (uint64_t)options->memtables_max * options->memtable_bytes +
                             options->block_cache_bytes + options->write_queue_bytes;
     if (needed <= half || options->memory_budget_bytes != 0 || exceeds_defaults(options))
         return false;
     options->memory_budget_bytes = (size_t)half;
-    options->memtable_bytes = (size_t)smaller(options->memtable_bytes, half / MEMTABLE_PART);
-    options->block_cache_bytes = (size_t)smaller(options->block_cache_bytes, half / CACHE_PART);
+    options->memtable_bytes = (size_t)min_u64(options->memtable_bytes, half / MEMTABLE_PART);
+    options->block_cache_bytes = (size_t)min_u64(options->block_cache_bytes, half / CACHE_PART);
     return true;
 }
 
@@ -126,5 +118,5 @@ size_t memory_shares_in_flight(uint64_t limit, size_t asked, size_t least)
 {
     if (asked > IN_FLIGHT_DEFAULT)
         return asked;
-    return (size_t)smaller(asked, larger(limit / IN_FLIGHT_PART, least));
+    return (size_t)min_u64(asked, max_u64(limit / IN_FLIGHT_PART, least));
 }

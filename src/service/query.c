@@ -9,7 +9,9 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
 #include "json/base64.h"
+#include "json/digits.h"
 
 #define NAME_SHOWN_BYTES 64 /* length of a parameter's name in error messages */
 
@@ -18,23 +20,10 @@ static int shown(struct varve_slice name)
     return name.size < NAME_SHOWN_BYTES ? (int)name.size : NAME_SHOWN_BYTES;
 }
 
-static bool slice_is(struct varve_slice slice, const char *text)
-{
-    return varve_slice_compare(slice, varve_slice_str(text)) == 0;
-}
-
 void query_deinit(struct query *query)
 {
     buf_deinit(&query->decoded);
     query->count = 0;
-}
-
-static int hex_digit(uint8_t c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
 static bool needs_decoding(struct varve_slice raw, bool form)
@@ -62,7 +51,7 @@ enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *
         if (c == '%') {
             if (raw.size - i < 3)
                 return status_raise(VARVE_INVALID);
-            int high = hex_digit(raw.data[i + 1]), low = hex_digit(raw.data[i + 2]);
+            int high = hex_digit_value(raw.data[i + 1]), low = hex_digit_value(raw.data[i + 2]);
             if (high < 0 || low < 0)
                 return status_raise(VARVE_INVALID);
             c = (uint8_t)(high << 4 | low);

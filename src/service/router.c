@@ -1,6 +1,7 @@
 /* target_parse has already recognised the targets under /kv; the table has all other paths. */
 #include "service/router.h"
 
+#include "base/slice.h"
 #include "service/admin.h"
 #include "service/backup.h"
 #include "service/batch.h"
@@ -38,7 +39,7 @@ static enum varve_status find_path(struct varve_slice path, enum request_method 
                                    const struct route **ret_route, struct problem *ret_problem)
 {
     for (size_t i = 0; i < sizeof paths / sizeof paths[0]; i++) {
-        if (varve_slice_compare(path, varve_slice_str(paths[i].path)) != 0)
+        if (!slice_is(path, paths[i].path))
             continue;
         bool allowed = paths[i].is_post ? method == METHOD_POST
                                         : method == METHOD_GET || method == METHOD_HEAD;
@@ -78,7 +79,7 @@ enum varve_status router_find(const struct target *target, enum request_method m
 bool router_path_is_open(struct varve_slice path)
 {
     for (size_t i = 0; i < sizeof paths / sizeof paths[0]; i++) {
-        if (varve_slice_compare(path, varve_slice_str(paths[i].path)) == 0)
+        if (slice_is(path, paths[i].path))
             return paths[i].route->is_open;
     }
     return false;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/slice.h"
 #include "service/limits.h"
 
 #define RECEIVE_BYTES (16u << 10)
@@ -134,8 +135,7 @@ bool session_identify(struct session *session, struct varve_slice user, struct v
 {
     const struct token_list *tokens = session->host->settings->tokens;
     const struct token *token = tokens != NULL ? token_list_find(tokens, text) : NULL;
-    if (token == NULL || (varve_slice_compare(user, varve_slice_str("default")) != 0 &&
-                          varve_slice_compare(user, varve_slice_str(token->name)) != 0))
+    if (token == NULL || (!slice_is(user, "default") && !slice_is(user, token->name)))
         return false;
     session->token = *token;
     session->settings_serial = session->host->settings_serial - 1;

@@ -2,6 +2,7 @@
  * in the body. */
 #include "service/simple.h"
 
+#include "base/slice.h"
 #include "base/utf8.h"
 #include "service/exchange.h"
 #include "service/json_body.h"
@@ -121,9 +122,7 @@ const struct route *simple_find_route(const struct target *target, enum request_
 {
     if (target->kind != TARGET_OTHER)
         return NULL;
-    if (method == METHOD_POST && varve_slice_compare(target->path, varve_slice_str("/set")) == 0)
+    if (method == METHOD_POST && slice_is(target->path, "/set"))
         return &set_route;
-    return method == METHOD_GET && varve_slice_compare(target->path, varve_slice_str("/get")) == 0
-               ? &get_route
-               : NULL;
+    return method == METHOD_GET && slice_is(target->path, "/get") ? &get_route : NULL;
 }

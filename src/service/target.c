@@ -10,6 +10,8 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
+
 static const char allow_key[] = "GET, HEAD, PUT, DELETE";
 static const char allow_batch[] = "GET, HEAD, PUT, DELETE, POST";
 
@@ -27,16 +29,6 @@ enum request_method request_method_parse(const char *text)
             return methods[i].method;
     }
     return METHOD_OTHER;
-}
-
-static bool slice_is(struct varve_slice slice, const char *text)
-{
-    return varve_slice_compare(slice, varve_slice_str(text)) == 0;
-}
-
-static struct varve_slice without_front(struct varve_slice slice, size_t size)
-{
-    return varve_slice_of(slice.data + size, slice.size - size);
 }
 
 /* Returns the length of the scheme of an absolute form; 0 if there is none. */
@@ -67,7 +59,7 @@ static struct varve_slice strip_authority(struct varve_slice raw)
 {
     struct varve_slice authority = target_authority(raw);
     size_t front = authority.data != NULL ? (size_t)(authority.data - raw.data) : 0;
-    return without_front(raw, front + authority.size);
+    return slice_skip(raw, front + authority.size);
 }
 
 static enum varve_status check_key(struct varve_slice key, struct problem *ret_problem)
@@ -149,7 +141,7 @@ enum varve_status target_parse(struct target *target, enum request_method method
     target->path = rest;
     if (mark != NULL) {
         target->path.size = (size_t)(mark - rest.data);
-        query = without_front(rest, target->path.size + 1);
+        query = slice_skip(rest, target->path.size + 1);
     }
     if (target->path.size == 0)
         target->path = varve_slice_str("/");
@@ -160,7 +152,7 @@ enum varve_status target_parse(struct target *target, enum request_method method
     if (slice_is(target->path, "/kv"))
         return parse_query_key(target, method, ret_problem);
     if (target->path.size >= 4 && memcmp(target->path.data, "/kv/", 4) == 0)
-        return parse_path_key(target, method, without_front(target->path, 4), ret_problem);
+        return parse_path_key(target, method, slice_skip(target->path, 4), ret_problem);
     return VARVE_OK;
 }
 

@@ -13,8 +13,10 @@
 #include <gnutls/gnutls.h>
 
 #include "base/buf.h"
+#include "base/slice.h"
 #include "os/secret_file.h"
 #include "service/limits.h"
+#include "json/digits.h"
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf" /* some editors put it at the beginning of a file */
 #define DIGEST_PREFIX "sha256:"
@@ -39,30 +41,25 @@ static bool is_blank(uint8_t byte)
     return byte == ' ' || byte == '\t';
 }
 
-static struct varve_slice drop(struct varve_slice s, size_t size)
-{
-    return varve_slice_of(s.data + size, s.size - size);
-}
-
 /* Takes the text before the next `separator` and skips the separator. */
 static struct varve_slice take_until(struct varve_slice *rest, uint8_t separator)
 {
     const uint8_t *at = rest->size > 0 ? memchr(rest->data, separator, rest->size) : NULL;
     struct varve_slice part =
         varve_slice_of(rest->data, at != NULL ? (size_t)(at - rest->data) : rest->size);
-    *rest = drop(*rest, at != NULL ? part.size + 1 : part.size);
+    *rest = slice_skip(*rest, at != NULL ? part.size + 1 : part.size);
     return part;
 }
 
 static struct varve_slice take_field(struct varve_slice *rest)
 {
     while (rest->size > 0 && is_blank(rest->data[0]))
-        *rest = drop(*rest, 1);
+        *rest = slice_skip(*rest, 1);
     size_t size = 0;
     while (size < rest->size && !is_blank(rest->data[size]))
         size++;
     struct varve_slice field = varve_slice_of(rest->data, size);
-    *rest = drop(*rest, size);
+    *rest = slice_skip(*rest, size);
     return field;
 }
 
@@ -98,7 +95,7 @@ static const char *parse_name(struct varve_slice field, char ret_name[TOKEN_NAME
 static unsigned scope_find(struct varve_slice name)
 {
     for (size_t i = 0; i < sizeof scope_names / sizeof scope_names[0]; i++) {
-        if (varve_slice_compare(name, varve_slice_str(scope_names[i].name)) == 0)
+        if (slice_is(name, scope_names[i].name))
             return scope_names[i].scope;
     }
     return 0;
@@ -121,14 +118,6 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
     return NULL;
 }
 
-static int hex_digit(uint8_t c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 /* Detects the digest of an empty text, which a file contains if the program that should create the
  * token has failed. */
 static bool is_digest_of_nothing(const uint8_t digest[TOKEN_DIGEST_BYTES])
@@ -146,8 +135,8 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
         memcmp(field.data, DIGEST_PREFIX, prefix) != 0)
         return wrong;
     for (size_t i = 0; i < TOKEN_DIGEST_BYTES; i++) {
-        int high = hex_digit(field.data[prefix + 2 * i]);
-        int low = hex_digit(field.data[prefix + 2 * i + 1]);
+        int high = hex_digit_value(field.data[prefix + 2 * i]);
+        int low = hex_digit_value(field.data[prefix + 2 * i + 1]);
         if (high < 0 || low < 0)
             return wrong;
         ret_digest[i] = (uint8_t)(high << 4 | low);
@@ -206,7 +195,7 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
     enum varve_status status = VARVE_OK;
     if (text.size >= strlen(BYTE_ORDER_MARK) &&
         memcmp(text.data, BYTE_ORDER_MARK, strlen(BYTE_ORDER_MARK)) == 0)
-        text = drop(text, strlen(BYTE_ORDER_MARK));
+        text = slice_skip(text, strlen(BYTE_ORDER_MARK));
     for (unsigned number = 1; status == VARVE_OK && text.size > 0; number++) {
         const char *wrong = take_line(list, take_until(&text, '\n'));
         if (wrong != NULL)

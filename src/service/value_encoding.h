@@ -9,6 +9,8 @@
 
 #include <varve/slice.h>
 
+#include "base/slice.h"
+
 /* Encodings of a value. If a response cannot use an encoding for a value, it falls back to the
  * previous one in this list. */
 enum value_encoding {
@@ -30,7 +32,7 @@ static inline const char *value_encoding_name(enum value_encoding encoding)
 static inline bool value_encoding_find(struct varve_slice name, enum value_encoding *ret_encoding)
 {
     for (enum value_encoding i = VALUE_BASE64; i <= VALUE_JSON; i++) {
-        if (varve_slice_compare(name, varve_slice_str(value_encoding_name(i))) == 0) {
+        if (slice_is(name, value_encoding_name(i))) {
             *ret_encoding = i;
             return true;
         }
