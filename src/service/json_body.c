@@ -20,11 +20,6 @@ static enum varve_status refuse_value(struct json_reader *reader)
                        "\"utf8\"}; Content-Type: application/octet-stream sends the value itself");
 }
 
-static enum varve_status refuse_other(struct json_reader *reader)
-{
-    return problem_set(reader->problem, PROBLEM_INVALID_JSON, "the body is not an object");
-}
-
 /* Checks the limits before the body is parsed. */
 static enum varve_status check_body(struct json_reader *reader)
 {
@@ -73,6 +68,18 @@ enum varve_status json_body_parse_put(struct varve_slice body, size_t value_byte
     return reader.status;
 }
 
+/* Parses the whole body with jansson. On VARVE_OK the caller owns the object. */
+static enum varve_status parse_object(struct json_reader *reader, json_t **ret_object)
+{
+    enum varve_status status = check_body(reader);
+    if (status == VARVE_OK)
+        status = json_reader_parse(reader, reader->body, ret_object);
+    if (status != VARVE_OK || json_is_object(*ret_object))
+        return status;
+    json_decref(*ret_object);
+    return problem_set(reader->problem, PROBLEM_INVALID_JSON, "the body is not an object");
+}
+
 enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *bytes,
                                        struct varve_slice *ret_key, struct varve_slice *ret_value,
                                        struct problem *ret_problem)
@@ -80,15 +87,9 @@ enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *byte
     struct json_reader reader = {
         .body = body, .too_many = PROBLEM_BODY_TOO_LARGE, .problem = ret_problem};
     json_t *root = NULL;
-    enum varve_status status = check_body(&reader);
-    if (status == VARVE_OK)
-        status = json_reader_parse(&reader, body, &root);
-    if (status == VARVE_OK && !json_is_object(root))
-        status = refuse_other(&reader);
-    if (status != VARVE_OK) {
-        json_decref(root);
+    enum varve_status status = parse_object(&reader, &root);
+    if (status != VARVE_OK)
         return status;
-    }
     json_t *key = json_object_get(root, "key"), *value = json_object_get(root, "value");
     if (json_object_size(root) != 2 || !json_is_string(key) || !json_is_string(value) ||
         json_string_length(key) == 0) {
@@ -134,15 +135,9 @@ enum varve_status json_body_parse_backup(struct varve_slice body, char ret_name[
     const char *member;
     json_t *value;
 
-    enum varve_status status = check_body(&reader);
-    if (status == VARVE_OK)
-        status = json_reader_parse(&reader, body, &root);
-    if (status == VARVE_OK && !json_is_object(root))
-        status = refuse_other(&reader);
-    if (status != VARVE_OK) {
-        json_decref(root);
+    enum varve_status status = parse_object(&reader, &root);
+    if (status != VARVE_OK)
         return status;
-    }
     json_object_foreach(root, member, value)
     {
         if (strcmp(member, "name") == 0)
