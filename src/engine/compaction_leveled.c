@@ -6,7 +6,8 @@
 
 #include "engine/compaction_parts.h"
 
-uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level)
+/* The target size of a level. */
+static uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level)
 {
     uint64_t target = policy->memtable_bytes * policy->level0_trigger;
     for (size_t l = 1; l < level; l++) {

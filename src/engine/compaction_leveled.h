@@ -14,7 +14,4 @@ MUST_CHECK enum varve_status compaction_push_leveled(const struct version *versi
                                                      const struct compaction_policy *policy,
                                                      size_t level, struct compaction_plan *plan);
 
-/* The target size of a level. */
-uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level);
-
 #endif

@@ -280,7 +280,10 @@ static bool plan_passes_below(const struct compaction_plan *plan, const struct t
     return false;
 }
 
-bool quarantine_allows(struct compaction_quarantine *quarantine, const struct compaction_plan *plan)
+/* False if the plan would move newer entries below a quarantined table. `quarantine` may be NULL.
+ */
+static bool quarantine_allows(struct compaction_quarantine *quarantine,
+                              const struct compaction_plan *plan)
 {
     for (size_t i = 0; quarantine != NULL && i < quarantine->count; i++) {
         if (!plan_passes_below(plan, quarantine->tables[i]))

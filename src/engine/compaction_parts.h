@@ -79,10 +79,6 @@ struct compaction_quarantine {
 bool run_is_older(uint32_t level, uint64_t run_id, const struct table *table);
 /* True if `run` has a readable table with keys in the range of `table`. */
 bool run_shares_keys(const struct run *run, const struct table *table);
-/* False if the plan would move newer entries below a quarantined table. `quarantine` may be NULL.
- */
-bool quarantine_allows(struct compaction_quarantine *quarantine,
-                       const struct compaction_plan *plan);
 /* True if a quarantined table has keys in the range of `table`. */
 bool quarantine_covers(const struct compaction_quarantine *quarantine, const struct table *table);
 

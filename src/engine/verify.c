@@ -214,10 +214,11 @@ enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env
     return VARVE_OK;
 }
 
-enum varve_status store_verify_locked(struct env *env, const char *path, varve_verify_fn each,
-                                      void *context, struct varve_verify_report *ret_report,
-                                      struct varve_error *ret_error)
+enum varve_status varve_verify(const char *path, varve_verify_fn each, void *context,
+                               struct varve_verify_report *ret_report,
+                               struct varve_error *ret_error)
 {
+    struct env *env = env_posix();
     struct env_lock *lock = NULL;
     enum varve_status status = store_lock_if_any(env, path, &lock, ret_error);
     if (status != VARVE_OK)
@@ -226,11 +227,4 @@ enum varve_status store_verify_locked(struct env *env, const char *path, varve_v
     if (lock != NULL)
         env_unlock_file(env, lock);
     return status;
-}
-
-enum varve_status varve_verify(const char *path, varve_verify_fn each, void *context,
-                               struct varve_verify_report *ret_report,
-                               struct varve_error *ret_error)
-{
-    return store_verify_locked(env_posix(), path, each, context, ret_report, ret_error);
 }

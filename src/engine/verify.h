@@ -31,10 +31,4 @@ MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_c
                                                struct env *env, const char *dir, bool salvages,
                                                struct varve_error *ret_error);
 
-/* The whole of varve_verify, including the lock. */
-MUST_CHECK enum varve_status store_verify_locked(struct env *env, const char *path,
-                                                 varve_verify_fn each, void *context,
-                                                 struct varve_verify_report *ret_report,
-                                                 struct varve_error *ret_error);
-
 #endif

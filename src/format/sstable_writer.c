@@ -288,11 +288,6 @@ uint64_t sstable_writer_bytes(const struct sstable_writer *writer)
     return bytes;
 }
 
-uint64_t sstable_writer_entries(const struct sstable_writer *writer)
-{
-    return writer->properties.entry_count;
-}
-
 /* Also builds the partition map, which needs the filter and the `index` block. */
 static enum varve_status filter_store(struct sstable_writer *writer, struct varve_slice index,
                                       struct block_handle *ret_handle)

@@ -36,7 +36,6 @@ MUST_CHECK enum varve_status sstable_writer_add(struct sstable_writer *writer,
                                                 struct varve_slice value);
 /* Size of the file so far, including the current block. */
 uint64_t sstable_writer_bytes(const struct sstable_writer *writer);
-uint64_t sstable_writer_entries(const struct sstable_writer *writer);
 
 /* Writes the remaining blocks and the footer, syncs and closes the file. The caller syncs the
  * directory. The table needs at least one entry. The caller frees the properties with

@@ -91,7 +91,6 @@ static enum varve_status add_param(struct query *query, struct varve_slice text,
     const uint8_t *equals = memchr(text.data, '=', text.size);
     struct varve_slice raw_name = text, raw_value = {0};
     if (equals != NULL) {
-        param.has_value = true;
         raw_name.size = (size_t)(equals - text.data);
         raw_value = varve_slice_of(equals + 1, text.size - raw_name.size - 1);
     }

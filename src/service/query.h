@@ -21,8 +21,7 @@
 
 struct query_param {
     struct varve_slice name, value;
-    bool has_value; /* there was an '=' */
-    bool is_bytes;  /* query_get_bytes has decoded the value from base64url */
+    bool is_bytes; /* query_get_bytes has decoded the value from base64url */
 };
 
 struct query {

@@ -19,7 +19,7 @@
 #define KEY_BYTES 64u
 
 struct bench {
-    uint64_t num, value_bytes;
+    uint64_t num;
     size_t clients;
     unsigned long long run; /* makes the keys of this run unique */
     struct varve_slice value;

@@ -110,7 +110,8 @@ static const char *setting(const struct cli_value *value, const char *variable,
     return text != NULL && text[0] != '\0' ? text : otherwise;
 }
 
-enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
+/* Opens the store that the options name, unless it is already open. */
+static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
 {
     struct varve_client_options options;
     struct varve_options engine;

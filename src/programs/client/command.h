@@ -127,8 +127,6 @@ void cli_print_options(FILE *file, unsigned options);
 /* Parses the command's options, opens its store and runs it. `arguments[0]` is its name. */
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments);
 
-/* Opens the store that the options name, unless it is already open. */
-enum cli_exit cli_open(struct cli *cli, enum cli_needs needs);
 enum cli_exit cli_close(struct cli *cli);
 
 /* Prints "varve: …" to stderr, with untrusted text escaped. Returns `result`. */

@@ -86,7 +86,6 @@ enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, 
     for (size_t i = 0; i < f->count && status == VARVE_OK; i++)
         status = sstable_writer_add(writer, buf_slice(&f->keys[i]), buf_slice(&f->values[i]));
     if (status == VARVE_OK) {
-        ck_assert_uint_eq(sstable_writer_entries(writer), f->count);
         ck_assert_uint_gt(sstable_writer_bytes(writer), 0);
         status = sstable_writer_finish(writer, &f->written, &f->file_bytes);
     }

@@ -81,8 +81,8 @@ TEST(parameters)
     ck_ok(query_parse(&query, L("a=1&b=&c&%64=%31+2&&e=x=y&&"), &problem));
     ck_assert_uint_eq(query.count, 5);
     ck_text(query_find(&query, "a")->value, "1");
-    ck_assert(query_find(&query, "b")->has_value && query_find(&query, "b")->value.size == 0);
-    ck_assert(!query_find(&query, "c")->has_value);
+    ck_assert_uint_eq(query_find(&query, "b")->value.size, 0);
+    ck_assert_uint_eq(query_find(&query, "c")->value.size, 0);
     ck_text(query_find(&query, "d")->value, "1 2");
     ck_text(query_find(&query, "e")->value, "x=y");
     ck_assert_ptr_null(query_find(&query, "A"));
