@@ -30,27 +30,28 @@ struct exchange *exchange_take(struct event_loop *loop)
     return exchange;
 }
 
-static void free_state(struct exchange *exchange)
-{
-    if (exchange->state != NULL)
-        exchange->free_state(exchange->state);
-}
-
-static void exchange_free(struct exchange *exchange)
+/* Frees what belongs to a single request. */
+static void end_request(struct exchange *exchange)
 {
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
     json_results_deinit(&exchange->results);
-    free_state(exchange);
+    if (exchange->state != NULL)
+        exchange->free_state(exchange->state);
     body_digest_free(exchange->digest);
-    scan_free(exchange->scan);
+    for (size_t i = 0; i < 2; i++)
+        buf_deinit(&exchange->stream.chunks[i]);
+}
+
+/* Frees an exchange whose request has ended. */
+static void exchange_free(struct exchange *exchange)
+{
     varve_batch_free(exchange->batch);
     buf_deinit(&exchange->raw_target);
     buf_deinit(&exchange->header_list);
     buf_deinit(&exchange->body);
     buf_deinit(&exchange->value);
     buf_deinit(&exchange->response.body);
-    varve_value_release(&exchange->response.pinned);
     free(exchange);
 }
 
@@ -94,18 +95,12 @@ void exchange_put_back(struct exchange *exchange)
     if (exchange->response_reserved > 0)
         service_release_response(loop->service, exchange->response_reserved);
     end_scan(exchange);
+    end_request(exchange);
     if (loop->spare_exchange_count >= SPARE_EXCHANGES_MAX) {
         exchange_free(exchange);
         return;
     }
-    target_deinit(&exchange->target);
-    problem_deinit(&exchange->problem);
-    json_results_deinit(&exchange->results);
-    free_state(exchange);
-    body_digest_free(exchange->digest);
     batch_recycle(exchange);
-    for (size_t i = 0; i < 2; i++)
-        buf_deinit(&exchange->stream.chunks[i]);
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
                           &exchange->value, &exchange->response.body};
     for (size_t i = 0; i < sizeof bufs / sizeof bufs[0]; i++)

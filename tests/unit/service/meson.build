@@ -12,3 +12,7 @@ foreach name : ['authority', 'base64', 'batch_body', 'browser', 'config', 'confi
       dependencies: [service_dep, testlib_dep]),
     suite: 'unit', env: test_env)
 endforeach
+test('unit-service-exchange_pool',
+  executable('test_service_exchange_pool', 'test_exchange_pool.c', link_with: service_support,
+    link_args: '-Wl,--wrap=free', dependencies: [service_dep, testlib_dep]),
+  suite: 'unit', env: test_env)
