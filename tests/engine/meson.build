@@ -65,7 +65,7 @@ foreach name : ['checkpoint', 'copying', 'backup', 'lineage']
     suite: name in concurrent_tests ? ['engine', 'concurrent'] : 'engine', env: test_env,
     timeout: 300)
 endforeach
-foreach name : ['background', 'compactions']
+foreach name : ['background', 'compactions', 'recovery_alone']
   test('engine-' + name,
     executable('test_engine_' + name, 'test_' + name + '.c',
       link_with: [engine_test_lib, store_test_lib],
