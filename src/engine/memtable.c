@@ -115,7 +115,7 @@ void memtable_pool_share(struct memtable_pool *pool, struct memory_meter *meter)
 static void pool_free_beyond(struct memtable_pool *pool, size_t keep)
 {
     struct arena surplus;
-    arena_init(&surplus, pool->chunk_bytes, NULL);
+    arena_init(&surplus, pool->chunk_bytes);
     mutex_lock(&pool->mu.lock);
     while (pool->mu.chunks.count > keep)
         arena_take_chunk(&surplus, &pool->mu.chunks);
@@ -290,7 +290,7 @@ enum varve_status memtable_new(struct memtable_pool *pool, uint64_t segment_id,
     if (memtable == NULL)
         return status_raise(VARVE_NO_MEMORY);
     memtable->pool = pool;
-    arena_init(&memtable->arena, pool->chunk_bytes, NULL);
+    arena_init(&memtable->arena, pool->chunk_bytes);
     pool_take(pool, &memtable->arena);
     size_t taken = memtable->arena.reserved_bytes;
     enum varve_status status = entry_tree_init(&memtable->tree, &memtable->arena, expected);

@@ -105,7 +105,7 @@ enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t seque
                                     const struct batch_op *op, uint64_t value_offset)
 {
     if (buffer->arena.chunk_bytes == 0)
-        arena_init(&buffer->arena, CHUNK_BYTES, NULL);
+        arena_init(&buffer->arena, CHUNK_BYTES);
     if (buffer->count == buffer->capacity) {
         enum varve_status status = items_grow(buffer);
         if (status != VARVE_OK)

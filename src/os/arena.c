@@ -55,15 +55,6 @@ static void chunk_free(struct arena_chunk *chunk)
         free(chunk);
 }
 
-void arena_chunks_deinit(struct arena_chunks *chunks)
-{
-    if (chunks == NULL)
-        return;
-    struct arena_chunk *chunk = NULL;
-    while ((chunk = chunks_pop(chunks)) != NULL)
-        chunk_free(chunk);
-}
-
 /* The smallest page size of any system. */
 #define PAGE_BYTES_LEAST 4096u
 
@@ -110,20 +101,9 @@ enum varve_status arena_chunks_add(struct arena_chunks *chunks, size_t chunk_byt
     return VARVE_OK;
 }
 
-void arena_init(struct arena *arena, size_t chunk_bytes, struct arena_chunks *spare)
+void arena_init(struct arena *arena, size_t chunk_bytes)
 {
     *arena = (struct arena){.chunk_bytes = chunk_bytes};
-    if (spare == NULL)
-        return;
-    struct arena_chunk *chunk = NULL;
-    while ((chunk = chunks_pop(spare)) != NULL) {
-        if (chunk->bytes != chunk_bytes) {
-            chunk_free(chunk);
-            continue;
-        }
-        chunks_push(&arena->spare, chunk);
-        arena->reserved_bytes += chunk_bytes;
-    }
 }
 
 static void chunk_keep_or_free(struct arena *arena, struct arena_chunk *chunk,

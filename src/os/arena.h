@@ -26,7 +26,6 @@ struct arena_chunks {
     struct arena_chunk *first;
     size_t count;
 };
-void arena_chunks_deinit(struct arena_chunks *chunks);
 /* Adds a chunk of this size and touches its pages. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status arena_chunks_add(struct arena_chunks *chunks, size_t chunk_bytes);
 void arena_chunks_move(struct arena_chunks *to, struct arena_chunks *from); /* moves all chunks */
@@ -41,9 +40,7 @@ struct arena {
     struct arena_chunks spare;
 };
 
-/* Takes ownership of the chunks in `spare` (may be NULL) and empties it. Frees chunks whose size is
- * not `chunk_bytes`. */
-void arena_init(struct arena *arena, size_t chunk_bytes, struct arena_chunks *spare);
+void arena_init(struct arena *arena, size_t chunk_bytes);
 
 /* Frees everything, or moves up to `keep_max` chunks of the regular size to `keep` (may be
  * NULL). */

@@ -81,7 +81,7 @@ static double insert_us(bool in_order)
     struct prng prng = prng_make(1);
     char key[KEY_BYTES + 1];
     uint8_t value[VALUE_BYTES] = {0};
-    arena_init(&arena, CHUNK_BYTES, NULL);
+    arena_init(&arena, CHUNK_BYTES);
     must_ok(entry_tree_init(&tree, &arena, varve_slice_of(NULL, 0)));
     double begin_s = now_s();
     for (uint64_t i = 0; i < count; i++) {

@@ -35,7 +35,7 @@ static void set_up(struct fixture *f, int expectation)
 {
     const struct varve_slice expected = expectations[expectation];
     *f = (struct fixture){0};
-    arena_init(&f->arena, CHUNK_BYTES, NULL);
+    arena_init(&f->arena, CHUNK_BYTES);
     ck_assert_int_eq(entry_tree_init(&f->tree, &f->arena, expected), VARVE_OK);
 }
 

@@ -246,7 +246,7 @@ TEST_LOOP(searches_during_inserts, 0, 8)
     f->prng = prng_make((uint64_t)_i + 1);
     f->lowest = UINT32_MAX;
     f->key_bytes = _i < 4 ? sizeof(uint64_t) : KEY_BYTES_MAX;
-    arena_init(&f->arena, CHUNK_BYTES, NULL);
+    arena_init(&f->arena, CHUNK_BYTES);
     ck_assert_int_eq(entry_tree_init(&f->tree, &f->arena, varve_slice_of(NULL, 0)), VARVE_OK);
     while (f->count < ENTRIES) {
         insert_some(f, _i);

@@ -16,7 +16,7 @@
 TEST(allocations_are_aligned_and_do_not_overlap)
 {
     struct arena arena;
-    arena_init(&arena, CHUNK, NULL);
+    arena_init(&arena, CHUNK);
     struct prng prng = prng_make(5);
     enum { PIECES = 2000 };
     static uint8_t *pieces[PIECES];
@@ -47,7 +47,7 @@ TEST(reservations_suffice)
 {
     struct prng prng = prng_make(6);
     struct arena arena;
-    arena_init(&arena, CHUNK, NULL);
+    arena_init(&arena, CHUNK);
     for (uint64_t round = budget_choose(200, 2000, 2000); round > 0; round--) {
         size_t left = 8 * prng_between(&prng, 1, prng_chance(&prng, 10) ? CHUNK : CHUNK / 16);
         ck_assert_int_eq(arena_reserve(&arena, left), VARVE_OK);
@@ -72,7 +72,7 @@ TEST(allocations_beside_a_reservation)
     struct prng prng = prng_make(9);
     for (unsigned round = 0; round < 200; round++) {
         struct arena arena;
-        arena_init(&arena, CHUNK, NULL);
+        arena_init(&arena, CHUNK);
         size_t left = 8 * prng_between(&prng, 1, CHUNK / 4), beside = 0, taken = 0;
         ck_assert_int_eq(arena_reserve(&arena, left), VARVE_OK);
         while (left > 0) {
@@ -101,7 +101,7 @@ TEST(allocations_beside_a_reservation)
 TEST(little_is_wasted)
 {
     struct arena arena;
-    arena_init(&arena, CHUNK, NULL);
+    arena_init(&arena, CHUNK);
     for (unsigned i = 0; i < 1000; i++) {
         ck_assert_int_eq(arena_reserve(&arena, 1504), VARVE_OK);
         for (unsigned k = 0; k < 10; k++)
@@ -115,7 +115,7 @@ TEST(little_is_wasted)
 TEST(large_allocations_have_their_own_chunks)
 {
     struct arena arena;
-    arena_init(&arena, CHUNK, NULL);
+    arena_init(&arena, CHUNK);
     uint8_t *small = arena_alloc(&arena, 8);
     ck_assert_ptr_nonnull(arena_alloc(&arena, CHUNK));
     ck_assert_uint_eq(arena.reserved_bytes, 2 * CHUNK);
@@ -131,7 +131,7 @@ TEST(chunks_are_reused_by_another_arena)
 {
     struct arena arena;
     struct arena_chunks spare = {0};
-    arena_init(&arena, CHUNK, NULL);
+    arena_init(&arena, CHUNK);
     uint8_t *first = arena_alloc(&arena, 8);
     for (unsigned i = 0; i < 9; i++)
         ck_assert_ptr_nonnull(arena_alloc(&arena, CHUNK - 8 * i - 8));
@@ -141,8 +141,9 @@ TEST(chunks_are_reused_by_another_arena)
     ck_assert_uint_ge(regular, 1);
     ck_assert_uint_lt(regular, 10); /* not the chunks of other sizes */
 
-    arena_init(&arena, CHUNK, &spare);
-    ck_assert_uint_eq(spare.count, 0);
+    arena_init(&arena, CHUNK);
+    while (spare.count > 0)
+        arena_take_chunk(&arena, &spare);
     ck_assert_uint_eq(arena.reserved_bytes, regular * CHUNK);
     ck_assert_ptr_eq(arena_alloc(&arena, 8), first);
     ck_assert_uint_eq(arena.reserved_bytes, regular * CHUNK);
@@ -151,15 +152,10 @@ TEST(chunks_are_reused_by_another_arena)
     arena_deinit(&arena, &spare, 3);
     ck_assert_uint_eq(spare.count, 3);
 
-    arena_init(&arena, 2 * CHUNK, &spare); /* chunks of another size cannot be reused */
-    ck_assert_uint_eq(spare.count, 0);
-    ck_assert_uint_eq(arena.reserved_bytes, 0);
-    ck_assert_ptr_nonnull(arena_alloc(&arena, 8));
-    arena_deinit(&arena, &spare, 3);
-    ck_assert_uint_eq(spare.count, 1);
-    arena_chunks_deinit(&spare);
-    ck_assert_uint_eq(spare.count, 0);
-    arena_chunks_deinit(NULL);
+    arena_init(&arena, CHUNK);
+    while (spare.count > 0)
+        arena_take_chunk(&arena, &spare);
+    arena_deinit(&arena, NULL, 0);
 }
 
 TEST(chunks_are_allocated_ahead)
@@ -176,7 +172,9 @@ TEST(chunks_are_allocated_ahead)
     arena_chunks_move(&ready, &made); /* nothing is left to move */
     ck_assert_uint_eq(ready.count, 3);
 
-    arena_init(&arena, CHUNK, &ready);
+    arena_init(&arena, CHUNK);
+    while (ready.count > 0)
+        arena_take_chunk(&arena, &ready);
     ck_assert_uint_eq(arena.reserved_bytes, 3 * CHUNK);
     for (size_t i = 0; i < 12; i++)
         memset(arena_alloc(&arena, CHUNK / 4), 'x', CHUNK / 4);
@@ -201,7 +199,7 @@ TEST(large_allocations_are_returned_to_the_system)
     struct arena arena;
     free(must_calloc(1, 2 * LARGE));
     size_t before = resident_bytes();
-    arena_init(&arena, LARGE, NULL);
+    arena_init(&arena, LARGE);
     memset(arena_alloc(&arena, LARGE), 'x', LARGE);
     uint8_t *buffer = buffer_alloc(LARGE);
     ck_assert_ptr_nonnull(buffer);
