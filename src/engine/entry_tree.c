@@ -397,7 +397,7 @@ struct varve_slice entry_tree_expected(const struct entry_tree *tree)
 
 /* True if the keys of the first leaf do not begin with the expected bytes, or all have the same
  * prefix. */
-static bool is_misled(const struct entry_tree *tree, const struct tree_node *leaf)
+static bool prefixes_are_useless(const struct entry_tree *tree, const struct tree_node *leaf)
 {
     const size_t expected = tree->first.expected.size;
     return key_common_bytes(tree->first.expected, tree->common, expected) < expected ||
@@ -410,7 +410,7 @@ static void learn(struct entry_tree *tree)
 {
     const struct tree_node *old = base_root(&tree->first);
     if (tree->levels > 1 || tree_base(tree) != &tree->first || !node_is_full(old) ||
-        !is_misled(tree, old))
+        !prefixes_are_useless(tree, old))
         return;
     struct tree_node *leaf = node_new(tree, true);
     if (leaf == NULL)

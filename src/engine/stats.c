@@ -39,14 +39,14 @@ static void counters_read(struct varve_db *db, struct varve_stats *stats)
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < COMPACTION_REASONS; r++) {
             const struct compaction_counters *counters = &c->compactions[l][r];
-            struct varve_compaction_stats *merged = &stats->compactions_by_level[l][r];
-            merged->count = READ(counters->count);
-            merged->bytes_read = READ(counters->bytes_read);
-            merged->bytes_written = READ(counters->bytes_written);
-            merged->us = READ(counters->us);
-            stats->compactions += merged->count;
-            stats->compaction_bytes_read += merged->bytes_read;
-            stats->compaction_bytes_written += merged->bytes_written;
+            struct varve_compaction_stats *sums = &stats->compactions_by_level[l][r];
+            sums->count = READ(counters->count);
+            sums->bytes_read = READ(counters->bytes_read);
+            sums->bytes_written = READ(counters->bytes_written);
+            sums->us = READ(counters->us);
+            stats->compactions += sums->count;
+            stats->compaction_bytes_read += sums->bytes_read;
+            stats->compaction_bytes_written += sums->bytes_written;
         }
     }
 }

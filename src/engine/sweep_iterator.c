@@ -18,7 +18,7 @@ struct sweep_iterator {
 };
 
 /* Checks whether `newer` has an entry of the key at or below keep. */
-static enum varve_status key_judge(struct sweep_iterator *it, struct varve_slice user_key)
+static enum varve_status check_if_hidden(struct sweep_iterator *it, struct varve_slice user_key)
 {
     struct entry_iterator *newer = it->newer;
     enum varve_status status = buf_assign(&it->target, user_key);
@@ -41,7 +41,7 @@ static enum varve_status key_judge(struct sweep_iterator *it, struct varve_slice
 }
 
 /* Moves to the next entry that a reader may see. */
-static void settle(struct sweep_iterator *it)
+static void skip_hidden(struct sweep_iterator *it)
 {
     struct entry_iterator *table = it->table;
     enum varve_status status = VARVE_OK;
@@ -50,7 +50,7 @@ static void settle(struct sweep_iterator *it)
         bool same = it->target.size > ENTRY_TAG_BYTES &&
                     varve_slice_compare(entry_user_key(buf_slice(&it->target)), user_key) == 0;
         if (!same)
-            status = key_judge(it, user_key);
+            status = check_if_hidden(it, user_key);
         if (status != VARVE_OK || !it->hidden)
             break;
         it->hidden_bytes += table->key.size + table->value.size;
@@ -69,7 +69,7 @@ static void seek_first(struct entry_iterator *base)
     it->begun = false;
     it->hidden_bytes = 0;
     it->table->ops->seek_first(it->table);
-    settle(it);
+    skip_hidden(it);
 }
 
 static void next(struct entry_iterator *base)
@@ -77,7 +77,7 @@ static void next(struct entry_iterator *base)
     struct sweep_iterator *it = (struct sweep_iterator *)base;
     assert(base->valid);
     it->table->ops->next(it->table);
-    settle(it);
+    skip_hidden(it);
 }
 
 static void iterator_free(struct entry_iterator *base)

@@ -55,20 +55,20 @@ static enum varve_status edit_failed_locked(struct version_set *versions, enum v
 
 enum varve_status version_set_repair(struct version_set *versions)
 {
-    struct buf settled = {0};
+    struct buf obsolete = {0};
     enum varve_status status = VARVE_OK;
     mutex_lock(&versions->manifest.mu.lock);
     if (versions->manifest.mu.broken)
         status = manifest_rotate_locked(&versions->manifest);
     if (status == VARVE_OK) {
-        settled = versions->undecided_tables;
+        obsolete = versions->undecided_tables;
         versions->undecided_tables = (struct buf){0};
     }
     mutex_unlock(&versions->manifest.mu.lock);
     /* The current manifest does not name them. */
-    for (size_t at = 0; at < settled.size; at += sizeof(uint64_t))
-        merge_remove_table(versions->core, fixed64_decode(settled.data + at));
-    buf_deinit(&settled);
+    for (size_t at = 0; at < obsolete.size; at += sizeof(uint64_t))
+        merge_remove_table(versions->core, fixed64_decode(obsolete.data + at));
+    buf_deinit(&obsolete);
     return status;
 }
 

@@ -90,22 +90,22 @@ void clients_on_connection(void *context, struct MHD_Connection *mhd_connection,
 }
 
 /* If all slots for streams are in use, one slow stream at a time is cancelled. */
-static void reap_scan(struct event_loop *loop, struct connection *c, bool *lacks_place)
+static void reap_scan(struct event_loop *loop, struct connection *c, bool *slots_full)
 {
     enum scan_cut cut =
-        connection_check_scan(c, &loop->settings->config, loop->now_ms, *lacks_place);
+        connection_check_scan(c, &loop->settings->config, loop->now_ms, *slots_full);
     if (cut == SCAN_RUNS)
         return;
-    *lacks_place = false;
+    *slots_full = false;
     scan_cut(c->scan, cut);
     if (c->phase == CONNECTION_STREAM && !c->shut)
         connection_shut(c);
 }
 
-static void reap_connection(struct event_loop *loop, struct connection *c, bool lacks_room)
+static void reap_connection(struct event_loop *loop, struct connection *c, bool budget_full)
 {
     enum connection_verdict verdict =
-        connection_check(c, &loop->settings->config, loop->now_ms, lacks_room);
+        connection_check(c, &loop->settings->config, loop->now_ms, budget_full);
     if (verdict == CONNECTION_STAYS)
         return;
     connection_shut(c);
@@ -117,17 +117,17 @@ void clients_reap(struct event_loop *loop)
 {
     uint64_t refused =
         atomic_load_explicit(&loop->service->responses_refused, memory_order_relaxed);
-    bool lacks_room = refused != loop->refused_before;
-    bool lacks_place = atomic_load_explicit(&loop->service->streams, memory_order_relaxed) >=
-                       loop->settings->config.max_streams;
+    bool budget_full = refused != loop->refused_before;
+    bool slots_full = atomic_load_explicit(&loop->service->streams, memory_order_relaxed) >=
+                      loop->settings->config.max_streams;
     loop->refused_before = refused;
     for (struct connection *c = loop->connections.first; c != NULL; c = c->next) {
         if (c->scan != NULL)
-            reap_scan(loop, c, &lacks_place);
+            reap_scan(loop, c, &slots_full);
         else if (c->abandoned != NULL && connection_peer_has_gone(c))
             atomic_store_explicit(c->abandoned, true, memory_order_relaxed);
         else if (!c->shut)
-            reap_connection(loop, c, lacks_room);
+            reap_connection(loop, c, budget_full);
     }
 }
 

@@ -366,20 +366,20 @@ static void drop_client(struct command_loop *loop, struct session *session)
 
 /* Idle clients stay connected, as connection pools expect, unless the connection limit is
  * reached. */
-static void check_deadline(struct command_loop *loop, struct session *session, bool lacks_room,
-                           bool lacks_place)
+static void check_deadline(struct command_loop *loop, struct session *session, bool budget_full,
+                           bool slots_full)
 {
     const struct service_config *config = &loop->host.settings->config;
     struct connection *peer = &session->peer;
     bool is_overdue = false;
     if (peer->phase <= CONNECTION_IDLE) {
         uint64_t age_ms = loop->host.now_ms - peer->since_ms;
-        is_overdue = lacks_place && age_ms > config->idle_timeout_ms;
+        is_overdue = slots_full && age_ms > config->idle_timeout_ms;
         if (age_ms > TRIM_MS)
             session_trim(session);
     } else {
         is_overdue =
-            connection_check(peer, config, loop->host.now_ms, lacks_room) == CONNECTION_OVERDUE;
+            connection_check(peer, config, loop->host.now_ms, budget_full) == CONNECTION_OVERDUE;
     }
     if (!is_overdue)
         return;
@@ -394,15 +394,15 @@ static void tick(struct command_loop *loop)
         return;
     loop->ticked_ms = loop->host.now_ms;
     uint64_t refused = atomic_load_explicit(&service->responses_refused, memory_order_relaxed);
-    bool lacks_room = refused != loop->refused_before;
-    bool lacks_place =
+    bool budget_full = refused != loop->refused_before;
+    bool slots_full =
         atomic_load_explicit(&service->connections, memory_order_relaxed) >= places(loop);
     loop->refused_before = refused;
     watch_listener(loop, true);
     for (struct connection *c = loop->sessions.first; c != NULL; c = c->next) {
         struct session *session = session_of_connection(c);
         if (!session->is_lent && !session->is_joined && !session->is_waiting && !session->is_gone)
-            check_deadline(loop, session, lacks_room, lacks_place);
+            check_deadline(loop, session, budget_full, slots_full);
     }
 }
 

@@ -141,7 +141,7 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
 /* A charged response uses memory that other responses may be waiting for, so the bytes received so
  * far must keep up with the minimum rate. For a small response only the total time is limited. */
 static bool response_is_overdue(struct connection *connection, const struct service_config *config,
-                                uint64_t now_ms, uint64_t age_ms, bool lacks_room)
+                                uint64_t now_ms, uint64_t age_ms, bool budget_full)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     uint64_t bytes = connection->response_bytes;
@@ -150,7 +150,7 @@ static bool response_is_overdue(struct connection *connection, const struct serv
     if (connection->is_charged && view.is_tcp) {
         uint64_t before = connection->acked_before;
         bytes = view.acked_bytes > before ? view.acked_bytes - before : 0;
-        if (lacks_room &&
+        if (budget_full &&
             is_too_slow(age_ms, CHARGED_RESPONSE_GRACE_MS, bytes, config->response_min_rate))
             return true;
     }
@@ -159,7 +159,7 @@ static bool response_is_overdue(struct connection *connection, const struct serv
 
 enum connection_verdict connection_check(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
-                                         bool lacks_room)
+                                         bool budget_full)
 {
     uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
     switch (connection->phase) {
@@ -175,7 +175,7 @@ enum connection_verdict connection_check(struct connection *connection,
     case CONNECTION_STREAM:
         return CONNECTION_STAYS; /* connection_check_scan checks streams */
     case CONNECTION_RESPONSE:
-        return overdue_if(response_is_overdue(connection, config, now_ms, age_ms, lacks_room));
+        return overdue_if(response_is_overdue(connection, config, now_ms, age_ms, budget_full));
     }
     return CONNECTION_STAYS;
 }
@@ -208,7 +208,7 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
  * and a higher one while all slots are in use. */
 static enum scan_cut check_stream(struct connection *connection,
                                   const struct service_config *config, uint64_t now_ms,
-                                  uint64_t age_ms, bool lacks_place)
+                                  uint64_t age_ms, bool slots_full)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (!view.is_tcp)
@@ -225,20 +225,20 @@ static enum scan_cut check_stream(struct connection *connection,
     if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
         return SCAN_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
-                   (lacks_place && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
+                   (slots_full && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
     return is_slow ? SCAN_SLOW : SCAN_RUNS;
 }
 
 enum scan_cut connection_check_scan(struct connection *connection,
                                     const struct service_config *config, uint64_t now_ms,
-                                    bool lacks_place)
+                                    bool slots_full)
 {
     uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
     if (age_ms > config->stream_timeout_ms)
         return SCAN_TIMED_OUT;
     if (connection->phase != CONNECTION_STREAM)
         return connection_peer_has_gone(connection) ? SCAN_CLIENT_GONE : SCAN_RUNS;
-    return check_stream(connection, config, now_ms, age_ms, lacks_place);
+    return check_stream(connection, config, now_ms, age_ms, slots_full);
 }
 
 void connection_shut(struct connection *connection)

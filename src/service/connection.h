@@ -67,17 +67,17 @@ enum connection_verdict {
     CONNECTION_OVERDUE, /* it has exceeded a time limit */
 };
 /* Checks the time limits of a connection. Also detects that an idle connection has begun a request.
- * `lacks_room`: other responses did not fit into the memory budget, so a higher minimum rate
+ * `budget_full`: other responses did not fit into the memory budget, so a higher minimum rate
  * applies to charged responses. */
 enum connection_verdict connection_check(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
-                                         bool lacks_place);
+                                         bool budget_full);
 
-/* Returns why the connection's scan has to be cancelled, or SCAN_RUNS. `lacks_place`: all slots for
+/* Returns why the connection's scan has to be cancelled, or SCAN_RUNS. `slots_full`: all slots for
  * streams are in use. */
 enum scan_cut connection_check_scan(struct connection *connection,
                                     const struct service_config *config, uint64_t now_ms,
-                                    bool lacks_place);
+                                    bool slots_full);
 
 /* Returns whether the kernel has received data that has not been read. */
 bool connection_has_unread(const struct connection *connection);

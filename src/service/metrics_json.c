@@ -174,30 +174,29 @@ static void write_levels(struct json_writer *w, const struct varve_stats *stats)
 }
 
 /* Writes the compactions by output level and reason, without combinations that did not occur. */
-static void write_merged(struct json_writer *w, const struct varve_stats *stats)
+static void write_by_reason(struct json_writer *w, const struct varve_stats *stats)
 {
     json_write_name(w, "by_reason");
     json_write_array_begin(w);
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
         for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
-            const struct varve_compaction_stats *merged =
-                &stats->compactions_by_level[level][reason];
-            if (merged->count == 0)
+            const struct varve_compaction_stats *sums = &stats->compactions_by_level[level][reason];
+            if (sums->count == 0)
                 continue;
             json_write_object_begin(w);
             json_member_uint(w, "level", level);
             json_member_text(w, "reason", varve_compaction_reason_name(reason));
-            json_member_uint(w, "count", merged->count);
-            json_member_uint(w, "bytes_read", merged->bytes_read);
-            json_member_uint(w, "bytes_written", merged->bytes_written);
-            json_member_double(w, "seconds", (double)merged->us / 1e6);
+            json_member_uint(w, "count", sums->count);
+            json_member_uint(w, "bytes_read", sums->bytes_read);
+            json_member_uint(w, "bytes_written", sums->bytes_written);
+            json_member_double(w, "seconds", (double)sums->us / 1e6);
             json_write_object_end(w);
         }
     }
     json_write_array_end(w);
 }
 
-static void write_merging(struct json_writer *w, const struct metrics *metrics)
+static void write_compaction(struct json_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
     begin_figures(w, "compaction", stats);
@@ -206,7 +205,7 @@ static void write_merging(struct json_writer *w, const struct metrics *metrics)
     json_member_uint(w, "bytes_written", stats->compaction_bytes_written);
     write_latency(w, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
     write_latency(w, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
-    write_merged(w, stats);
+    write_by_reason(w, stats);
     json_write_object_end(w);
     begin_figures(w, "amplification", stats);
     json_member_double(w, "write", stats->amplification.write);
@@ -283,7 +282,7 @@ enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *
         write_memory(&w, &metrics->stats);
         write_memory_and_log(&w, metrics);
         write_levels(&w, &metrics->stats);
-        write_merging(&w, metrics);
+        write_compaction(&w, metrics);
         write_reading(&w, &metrics->stats);
         write_disk(&w, metrics);
     }

@@ -136,7 +136,7 @@ static void add_stall(struct text *text, const struct varve_stats *stats)
 }
 
 /* Adds the compactions by output level and reason, without combinations that did not occur. */
-static void add_merged(struct text *text, const struct varve_stats *stats)
+static void add_compactions(struct text *text, const struct varve_stats *stats)
 {
     static const struct {
         const char *name, *help;
@@ -158,15 +158,15 @@ static void add_merged(struct text *text, const struct varve_stats *stats)
         begin_metric(text, fields[i].name, COUNTER, fields[i].help);
         for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++)
             for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
-                const struct varve_compaction_stats *merged =
+                const struct varve_compaction_stats *sums =
                     &stats->compactions_by_level[level][reason];
                 char labels[64];
                 uint64_t value = 0;
-                if (merged->count == 0)
+                if (sums->count == 0)
                     continue;
                 snprintf(labels, sizeof labels, "{level=\"%u\",reason=\"%s\"}", level,
                          varve_compaction_reason_name(reason));
-                memcpy(&value, (const char *)merged + fields[i].offset, sizeof value);
+                memcpy(&value, (const char *)sums + fields[i].offset, sizeof value);
                 if (fields[i].is_us)
                     add_number(text, fields[i].name, labels, (double)value / 1e6);
                 else
@@ -498,7 +498,7 @@ enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *
         add_memory(&text, &metrics->stats);
         add_levels(&text, &metrics->stats);
         add_stall(&text, &metrics->stats);
-        add_merged(&text, &metrics->stats);
+        add_compactions(&text, &metrics->stats);
         add_amplification(&text, &metrics->stats.amplification);
         add_store_latency(&text, metrics);
         add_group_sizes(&text, &metrics->stats);

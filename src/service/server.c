@@ -43,7 +43,8 @@
 #include "service/stop_limit.h"
 
 #define WORKERS 4u
-#define PATIENT_WORKERS 3u /* for backups, and for requests that wait for a flush or compaction */
+/* For backups, and for requests that wait for a flush or compaction. */
+#define LOW_PRIORITY_WORKERS 3u
 #define SCANNERS_MIN 2u
 #define WAIT_MS_MAX 5000
 #define RECOVERY_NOTICE "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=recovering"
@@ -196,8 +197,9 @@ static enum varve_status start_loops(struct server *server, struct varve_error *
 {
     struct service *service = &server->service;
     size_t scanners = service->loop_count > SCANNERS_MIN ? service->loop_count : SCANNERS_MIN;
-    const struct thread_pool_options workers = {
-        .name = "work", .high_priority_workers = WORKERS, .low_priority_workers = PATIENT_WORKERS};
+    const struct thread_pool_options workers = {.name = "work",
+                                                .high_priority_workers = WORKERS,
+                                                .low_priority_workers = LOW_PRIORITY_WORKERS};
     const struct thread_pool_options scan_workers = {.name = "scan",
                                                      .high_priority_workers = scanners};
     enum varve_status status = thread_pool_new(&workers, &service->workers);
