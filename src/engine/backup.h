@@ -1,6 +1,6 @@
 /*
  * engine/backup.h: the backup functions of varve/db.h, for a part of an open store, or with an
- * environment as an argument.
+ * environment as an argument. It leaves copying an open store to checkpoint.h.
  */
 #ifndef ENGINE_BACKUP_H
 #define ENGINE_BACKUP_H

@@ -1,6 +1,7 @@
 /*
  * engine/checkpoint.h: copies a store's files as of one sequence to another directory, while writes
- * continue. Read "Checkpoints and backups" in DESIGN.md first.
+ * continue. It does not know the list of files that a backup has. Read "Checkpoints and backups" in
+ * DESIGN.md first.
  */
 #ifndef ENGINE_CHECKPOINT_H
 #define ENGINE_CHECKPOINT_H

@@ -1,6 +1,7 @@
 /*
- * engine/commit.h: the write queue and group commit. Read "Write path" in DESIGN.md first. One
- * leader commits for all who wait, as in LevelDB; event loops get their requests back in lists.
+ * engine/commit.h: the write queue and group commit. It touches neither log nor memtable. Read
+ * "Write path" in DESIGN.md first. One leader commits for all who wait, as in LevelDB; event loops
+ * get their requests back in lists.
  */
 #ifndef ENGINE_COMMIT_H
 #define ENGINE_COMMIT_H

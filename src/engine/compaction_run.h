@@ -1,5 +1,6 @@
 /*
- * engine/compaction_run.h: plans and executes compactions, several at the same time.
+ * engine/compaction_run.h: plans and executes compactions, several at the same time. It touches
+ * neither log nor memtables.
  */
 #ifndef ENGINE_COMPACTION_RUN_H
 #define ENGINE_COMPACTION_RUN_H

@@ -1,6 +1,6 @@
 /*
  * engine/compactions.h: the running compactions, so that others can be planned beside them, and the
- * parts of the store that they use.
+ * parts of the store that they use. It neither plans nor executes them.
  */
 #ifndef ENGINE_COMPACTIONS_H
 #define ENGINE_COMPACTIONS_H

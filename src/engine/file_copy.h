@@ -1,5 +1,6 @@
 /*
- * engine/file_copy.h: reads or copies whole files in chunks. Thread safe.
+ * engine/file_copy.h: reads or copies whole files in chunks. It does not know their formats. Thread
+ * safe.
  */
 #ifndef ENGINE_FILE_COPY_H
 #define ENGINE_FILE_COPY_H

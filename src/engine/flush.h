@@ -1,5 +1,5 @@
 /*
- * engine/flush.h: writes a waiting memtable to a level-0 table.
+ * engine/flush.h: writes a waiting memtable to a level-0 table. It does not decide when.
  */
 #ifndef ENGINE_FLUSH_H
 #define ENGINE_FLUSH_H

@@ -1,7 +1,7 @@
 /*
  * engine/housekeeping.h: what becomes due as time passes, checked by the commit thread: idle
  * compactions, compactions that help reads, flushes of deletions, freeing memory and disk space,
- * and the end of a write stall or of a full disk.
+ * and the end of a write stall or of a full disk. It writes no tables itself.
  */
 #ifndef ENGINE_HOUSEKEEPING_H
 #define ENGINE_HOUSEKEEPING_H

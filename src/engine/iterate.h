@@ -1,7 +1,7 @@
 /*
  * engine/iterate.h: creates snapshots and iterators. An iterator is registered as a snapshot, so it
- * can move from its read state to a newer one without a change of what it shows. See "Read path" in
- * DESIGN.md.
+ * can move from its read state to a newer one without a change of what it shows. This file changes
+ * nothing on disk. See "Read path" in DESIGN.md.
  */
 #ifndef ENGINE_ITERATE_H
 #define ENGINE_ITERATE_H

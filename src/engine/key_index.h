@@ -1,5 +1,7 @@
-/* engine/key_index.h: an index of keys with their revisions. A commit group uses one to track the
- * keys that its earlier members will write (the pending-write index). */
+/*
+ * engine/key_index.h: an index of keys with their revisions. A commit group uses one to track the
+ * keys that its earlier members will write (the pending-write index). This file knows no store.
+ */
 #ifndef ENGINE_KEY_INDEX_H
 #define ENGINE_KEY_INDEX_H
 

@@ -1,6 +1,6 @@
 /*
  * engine/live_files.h: writes the file LIVE, and knows the tables that are being written, which it
- * has to list too. See "Repair" in DESIGN.md. Thread safe.
+ * has to list too. It removes no table. See "Repair" in DESIGN.md. Thread safe.
  */
 #ifndef ENGINE_LIVE_FILES_H
 #define ENGINE_LIVE_FILES_H

@@ -1,6 +1,6 @@
 /*
  * engine/lookup.h: finds the newest entry of a key in a read state. The caller decides whether the
- * entry has expired.
+ * entry has expired. This file changes nothing on disk.
  */
 #ifndef ENGINE_LOOKUP_H
 #define ENGINE_LOOKUP_H

@@ -1,6 +1,6 @@
 /*
  * engine/manifest.h: the structure of the store (tables, log segments, counters) in memory, and its
- * durable edits.
+ * durable edits. It knows neither memtables nor readers.
  */
 #ifndef ENGINE_MANIFEST_H
 #define ENGINE_MANIFEST_H

@@ -1,7 +1,7 @@
 /*
  * engine/manifest_replay.h: replays the edits of a manifest. Table changes are collected and
  * applied together at the end. Building a version after each of thousands of edits would take
- * quadratic time. Not thread safe.
+ * quadratic time. This file changes nothing on disk. Not thread safe.
  */
 #ifndef ENGINE_MANIFEST_REPLAY_H
 #define ENGINE_MANIFEST_REPLAY_H

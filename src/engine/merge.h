@@ -1,6 +1,6 @@
 /*
  * engine/merge.h: the merge loop of flushes and compactions: writes sorted entries to tables,
- * without those that nobody needs any more.
+ * without those that nobody needs any more. It does not edit the manifest.
  */
 #ifndef ENGINE_MERGE_H
 #define ENGINE_MERGE_H

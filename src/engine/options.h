@@ -1,5 +1,6 @@
 /*
  * engine/options.h: validates a store's options and converts them to the types of the file format.
+ * It touches no file.
  */
 #ifndef ENGINE_OPTIONS_H
 #define ENGINE_OPTIONS_H

@@ -1,6 +1,7 @@
 /*
- * engine/quarantine.h: compacts around damaged tables, using their Bloom filters. Read "Damaged
- * tables" in DESIGN.md first. Belongs to one compaction; not thread safe.
+ * engine/quarantine.h: compacts around damaged tables, using their Bloom filters. It does not
+ * decide which tables are damaged. Read "Damaged tables" in DESIGN.md first. Belongs to one
+ * compaction; not thread safe.
  */
 #ifndef ENGINE_QUARANTINE_H
 #define ENGINE_QUARANTINE_H

@@ -1,7 +1,7 @@
 /*
  * engine/read_state.h: the read state: a reference to all that a read needs, the active memtable,
  * the waiting memtables and the version. Immutable except for its reference count; each change
- * publishes a new one.
+ * publishes a new one. This file does not look at their entries.
  */
 #ifndef ENGINE_READ_STATE_H
 #define ENGINE_READ_STATE_H

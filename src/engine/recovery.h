@@ -1,6 +1,6 @@
 /*
- * engine/recovery.h: opens what is on disk as a store that can be read and written. See "Recovery"
- * in DESIGN.md.
+ * engine/recovery.h: opens what is on disk as a store that can be read and written. It knows
+ * neither the write queue nor the background jobs. See "Recovery" in DESIGN.md.
  */
 #ifndef ENGINE_RECOVERY_H
 #define ENGINE_RECOVERY_H

@@ -1,6 +1,6 @@
 /*
  * engine/recovery_keep.h: opens a store on a full disk. The log stays as it is, and its entries
- * return to memtables. See "Recovery on a full disk" in DESIGN.md.
+ * return to memtables. It writes no table. See "Recovery on a full disk" in DESIGN.md.
  */
 #ifndef ENGINE_RECOVERY_KEEP_H
 #define ENGINE_RECOVERY_KEEP_H

@@ -1,6 +1,6 @@
 /*
- * engine/repair.h: makes a sound store of what is left of a damaged one, which nobody has open. See
- * "Repair" in DESIGN.md.
+ * engine/repair.h: makes a sound store of what is left of a damaged one, which nobody has open. It
+ * uses no part of an open store. See "Repair" in DESIGN.md.
  */
 #ifndef ENGINE_REPAIR_H
 #define ENGINE_REPAIR_H

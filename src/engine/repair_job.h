@@ -1,6 +1,6 @@
 /*
  * engine/repair_job.h: what the steps of a repair share: what is known of the old store, the
- * report, and the tables of the new store. Not thread safe.
+ * report, and the tables of the new store. It calls none of the steps. Not thread safe.
  */
 #ifndef ENGINE_REPAIR_JOB_H
 #define ENGINE_REPAIR_JOB_H

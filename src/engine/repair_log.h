@@ -1,5 +1,5 @@
 /*
- * engine/repair_log.h: the step of a repair that reads the log.
+ * engine/repair_log.h: the step of a repair that reads the log. It changes no original file.
  */
 #ifndef ENGINE_REPAIR_LOG_H
 #define ENGINE_REPAIR_LOG_H

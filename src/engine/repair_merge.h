@@ -1,5 +1,6 @@
 /*
- * engine/repair_merge.h: the step of a repair that restores the order of age.
+ * engine/repair_merge.h: the step of a repair that restores the order of age. It changes no
+ * original file.
  */
 #ifndef ENGINE_REPAIR_MERGE_H
 #define ENGINE_REPAIR_MERGE_H

@@ -1,6 +1,7 @@
 /*
  * engine/repair_stage.h: the directory in which a repair writes its files, and their exchange with
- * the originals. Not thread safe. All calls return the errors of the environment.
+ * the originals. It does not read the entries of tables or the log. Not thread safe. All calls
+ * return the errors of the environment.
  */
 #ifndef ENGINE_REPAIR_STAGE_H
 #define ENGINE_REPAIR_STAGE_H

@@ -1,5 +1,5 @@
 /*
- * engine/repair_tables.h: the step of a repair that reads the tables.
+ * engine/repair_tables.h: the step of a repair that reads the tables. It changes no original file.
  */
 #ifndef ENGINE_REPAIR_TABLES_H
 #define ENGINE_REPAIR_TABLES_H

@@ -1,6 +1,7 @@
 /*
  * engine/repair_traces.h: what the whole records of a manifest that cannot be used say about files.
- * A stretch is a series of records without a gap. Not thread safe.
+ * A stretch is a series of records without a gap. This file changes nothing on disk. Not thread
+ * safe.
  */
 #ifndef ENGINE_REPAIR_TRACES_H
 #define ENGINE_REPAIR_TRACES_H

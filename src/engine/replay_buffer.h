@@ -1,6 +1,7 @@
 /*
  * engine/replay_buffer.h: collects log entries in log order and sorts them once at the end. Large
- * values stay in the log file until they are needed. Not thread safe.
+ * values stay in the log file until they are needed. This file changes nothing on disk. Not thread
+ * safe.
  */
 #ifndef ENGINE_REPLAY_BUFFER_H
 #define ENGINE_REPLAY_BUFFER_H

@@ -1,5 +1,6 @@
 /*
- * engine/snapshot.h: registered snapshots, and the GC horizon that follows from them. Thread safe.
+ * engine/snapshot.h: registered snapshots, and the GC horizon that follows from them. It knows
+ * neither memtables nor tables. Thread safe.
  */
 #ifndef ENGINE_SNAPSHOT_H
 #define ENGINE_SNAPSHOT_H

@@ -1,5 +1,6 @@
 /*
  * engine/stall.h: why writers are slowed down or stopped. Logs when a write stall begins and ends.
+ * It makes nobody wait; write_room.h does.
  */
 #ifndef ENGINE_STALL_H
 #define ENGINE_STALL_H

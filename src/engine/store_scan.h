@@ -1,5 +1,5 @@
 /*
- * engine/store_scan.h: lists the files in a store's directory.
+ * engine/store_scan.h: lists the files in a store's directory. It opens none of them.
  */
 #ifndef ENGINE_STORE_SCAN_H
 #define ENGINE_STORE_SCAN_H

@@ -1,5 +1,5 @@
 /*
- * engine/store_tables.h: checks that the tables of a version exist.
+ * engine/store_tables.h: checks that the tables of a version exist. It does not read their entries.
  */
 #ifndef ENGINE_STORE_TABLES_H
 #define ENGINE_STORE_TABLES_H

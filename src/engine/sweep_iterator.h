@@ -1,6 +1,6 @@
 /*
  * engine/sweep_iterator.h: iterates forward over one table, without the entries that newer ones
- * hide.
+ * hide. It knows its inputs only as iterators.
  */
 #ifndef ENGINE_SWEEP_ITERATOR_H
 #define ENGINE_SWEEP_ITERATOR_H

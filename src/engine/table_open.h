@@ -1,5 +1,5 @@
 /*
- * engine/table_open.h: opens the file of a table that the manifest names.
+ * engine/table_open.h: opens the file of a table that the manifest names. It caches nothing.
  */
 #ifndef ENGINE_TABLE_OPEN_H
 #define ENGINE_TABLE_OPEN_H

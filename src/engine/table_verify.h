@@ -1,6 +1,6 @@
 /*
- * engine/table_verify.h: reads a whole table and compares it with its record in the manifest.
- * Thread safe.
+ * engine/table_verify.h: reads a whole table and compares it with its record in the manifest. It
+ * uses no cache. Thread safe.
  */
 #ifndef ENGINE_TABLE_VERIFY_H
 #define ENGINE_TABLE_VERIFY_H

@@ -1,6 +1,6 @@
 /*
  * engine/verify.h: varve_verify with an environment as an argument, and for a directory that nobody
- * else uses.
+ * else uses. This file repairs nothing.
  */
 #ifndef ENGINE_VERIFY_H
 #define ENGINE_VERIFY_H

@@ -1,6 +1,6 @@
 /*
  * engine/wal.h: the segments of the log: the active one, rotation to the next, sealing the previous
- * one, and recycling. See "WAL rotation" in DESIGN.md.
+ * one, and recycling. It does not know the write queue. See "WAL rotation" in DESIGN.md.
  */
 #ifndef ENGINE_WAL_H
 #define ENGINE_WAL_H

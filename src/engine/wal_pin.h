@@ -1,6 +1,7 @@
 /*
  * engine/wal_pin.h: protects log segments while they are copied, without a lock that writers need.
- * A pinned segment that is retired is recycled or removed once its last pin is removed.
+ * A pinned segment that is retired is recycled or removed once its last pin is removed. This file
+ * changes nothing on disk.
  */
 #ifndef ENGINE_WAL_PIN_H
 #define ENGINE_WAL_PIN_H

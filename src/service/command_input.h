@@ -1,6 +1,7 @@
 /*
- * service/command_input.h: splits the bytes that a client has sent into commands. There are two
- * protocols, and the first line of a connection decides which one it uses:
+ * service/command_input.h: splits the bytes that a client has sent into commands. It does not know
+ * what they mean. There are two protocols, and the first line of a connection decides which one it
+ * uses:
  *
  *   RESP  *2\r\n$3\r\nGET\r\n$1\r\na\r\n   or an inline command: PING\r\n
  *   line  GET <key>\n   PUT <key> <value_len>\n<value_bytes>   DELETE <key>\n

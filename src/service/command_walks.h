@@ -1,6 +1,6 @@
 /*
- * service/command_walks.h: commands that read many keys, in steps. service/command.h says when
- * handlers are called.
+ * service/command_walks.h: commands that read many keys, in steps. They touch no socket.
+ * service/command.h says when handlers are called.
  */
 #ifndef SERVICE_COMMAND_WALKS_H
 #define SERVICE_COMMAND_WALKS_H

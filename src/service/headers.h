@@ -1,7 +1,7 @@
 /*
  * service/headers.h: interprets the header fields that service/fields.h has found: framing, Accept,
- * Content-Type and X-Request-Id. On any status other than VARVE_OK `ret_problem` is set. Thread
- * safe.
+ * Content-Type and X-Request-Id. On any status other than VARVE_OK `ret_problem` is set. This file
+ * knows no handler. Thread safe.
  */
 #ifndef SERVICE_HEADERS_H
 #define SERVICE_HEADERS_H

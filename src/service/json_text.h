@@ -1,5 +1,6 @@
 /*
- * service/json_text.h: checks JSON text against the limits of requests. Thread safe.
+ * service/json_text.h: checks JSON text against the limits of requests. It does not know what the
+ * values mean. Thread safe.
  */
 #ifndef SERVICE_JSON_TEXT_H
 #define SERVICE_JSON_TEXT_H

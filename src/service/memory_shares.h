@@ -1,6 +1,6 @@
 /*
  * service/memory_shares.h: how much memory the process may use, and how it is divided. The kernel
- * kills a process that exceeds the limit of its container.
+ * kills a process that exceeds the limit of its container. This file does not enforce the shares.
  */
 #ifndef SERVICE_MEMORY_SHARES_H
 #define SERVICE_MEMORY_SHARES_H

@@ -1,6 +1,6 @@
 /*
  * service/problem.h: the error of a request, and its application/problem+json body (RFC 9457). All
- * error responses of handlers come from the table below. Not thread safe.
+ * error responses of handlers come from the table below. This file sends nothing. Not thread safe.
  */
 #ifndef SERVICE_PROBLEM_H
 #define SERVICE_PROBLEM_H

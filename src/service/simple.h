@@ -1,7 +1,7 @@
 /*
  * service/simple.h: a minimal interface for clients of simple key-value servers, enabled by the
  * setting simple_paths: POST /set with {"key":…,"value":…}, and GET /get?key=…, which returns
- * {"value":…}. Both are text. Thread safe.
+ * {"value":…}. Both are text. This file does not know how a request was received. Thread safe.
  */
 #ifndef SERVICE_SIMPLE_H
 #define SERVICE_SIMPLE_H

@@ -1,7 +1,7 @@
 /*
  * service/wire.h: checks that libmicrohttpd has interpreted a request header as it was sent. Its
  * parser accepts some malformed headers that a proxy could interpret as a different request
- * (request smuggling). Thread safe.
+ * (request smuggling). This file knows no handler. Thread safe.
  */
 #ifndef SERVICE_WIRE_H
 #define SERVICE_WIRE_H
