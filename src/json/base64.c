@@ -2,7 +2,7 @@
  * Whole groups of three bytes, or of four characters, are coded here. libb64 processes every byte
  * in a state machine, which for a small response would cost as much as the rest of its JSON. It is
  * used only for the last, incomplete group and its padding. libb64 is lenient where this interface
- * is strict, so every character is checked here.
+ * is strict, so every character is checked here. tests/show/codecs.sh compares both.
  */
 #include "json/base64.h"
 

@@ -3,7 +3,7 @@
  * strings and numbers, and building a tree would cost three times as much as everything else that a
  * PUT does here. jansson parses all other values, and explains what is wrong with invalid JSON. It
  * is recursive and allocates memory for every value, so levels and values are limited before it is
- * called.
+ * called. tests/show/codecs.sh compares both ways.
  */
 #include "service/json_reader.h"
 

@@ -1,0 +1,80 @@
+/*
+ * The work of a small request, done by varve's own base64 and JSON code and by the libraries.
+ * tests/show/codecs.sh counts the instructions of each function that is named run_*.
+ */
+#include <stdlib.h>
+
+#include <b64/cdecode.h>
+#include <b64/cencode.h>
+#include <jansson.h>
+
+#include "must.h"
+#include "service/json_body.h"
+#include "service/json_text.h"
+#include "json/base64.h"
+
+#define ROUNDS 1000
+#define VALUE_BYTES 100
+
+static struct buf value, text, body, out;
+
+static void run_encode_own(void)
+{
+    must_ok(base64_encode(buf_slice(&value), &out));
+}
+
+static void run_encode_library(void)
+{
+    base64_encodestate state;
+    base64_init_encodestate(&state);
+    int size = base64_encode_block((char *)value.data, VALUE_BYTES, (char *)out.data, &state);
+    must(base64_encode_blockend((char *)out.data + size, &state) > 0);
+}
+
+static void run_decode_own(void)
+{
+    must_ok(base64_decode(buf_slice(&text), &out));
+}
+
+static void run_decode_library(void)
+{
+    base64_decodestate state;
+    base64_init_decodestate(&state);
+    int size = base64_decode_block((char *)text.data, (int)text.size, (char *)out.data, &state);
+    must(size == VALUE_BYTES);
+}
+
+/* Also checks the members and decodes the value, which run_parse_library does not. */
+static void run_parse_own(void)
+{
+    static struct problem problem;
+    uint64_t ttl_s = 0;
+    must_ok(json_body_parse_put(buf_slice(&body), VALUE_BYTES, &out, &ttl_s, &problem));
+}
+
+static void run_parse_library(void)
+{
+    json_t *object = json_loadb((char *)body.data, body.size, JSON_TEXT_FLAGS, NULL);
+    must(object != NULL);
+    json_decref(object);
+}
+
+int main(void)
+{
+    /* Volatile, so that none is inlined. */
+    static void (*volatile runs[])(void) = {run_encode_own, run_encode_library,
+                                            run_decode_own, run_decode_library,
+                                            run_parse_own,  run_parse_library};
+    for (uint8_t i = 0; i < VALUE_BYTES; i++)
+        must_ok(buf_append_slice(&value, varve_slice_of(&i, 1)));
+    must_ok(base64_encode(buf_slice(&value), &text));
+    must_ok(buf_append_format(&body, "{\"value\":\"%.*s\"}", (int)text.size, (char *)text.data));
+    for (size_t i = 0; i < sizeof runs / sizeof runs[0]; i++) {
+        for (int round = 0; round < ROUNDS; round++) {
+            buf_clear(&out);
+            must_ok(buf_reserve(&out, 2 * VALUE_BYTES));
+            runs[i]();
+        }
+    }
+    return EXIT_SUCCESS;
+}
