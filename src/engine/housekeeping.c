@@ -35,6 +35,8 @@
 /* The pause before a sample of garbage: this time, plus a multiple of what the last one took. */
 #define SAMPLE_PAUSE_US ((uint64_t)25000000)
 #define SAMPLE_PAUSE_FACTOR 50u
+/* It doubles while one sample after the other finds garbage, up to this number of samples. */
+#define SAMPLE_FINDS_MAX 8u
 
 /* The free space at which the log is no longer short of space; on a small disk, this fraction. */
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
@@ -52,8 +54,10 @@ static void trickle_measure(struct housekeeping *own)
     bool trickles = own->measured_us != 0 && bytes - own->measured_bytes <= most;
     uint64_t until = trickles ? bytes + 2 * TRICKLE_WINDOW_US / 1000000 * TRICKLE_BYTES_PER_S : 0;
     atomic_store(&own->core->figures.trickle_until_bytes, until);
-    if (!trickles)
+    if (!trickles) {
         own->busy_us = now_us;
+        own->sample_finds = 0;
+    }
     own->measured_us = now_us;
     own->measured_bytes = bytes;
 }
@@ -222,11 +226,15 @@ static void sampled_garbage_compact(struct housekeeping *own)
     if (sample->percent >= COMPACTION_IDLE_GARBAGE_PERCENT) {
         range_compact(own, segment_to_flush(own, true), buf_slice(&sample->first), &sample->last);
         own->sample.keep.sequence = 0; /* the next sample finds what is outside of that range */
+        own->sample_finds += own->sample_finds < SAMPLE_FINDS_MAX;
+    } else if (own->sample.keep.sequence != 0) {
+        own->sample_finds = 0;
     }
     garbage_sample_deinit(sample);
 
     const uint64_t now_us = env_mono_us(own->core->env);
-    if (now_us < own->sample.next_us || now_us < own->busy_us + SAMPLE_PAUSE_US ||
+    const uint64_t backoff_us = SAMPLE_PAUSE_US * (((1u << own->sample_finds) - 1) / 2);
+    if (now_us < own->sample.next_us + backoff_us || now_us < own->busy_us + SAMPLE_PAUSE_US ||
         !core_is_quiet(own->core) || background_is_compacting(own->room->background))
         return;
     own->sample.next_us = now_us + SAMPLE_PAUSE_US;

@@ -42,6 +42,7 @@ struct housekeeping {
         struct garbage_sample result;
         uint64_t next_us; /* no sample is taken before this time */
     } sample;
+    unsigned sample_finds; /* successive samples that found garbage, since the store was busy */
 };
 void housekeeping_deinit(struct housekeeping *own); /* after the workers have ended */
 

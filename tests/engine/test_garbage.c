@@ -383,3 +383,46 @@ TEST_LOOP(large_values_among_small_ones, 0, 8)
     ck_assert_uint_eq(stats_of(&world).cache_lookups, lookups);
     world_deinit(&world);
 }
+
+static enum varve_status plenty_of_space(struct env *env, const char *path, uint64_t *ret_free,
+                                         uint64_t *ret_total)
+{
+    *ret_free = *ret_total = (uint64_t)1 << 40;
+    return VARVE_OK;
+}
+
+/* A quota leaves no space for the compaction. Each attempt fills the disk, so there must be few. */
+TEST_LOOP(failed_compactions_of_samples_become_rare, 0, 2)
+{
+    static uint8_t large[200000];
+    struct world world;
+    world_init(&world, _i);
+    world.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&world);
+    fill(&world);
+    for (size_t b = 0; b < sizeof large; b++)
+        large[b] = (uint8_t)prng_next(&world.prng);
+    for (unsigned i = 0; i < KEYS; i += 100)
+        must_ok(varve_put(world.db, key_of(i), varve_slice_of(large, sizeof large), VARVE_SYNC_OFF,
+                          NULL));
+    must_ok(varve_compact(world.db, true));
+    seconds_pass(&world, 60);
+    for (unsigned i = 0; i < KEYS; i += 200)
+        put(&world, i, 0);
+    must_ok(varve_flush(world.db, true));
+    const uint64_t bytes = stats_of(&world).table_bytes;
+    world.ops.space = plenty_of_space;
+    crash_env_set_capacity(world.crash, bytes * 3 / 2);
+    unsigned attempts = 0;
+    for (unsigned i = 0; i < 40; i++) {
+        const uint64_t lookups = stats_of(&world).cache_lookups;
+        seconds_pass(&world, 25);
+        attempts += stats_of(&world).cache_lookups != lookups;
+    }
+    ck_assert_uint_gt(stats_of(&world).table_bytes, bytes * 9 / 10);
+    ck_assert_uint_le(attempts, 12);
+    crash_env_set_capacity(world.crash, 0);
+    seconds_pass(&world, 2000);
+    ck_assert_uint_lt(stats_of(&world).table_bytes, bytes * 7 / 10);
+    world_deinit(&world);
+}
