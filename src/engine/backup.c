@@ -179,8 +179,11 @@ static enum varve_status list_read(struct env *env, const char *dir, struct back
     struct env_file_info info = {0};
 
     enum varve_status status = env_info(env, dir, &info);
-    if (status != VARVE_OK)
+    if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "there is no backup here");
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "cannot be read: %s",
+                         status_reason(status));
     status = list_path(&path, dir);
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "out of memory");
