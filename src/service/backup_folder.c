@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
@@ -68,10 +69,15 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
     return VARVE_OK;
 }
 
+struct own_backup {
+    char name[BACKUP_NAME_BYTES];
+    uint64_t revision;
+    bool is_ahead; /* its name is later than that of the last backup */
+};
+
 struct content {
     uint64_t newest_ms;
-    size_t own;                         /* number of scheduled backups */
-    char own_oldest[BACKUP_NAME_BYTES]; /* by name, because names contain the time */
+    struct buf own; /* the scheduled backups, as struct own_backup */
 };
 
 static bool is_own(const char *name)
@@ -84,34 +90,35 @@ static bool is_own(const char *name)
     return false;
 }
 
-/* Names later than that of the last backup are from before the clock was set back, so they count as
- * older than all others. */
-static bool is_older(const char *name, const char *other, const char *last)
+/* Backups that are ahead are from before the clock was set back, so they count as the oldest. */
+static int newest_first(const void *a, const void *b)
 {
-    bool is_ahead = strcmp(name, last) > 0, other_is_ahead = strcmp(other, last) > 0;
-    return is_ahead != other_is_ahead ? is_ahead : strcmp(name, other) < 0;
+    const struct own_backup *x = a, *y = b;
+    return x->is_ahead != y->is_ahead ? x->is_ahead - y->is_ahead : strcmp(y->name, x->name);
 }
 
-/* `name` must be the name of a backup, which is shorter than BACKUP_NAME_BYTES. */
-static void content_add(struct content *content, const char *name, uint64_t time_ms,
-                        const char *last)
+static enum varve_status content_add(struct content *content, const char *name,
+                                     const struct varve_backup_info *info, const char *last)
 {
-    if (time_ms > content->newest_ms)
-        content->newest_ms = time_ms;
-    if (is_own(name) && (content->own++ == 0 || is_older(name, content->own_oldest, last)))
-        memcpy(content->own_oldest, name, strlen(name) + 1);
+    if (info->store_time_ms > content->newest_ms)
+        content->newest_ms = info->store_time_ms;
+    if (!is_own(name))
+        return VARVE_OK;
+    struct own_backup own = {.revision = info->revision, .is_ahead = strcmp(name, last) > 0};
+    memcpy(own.name, name, strlen(name) + 1);
+    return buf_append(&content->own, &own, sizeof own);
 }
 
-/* Reads only the file list of each backup. `last`: the last one that was made. */
+/* Fills a zeroed content, whose `own` the caller frees in any case. Reads only the file list of
+ * each backup. `last`: the last one that was made. */
 static enum varve_status content_read(const struct service *service, const char *last,
-                                      struct content *ret_content)
+                                      struct content *content)
 {
     DIR *dir = opendir(service->config->backup_dir);
     if (dir == NULL)
         return status_raise_errno(VARVE_IO, errno);
     struct buf path = {0};
     enum varve_status status = VARVE_OK;
-    *ret_content = (struct content){0};
     for (struct dirent *entry = readdir(dir); status == VARVE_OK && entry != NULL;
          entry = readdir(dir)) {
         struct varve_backup_info info = {0};
@@ -120,31 +127,52 @@ static enum varve_status content_read(const struct service *service, const char 
         status = path_make(service, entry->d_name, &path);
         if (status == VARVE_OK &&
             varve_backup_read((const char *)path.data, &info, NULL) == VARVE_OK)
-            content_add(ret_content, entry->d_name, info.store_time_ms, last);
+            status = content_add(content, entry->d_name, &info, last);
     }
     buf_deinit(&path);
     closedir(dir);
     return status;
 }
 
-static void remove_oldest(const struct service *service, const char *last, size_t keep)
+static void remove_one(const struct service *service, const char *name, size_t keep)
 {
-    struct content content;
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && content_read(service, last, &content) == VARVE_OK &&
-           content.own > keep) {
-        status = path_make(service, content.own_oldest, &path);
-        if (status == VARVE_OK)
-            status = varve_backup_remove((const char *)path.data, &error);
-        if (status == VARVE_OK)
-            logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
-                         content.own_oldest, keep);
-        else
-            log_failure(service, "removing backup", content.own_oldest, status, &error);
-    }
+    enum varve_status status = path_make(service, name, &path);
+    if (status == VARVE_OK)
+        status = varve_backup_remove((const char *)path.data, &error);
+    if (status == VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu", name,
+                     keep);
+    else
+        log_failure(service, "removing backup", name, status, &error);
     buf_deinit(&path);
+}
+
+/* `revision` is that of the backup `last`. Revisions only grow, so a backup with a higher one is of
+ * a store that was lost or is not mounted, and may be its only copy. */
+static void remove_oldest(const struct service *service, const char *last, uint64_t revision,
+                          size_t keep)
+{
+    struct content content = {0};
+    enum varve_status status = content_read(service, last, &content);
+    struct own_backup *own = (void *)content.own.data;
+    const size_t count = content.own.size / sizeof *own;
+    if (status != VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_WARNING, "cannot list the old backups: %s",
+                     status_reason(status));
+    else if (count > keep)
+        qsort(own, count, sizeof *own, newest_first);
+    for (size_t i = count; status == VARVE_OK && i-- > keep;) {
+        if (own[i].revision <= revision)
+            remove_one(service, own[i].name, keep);
+        else
+            logger_print(service->logger, VARVE_LOG_WARNING,
+                         "backup %s is kept, because its revision is above that of the store: "
+                         "check data_dir, then restore or remove this backup",
+                         own[i].name);
+    }
+    buf_deinit(&content.own);
 }
 
 static struct service *service_of_job(struct thread_job *job)
@@ -189,7 +217,7 @@ static void run_due(struct thread_job *job)
     strftime(name, sizeof name, OWN_NAME, &date);
     if (folder_lock(service) && backup_folder_make(service, name, false, &info) == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
-        remove_oldest(service, name, settings->config.backup_keep);
+        remove_oldest(service, name, info.revision, settings->config.backup_keep);
         settings_unref(settings);
     } else {
         service->backups.rest_until_ms = event_loop_clock_ms() + RETRY_MS;
@@ -215,6 +243,7 @@ static void run_opening(struct thread_job *job)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);
     atomic_store(&service->backups.newest_ms, content.newest_ms);
+    buf_deinit(&content.own);
     atomic_store(&service->backups.is_busy, false);
 }
 

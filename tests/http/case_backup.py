@@ -258,6 +258,37 @@ class Intervals(unittest.TestCase):
             other.stop()
             daemon.stop()
 
+    def test_backups_that_stay_do_not_keep_others(self):
+        with tempfile.TemporaryDirectory(prefix="varve-backup-") as backups:
+            env = {"VARVE_BACKUP_DIR": backups, "VARVE_BACKUP_KEEP": "1"}
+            linked, only_copy, old = ("auto-2000010%dT000000Z" % day for day in (1, 2, 3))
+            lost = Daemon(env=env).start()
+            self.addCleanup(lost.remove)
+            for name in ("moved", old, only_copy):
+                if name == only_copy:
+                    self.assertEqual(lost.request("PUT", "/kv/a", {"value": ""}).status, 200)
+                self.assertEqual(lost.request("POST", "/admin/backup", {"name": name}).status, 200)
+            lost.stop()
+            os.symlink("moved", os.path.join(backups, linked))
+            empty = Daemon(["--backup-interval-ms", "1s"], env).start()
+            self.addCleanup(empty.remove)
+            until = time.monotonic() + 30
+            while "removed backup " + old not in empty.log():
+                self.assertLess(time.monotonic(), until)
+                time.sleep(0.01)
+            empty.stop()
+            self.assertIn("removing backup %s failed" % linked, empty.log())
+            self.assertIn("backup %s is kept" % only_copy, empty.log())
+            self.assertEqual(sorted(os.listdir(backups))[:2], [linked, only_copy])
+
+
+class Unreadable(unittest.TestCase):
+    def test_restore_names_the_error_of_the_system(self):
+        with tempfile.TemporaryDirectory(prefix="varve-backup-") as folder:
+            os.symlink("loop", folder + "/loop")
+            result = tool("restore", folder + "/loop", folder + "/new")
+            self.assertIn(b"cannot be read: a symbolic link", result.stdout)
+
 
 class CutShort(unittest.TestCase):
     """The next start removes an incomplete backup of a service that was killed."""
