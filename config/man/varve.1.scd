@@ -116,6 +116,9 @@ stands behind *--*.
 
 # ENVIRONMENT
 
+*http_proxy*, *https_proxy*, *no_proxy*
+	As for *curl*(1), but localhost and loopback addresses are always reached directly.
+
 *VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
 	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own
 	*VARVE_TOKEN_FILE* names the list of digests, which is of no use to a client.

@@ -50,6 +50,14 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     return status;
 }
 
+/* `host` may be followed by a port and a path. */
+static bool is_loopback(const char *host)
+{
+    const size_t size = strcspn(host, ":/");
+    return strncmp(host, "[::1]", 5) == 0 || (size == 9 && strncmp(host, "localhost", size) == 0) ||
+           (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") == size);
+}
+
 static enum varve_status set_up(struct varve_client *client,
                                 const struct varve_client_options *options,
                                 struct varve_error *ret_error)
@@ -66,6 +74,7 @@ static enum varve_status set_up(struct varve_client *client,
         size--;
     client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
     client->retry = options->retry;
+    client->is_local = is_loopback(strstr(url, "//") + 2);
     client->url = strndup(url, size);
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
     client->curl = curl_easy_init();

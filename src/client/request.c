@@ -224,6 +224,8 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_reset(curl); /* keeps the connection open */
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->target.data);
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
+    if (client->is_local)
+        curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(curl, CURLOPT_TCP_KEEPALIVE, 1L);

@@ -21,6 +21,7 @@
 struct varve_client {
     CURL *curl;
     char *url, *ca_file;
+    bool is_local; /* the URL names this machine, which a proxy cannot reach by that name */
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry;

@@ -37,6 +37,14 @@ def run_varve(url, *args, given=b"", **more):
                           timeout=TIMEOUT_S, check=False, **more)
 
 
+class Proxy(harness.Case):
+    def test_only_other_machines_are_reached_through_it(self):
+        env = {"http_proxy": "http://127.0.0.1:1", "no_proxy": "", "NO_PROXY": ""}
+        for host, direct in (("127.0.0.1", True), ("localhost", True), ("127.localhost", False)):
+            done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
+            self.assertEqual(done.returncode, 0 if direct else 3, done.stderr)
+
+
 class Client(harness.Case):
     """Commands on the server that all tests share."""
 
