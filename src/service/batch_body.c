@@ -353,7 +353,8 @@ static enum varve_status check_stream_end(struct json_reader *reader, struct var
     reader->pointer = NULL;
     if (status != VARVE_OK)
         return status;
-    if (!json_is_false(json_object_get(end, "truncated")))
+    const json_t *truncated = json_object_get(end, "truncated");
+    if (truncated != NULL && !json_is_false(truncated))
         json_reader_complain(reader, pointer, "truncated",
                              "the stream is incomplete; export it without \"limit\"");
     json_decref(end);

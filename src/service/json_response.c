@@ -39,12 +39,18 @@ static void write_encoding(struct json_writer *w, enum value_encoding encoding)
     json_member_text(w, "encoding", value_encoding_name(encoding));
 }
 
+/* A line feed would end the line, and an import would drop the blanks around a document. */
+static bool fits_into_line(struct varve_slice value)
+{
+    return value.size > 0 && value.data[0] > ' ' && value.data[value.size - 1] > ' ' &&
+           memchr(value.data, '\n', value.size) == NULL;
+}
+
 /* Returns the encoding that is used for this value if `wanted` was requested. */
 static enum value_encoding choose_encoding(struct varve_slice value, enum value_encoding wanted)
 {
-    bool is_one_line = wanted != VALUE_JSON_LINE || value.size == 0 ||
-                       memchr(value.data, '\n', value.size) == NULL;
-    if (wanted >= VALUE_JSON && is_one_line && json_text_is_document(value))
+    if (wanted >= VALUE_JSON && (wanted != VALUE_JSON_LINE || fits_into_line(value)) &&
+        json_text_is_document(value))
         return VALUE_JSON;
     return wanted >= VALUE_UTF8 && utf8_is_text(value) ? VALUE_UTF8 : VALUE_BASE64;
 }

@@ -17,7 +17,7 @@ enum value_encoding {
     VALUE_BASE64,
     VALUE_UTF8,      /* a string */
     VALUE_JSON,      /* embedded as a JSON value */
-    VALUE_JSON_LINE, /* like VALUE_JSON, but only if the text has no line feed */
+    VALUE_JSON_LINE, /* like VALUE_JSON, unless the text has a line feed or blanks around it */
 };
 
 #define VALUE_ENCODINGS "\"base64\", \"utf8\" or \"json\""

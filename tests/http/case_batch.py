@@ -313,10 +313,10 @@ class Batch(BatchCase):
         return answer.body
 
     def test_stream_of_a_range_can_be_imported(self):
-        self.batch([self.put_op("a", b"\0\xff"), self.put_op("b", b"text"),
+        self.batch([self.put_op("a", b"\0\xff"), self.put_op("b", b" [1] "),
                     {**self.put_op("c", b"short-lived"), "ttl": 5000}])
         self.put(self.key() + b"\xff", b"binary key")
-        for query in ("", "&encoding=utf8"):
+        for query in ("", "&encoding=utf8", "&encoding=json"):
             before, stream = self.scan("prefix=" + self.prefix), self.export(query)
             for item in before["items"]:
                 self.delete(self.key() + b"\xff" if "key64" in item else item["key"].encode())
@@ -330,7 +330,8 @@ class Batch(BatchCase):
     def test_truncated_stream(self):
         self.batch([self.put_op("a", b"1"), self.put_op("b", b"2")])
         *items, end = self.export().splitlines(keepends=True)
-        for part, count in ((items[0], 1), (b"".join(items), 2), (items[1] + end, 1), (end, 0)):
+        for part, count in ((items[0], 1), (b"".join(items), 2), (items[1] + end, 1), (end, 0),
+                            (items[0] + b'{"count":1}', 1)):
             answer = self.post_lines(part)
             self.assertEqual((answer.status, len(answer.json()["results"])), (200, count))
         problem = self.assert_problem(self.post_lines(self.export("&limit=1")), 400, "invalid_body")

@@ -276,7 +276,7 @@ TEST(lines_of_a_stream)
         const char *body, *pointer;
     } refused[] = {
         {"{\"count\":1,\"truncated\":true}", "/ops/0/truncated"},
-        {"{\"count\":1}", "/ops/0/truncated"},
+        {"{\"count\":1,\"truncated\":1}", "/ops/0/truncated"},
         {"{\"key\":\"a\",\"revision\":7}", "/ops/0"},
         {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":0}", "/ops/0/expires_at"},
         {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":9,\"ttl\":9}", "/ops/0/expires_at"},
