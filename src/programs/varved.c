@@ -92,6 +92,7 @@ int main(int count, char **arguments)
     static struct service_config config;
     struct varve_error error = {0};
     enum config_action action = CONFIG_RUN;
+    server_defer_reloads();
     process_open_stdio();
     heap_set_up();
     if (config_load(&config, count, arguments, environ, &action, &error) != VARVE_OK)

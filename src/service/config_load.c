@@ -95,17 +95,28 @@ static void skip_rest(FILE *file)
         c = fgetc(file);
 }
 
+/* Like fgets, but returns the number of bytes, so that a NUL among them is noticed. */
+static size_t get_line(FILE *file, char *line, int size)
+{
+    size_t length = 0;
+    for (int c = 0; c != '\n' && length + 1 < (size_t)size && (c = fgetc(file)) != EOF;)
+        line[length++] = (char)c;
+    line[length] = '\0';
+    return length;
+}
+
 static char *read_line(char *line, int size, void *context)
 {
     struct file_reader *reader = context;
     errno = 0;
-    if (reader->status != VARVE_OK || fgets(line, size, reader->file) == NULL) {
+    const size_t length = reader->status == VARVE_OK ? get_line(reader->file, line, size) : 0;
+    if (length == 0 || ferror(reader->file)) {
         reader->read_error = ferror(reader->file) ? errno : 0;
         return NULL;
     }
     reader->line++;
     size_t blanks = strspn(line, " \t");
-    bool is_whole = strchr(line, '\n') != NULL || feof(reader->file);
+    bool is_whole = strchr(line, '\n') != NULL || (feof(reader->file) && strlen(line) == length);
     bool is_comment = line[blanks] == '#' || line[blanks] == ';';
     if (!is_whole && is_comment && strlen(line) == (size_t)size - 1) {
         skip_rest(reader->file);

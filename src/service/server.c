@@ -69,6 +69,14 @@ struct server {
 
 /* Sets up signals, before any other thread starts. */
 
+void server_defer_reloads(void)
+{
+    sigset_t set;
+    sigemptyset(&set);
+    sigaddset(&set, SIGHUP);
+    pthread_sigmask(SIG_BLOCK, &set, NULL); /* cannot fail with these arguments */
+}
+
 static enum varve_status catch_signals(struct server *server)
 {
     sigset_t set;

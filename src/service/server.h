@@ -19,6 +19,10 @@ enum server_exit {
     SERVER_EXIT_DAMAGED = 4, /* the store is damaged and needs an administrator */
 };
 
+/* Blocks SIGHUP, so that a reload during the start waits for server_run instead of ending the
+ * process. Call it before the settings are read. */
+void server_defer_reloads(void);
+
 /* Serves until SIGTERM or SIGINT; SIGHUP reloads `sources`. Blocks these signals and ignores
  * SIGPIPE and SIGXFSZ for the whole process, so call it from the main thread, before other threads
  * start. */

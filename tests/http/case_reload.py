@@ -208,6 +208,20 @@ class Settings(ReloadCase):
         self.assertIn("a pipe can be read only once", self.reload(good=False))
         self.assertEqual(self.stats()["config"]["max_body_bytes"], "4KiB")
 
+    def test_during_the_start(self):
+        self.daemon.stop()
+        os.unlink(self.config_path)
+        os.mkfifo(self.config_path)
+        self.daemon.start(wait=False)
+        with open(self.config_path, "wb"):  # varved is reading its settings
+            self.daemon.signal(signal.SIGHUP)
+        self.daemon.wait_ready()
+        self.until(lambda: "SIGHUP" in self.daemon.log(), "SIGHUP is lost")
+
+    def test_file_that_a_crash_filled_with_zeros(self):
+        self.write_config("\0" * 40)
+        self.assertIn("contains a NUL", self.reload(good=False))
+
     def test_ignored_during_the_drain(self):
         self.configure(drain_delay_ms="60m")
         self.reload()
