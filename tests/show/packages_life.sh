@@ -53,12 +53,16 @@ has_value Ada
 echo 'listen = 127.0.0.1:7071' >/etc/varve/orders.conf
 systemctl start varved@orders
 varve --url http://127.0.0.1:7071 put order/1 tea
-systemctl stop varved@orders
+before=$(systemctl show -P InvocationID varved@orders)
+dpkg --force-confold -i /next.deb
+systemctl is-active varved@orders
+[ "$(systemctl show -P InvocationID varved@orders)" != "$before" ]
 [ -e /var/lib/private/varve@orders/CURRENT ]
 
 # A purge keeps the data if nobody answers the question.
 apt-get -qq purge -y varved
 [ ! -e /etc/varve/varved.conf ]
+[ "$(systemctl is-active varved@orders)" != active ]
 apt-get -qq install -y /packages/varved_*.deb
 has_value Ada
 
