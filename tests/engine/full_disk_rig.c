@@ -47,20 +47,9 @@ unsigned fill(struct fixture *f, unsigned number, enum varve_sync sync, struct m
     return number;
 }
 
-uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us += 10;
-}
-
 void clock_take(struct env *env)
 {
-    static struct env_ops ops;
-    ops = *env->ops;
-    ops.mono_us = clock_read;
-    env->ops = &ops;
+    fake_clock_install(env, 10);
 }
 
 void disk_init(struct fixture *f, enum varve_compaction policy)

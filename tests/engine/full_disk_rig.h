@@ -5,6 +5,7 @@
 #ifndef TESTS_ENGINE_FULL_DISK_RIG_H
 #define TESTS_ENGINE_FULL_DISK_RIG_H
 
+#include "fake_clock.h"
 #include "model.h"
 #include "recovery_rig.h"
 
@@ -22,7 +23,6 @@ enum varve_status number_put(struct fixture *f, unsigned number, enum varve_sync
 unsigned fill(struct fixture *f, unsigned number, enum varve_sync sync, struct model *model);
 
 /* Background jobs are retried after a delay. This clock skips the delay. */
-extern uint64_t clock_us;
 void clock_take(struct env *env);
 
 void disk_init(struct fixture *f, enum varve_compaction policy);

@@ -11,6 +11,7 @@
 
 #include "budget.h"
 #include "engine/repair.h"
+#include "fake_clock.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -61,17 +62,8 @@ char *__wrap_strdup(const char *text)
     return allocation_fails() ? NULL : __real_strdup(text);
 }
 
-/* Background jobs are retried after a delay. This clock skips the delay. */
-static uint64_t clock_us;
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us += 1000;
-}
-
 struct script {
     struct env env;
-    struct env_ops ops;
     char path[256];
     struct varve_db *db;
     struct model model;
@@ -348,10 +340,9 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     struct tmpdir dir = {0};
     struct script script = {0};
     tmpdir_make(&dir);
-    script.ops = *env_posix()->ops;
-    script.ops.mono_us = clock_read;
-    script.ops.hold_dir = NULL; /* it would restore the functions that are replaced here */
-    script.env.ops = &script.ops;
+    script.env.ops = env_posix()->ops;
+    struct env_ops *ops = fake_clock_install(&script.env, 1000);
+    ops->hold_dir = NULL; /* it would restore the functions that are replaced here */
     snprintf(script.path, sizeof script.path, "%s", tmpdir_path(&dir, "store"));
     allocations.calls = allocations.failed = 0;
     allocations.fail_at = fail_at;

@@ -16,6 +16,7 @@
 
 #include "budget.h"
 #include "crash_env.h"
+#include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
 #include "store_rig.h"
@@ -89,15 +90,6 @@ static void options_make(struct varve_options *options)
     options->level0_trigger = 2;
     options->level0_stop = 5;
     options->open_tables_max = 16;
-}
-
-/* Background jobs are retried after a delay. This clock skips the delay. */
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return ++clock_us;
 }
 
 /* Statuses after which nothing was written. */
@@ -394,9 +386,7 @@ static uint64_t run_once(const struct fault_rule *rule, const char *kind)
              rule->short_write ? " (half written)" : "");
     run.crash = crash_env_new(3);
     run.fault = fault_env_new(crash_env_env(run.crash));
-    struct env_ops ops = *fault_env_env(run.fault)->ops;
-    ops.mono_us = clock_read;
-    fault_env_env(run.fault)->ops = &ops;
+    fake_clock_install(fault_env_env(run.fault), 1);
     for (uint32_t i = 0; i < KEYS; i++)
         state_set(&run.keys[i], 0);
     states_durable(&run);

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "crash_env.h"
+#include "fake_clock.h"
 #include "format/sstable.h"
 #include "must.h"
 #include "store_rig.h"
@@ -17,25 +18,15 @@
 
 struct fixture {
     struct crash_env *crash;
-    struct env_ops ops;
     struct varve_options options;
     struct varve_db *db;
 };
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us;
-}
 
 static void fixture_init(struct fixture *f)
 {
     *f = (struct fixture){.crash = crash_env_new(1)};
     struct env *env = crash_env_env(f->crash);
-    f->ops = *env->ops;
-    f->ops.mono_us = clock_read;
-    env->ops = &f->ops;
+    fake_clock_install(env, 0);
     clock_us = 1000000;
     rig_options(&f->options);
     f->options.level0_trigger = 2;

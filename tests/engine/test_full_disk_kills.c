@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "budget.h"
+#include "fake_clock.h"
 #include "must.h"
 #include "recovery_rig.h"
 #include "suite.h"
@@ -16,22 +17,6 @@
 #define VALUE_BYTES_MOST 2000u /* limits the live data to 300 KiB */
 #define LIVES 40u
 #define WRITES 400u
-
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us += 10;
-}
-
-static void clock_take(struct env *env)
-{
-    static struct env_ops ops;
-    ops = *env->ops;
-    ops.mono_us = clock_read;
-    env->ops = &ops;
-}
 
 /* Runs all background jobs, including those that are retried after a delay. */
 static void settle(struct fixture *f)
@@ -51,7 +36,7 @@ static void disk_take_over(struct fixture *f)
     crash_env_free(f->crash);
     f->crash = left;
     f->env = crash_env_env(left);
-    clock_take(f->env);
+    fake_clock_install(f->env, 10);
     crash_env_set_capacity(left, DISK_BYTES);
 }
 

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "crash_env.h"
+#include "fake_clock.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -15,17 +16,9 @@
 #define VALUE_BYTES 200u
 #define START_S 1700000000u
 
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us;
-}
-
 struct world {
     struct crash_env *crash;
-    struct env_ops ops;
+    struct env_ops *ops;
     struct varve_options options;
     struct varve_db *db;
     struct prng prng;
@@ -35,9 +28,7 @@ static void world_init(struct world *world, int style)
 {
     *world = (struct world){.crash = crash_env_new(1), .prng = prng_make(1)};
     struct env *env = crash_env_env(world->crash);
-    world->ops = *env->ops;
-    world->ops.mono_us = clock_read;
-    env->ops = &world->ops;
+    world->ops = fake_clock_install(env, 0);
     clock_us = 1000000;
     crash_env_set_wall_ms(world->crash, START_S * 1000ull);
     rig_options(&world->options);
@@ -411,7 +402,7 @@ TEST_LOOP(failed_compactions_of_samples_become_rare, 0, 2)
         put(&world, i, 0);
     must_ok(varve_flush(world.db, true));
     const uint64_t bytes = stats_of(&world).table_bytes;
-    world.ops.space = plenty_of_space;
+    world.ops->space = plenty_of_space;
     crash_env_set_capacity(world.crash, bytes * 3 / 2);
     unsigned attempts = 0;
     for (unsigned i = 0; i < 40; i++) {

@@ -7,6 +7,7 @@
 #include "crash_env.h"
 #include "engine/limits.h"
 #include "engine/memory_budget.h"
+#include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
 #include "store_rig.h"
@@ -517,14 +518,6 @@ TEST(default_budget)
     crash_env_free(crash);
 }
 
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us;
-}
-
 /* The memory of several memtables is kept for reuse, but only that of one memtable if the store is
  * idle. */
 TEST(spare_chunks_are_freed_when_idle)
@@ -532,9 +525,7 @@ TEST(spare_chunks_are_freed_when_idle)
     const uint64_t idle_us = 5000000;
     struct crash_env *crash = crash_env_new(1);
     struct env *env = crash_env_env(crash);
-    struct env_ops ops = *env->ops;
-    ops.mono_us = clock_read;
-    env->ops = &ops;
+    fake_clock_install(env, 0);
     clock_us = 1000000;
     struct varve_options options;
     options_make(&options);

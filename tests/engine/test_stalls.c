@@ -20,6 +20,7 @@
 
 #include "budget.h"
 #include "crash_env.h"
+#include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
 #include "store_rig.h"
@@ -74,14 +75,6 @@ struct world {
             ck_abort_msg(__VA_ARGS__);                                                             \
         }                                                                                          \
     } while (0)
-
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return ++clock_us;
-}
 
 /* Uses keys of the whole range, so that all runs of level 0 overlap. */
 static void world_write(struct world *world, bool must_succeed)
@@ -172,9 +165,7 @@ static void order_run(const struct style *style, const char *order)
     struct world world = {.style = style, .order = order};
     struct crash_env *crash = crash_env_new(1);
     world.fault = fault_env_new(crash_env_env(crash));
-    struct env_ops ops = *fault_env_env(world.fault)->ops;
-    ops.mono_us = clock_read;
-    fault_env_env(world.fault)->ops = &ops;
+    fake_clock_install(fault_env_env(world.fault), 1);
     world_open(&world);
     for (const char *step = order; *step != '\0'; step++)
         step_do(&world, (enum step)(strchr(step_names, *step) - step_names));

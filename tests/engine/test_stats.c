@@ -8,6 +8,7 @@
 
 #include "budget.h"
 #include "crash_env.h"
+#include "fake_clock.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -271,18 +272,11 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
 struct stall_fixture {
     enum varve_status (*opens)(struct env *, const char *, unsigned, struct env_file **);
     struct crash_env *crash;
-    struct env_ops ops;
+    struct env_ops *ops;
     struct varve_options options;
     struct varve_db *db;
     char log_text[512]; /* concatenated log lines about stalls */
 };
-static uint64_t clock_us;
-
-static uint64_t clock_read(struct env *env)
-{
-    (void)env;
-    return clock_us;
-}
 
 static void note_line(void *context, enum varve_log_level level, const char *text)
 {
@@ -297,9 +291,7 @@ static void stall_fixture_init(struct stall_fixture *f, size_t trigger, size_t s
 {
     *f = (struct stall_fixture){.crash = crash_env_new(1)};
     struct env *env = crash_env_env(f->crash);
-    f->ops = *env->ops;
-    f->ops.mono_us = clock_read;
-    env->ops = &f->ops;
+    f->ops = fake_clock_install(env, 0);
     clock_us = 1000000;
     rig_options(&f->options);
     f->options.level0_trigger = trigger;
@@ -440,8 +432,8 @@ static void opening_fixture_init(struct stall_fixture *f, size_t trigger, size_t
 {
     memset(&opening, 0, sizeof opening);
     stall_fixture_init(f, trigger, stop);
-    f->opens = f->ops.open;
-    f->ops.open = open_or_fail;
+    f->opens = f->ops->open;
+    f->ops->open = open_or_fail;
     waiting = f;
 }
 

@@ -1,0 +1,17 @@
+/*
+ * tests/lib/fake_clock.h: a monotonic clock that the test advances, so that it need not wait for
+ * idle periods or the retries of background jobs. A program has one such clock. Not thread-safe.
+ */
+#ifndef TESTS_LIB_FAKE_CLOCK_H
+#define TESTS_LIB_FAKE_CLOCK_H
+
+#include "os/env.h"
+
+extern uint64_t clock_us;
+
+/* Makes `env` read clock_us; each read first adds `step_us`. Returns the new functions of `env`,
+ * which the test may change further. They are in static memory, so environments that use the clock
+ * at the same time must be of one kind. */
+struct env_ops *fake_clock_install(struct env *env, uint64_t step_us);
+
+#endif
