@@ -1,6 +1,7 @@
 # Power cuts, and kills of the process.
 test('power-cut',
-  executable('test_power_cut', 'test_power_cut.c',
+  executable('test_power_cut', 'test_power_cut.c', link_with: store_test_lib,
+    include_directories: '../engine',
     dependencies: [engine_dep, testlib_dep, check_dep]),
   suite: 'crash', env: test_env, timeout: 900, priority: 2)
 subdir('kill')

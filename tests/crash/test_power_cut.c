@@ -24,6 +24,7 @@
 #include "model.h"
 #include "must.h"
 #include "prng.h"
+#include "store_rig.h"
 #include "suite.h"
 
 #define STORE "/store"
@@ -63,19 +64,6 @@ struct script {
     struct model base; /* the state after base_commits, which every later image contains */
     size_t base_commits;
 };
-
-static void options_fill(struct varve_options *options)
-{
-    varve_options_init(options);
-    options->memtable_bytes = 64 << 10;
-    options->memtable_entries = 1000;
-    options->memtables_max = 3;
-    options->wal_segments_spare = 2;
-    options->table_bytes = 64 << 10;
-    options->block_bytes = 1024;
-    options->level0_trigger = 3;
-    options->block_cache_bytes = 1 << 20;
-}
 
 static void key_make(char key[32], uint32_t number)
 {
@@ -153,7 +141,7 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     struct varve_options options;
     struct varve_db *db = NULL;
     struct varve_error error = {0};
-    options_fill(&options);
+    rig_options(&options);
     enum varve_status status = db_open(STORE, &options, env, true, &db, &error);
     if (status != VARVE_OK)
         ck_abort_msg("seed %" PRIu64 ", image %" PRIu64 ": %s: %s (%s at %" PRIu64 ")",
@@ -389,15 +377,9 @@ static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
     free(script.commits);
 }
 
-static uint64_t number_from(const char *name, uint64_t standard)
-{
-    const char *text = getenv(name);
-    return text != NULL && *text != '\0' ? strtoull(text, NULL, 10) : standard;
-}
-
 TEST(power_cut_at_every_operation)
 {
-    uint64_t seed = number_from("VARVE_SEED", 20240229);
+    uint64_t seed = budget_number("VARVE_SEED", 20240229);
     uint64_t scripts = budget_choose(1, 1, 4);
     for (uint64_t i = 0; i < scripts; i++)
         script_whole(seed + i, budget_choose(500, 1400, 1600), (unsigned)budget_choose(1, 1, 4),

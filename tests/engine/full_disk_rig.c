@@ -71,8 +71,7 @@ void work(struct fixture *f, bool is_idle)
             db_idle(f->db);
         else
             (void)background_retry_due(&f->db->background);
-        while (db_step(f->db))
-            ;
+        rig_run_jobs(f->db);
     }
 }
 

@@ -63,9 +63,7 @@ void expect_refused(struct fixture *f, enum varve_status status, const char *nam
 
 uint64_t active_segment(struct fixture *f)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
-    return stats.wal_segment;
+    return rig_stats(f->db).wal_segment;
 }
 
 const char *segment_path(uint64_t id)

@@ -3,8 +3,6 @@
 
 #include <check.h>
 #include <inttypes.h>
-#include <stdlib.h>
-#include <string.h>
 
 void rig_options(struct varve_options *options)
 {
@@ -54,6 +52,19 @@ void rig_expect(struct varve_db *db, const char *key, const char *value)
         ck_assert_msg(varve_slice_compare(found.data, varve_slice_str(value)) == 0,
                       "%s has a wrong value", key);
     varve_value_release(&found);
+}
+
+struct varve_stats rig_stats(struct varve_db *db)
+{
+    struct varve_stats stats = {0};
+    varve_stats_read(db, &stats);
+    return stats;
+}
+
+void rig_run_jobs(struct varve_db *db)
+{
+    while (db_step(db))
+        ;
 }
 
 static enum varve_status get_check(struct varve_db *db, const struct varve_snapshot *snapshot,
@@ -121,16 +132,4 @@ void rig_expect_model(struct varve_db *db, const struct varve_snapshot *snapshot
                   model->count);
     model_deinit(&found);
     expect_backwards(db, snapshot, model);
-}
-
-uint64_t rig_number(const char *name, uint64_t standard)
-{
-    const char *text = getenv(name);
-    return text != NULL && *text != '\0' ? strtoull(text, NULL, 10) : standard;
-}
-
-bool rig_budget_is_long(void)
-{
-    const char *budget = getenv("VARVE_BUDGET");
-    return budget != NULL && strcmp(budget, "long") == 0;
 }

@@ -31,6 +31,10 @@ void rig_put(struct varve_db *db, const char *key, const char *value, enum varve
 /* `value` NULL: the key must be absent. */
 void rig_expect(struct varve_db *db, const char *key, const char *value);
 
+struct varve_stats rig_stats(struct varve_db *db);
+/* Runs background jobs until none is left. */
+void rig_run_jobs(struct varve_db *db);
+
 /* Reads the whole store forwards into an empty model, and each key by get as well. Returns the
  * first failure of a read; the model then contains what was read before. Wrong results fail the
  * test. */
@@ -40,9 +44,5 @@ enum varve_status rig_try_read(struct varve_db *db, const struct varve_snapshot 
 /* Reads forwards, backwards and by get must succeed and match `model`. */
 void rig_expect_model(struct varve_db *db, const struct varve_snapshot *snapshot,
                       const struct model *model, bool revisions);
-
-/* Returns a number from an environment variable, or `standard` if it is not set. */
-uint64_t rig_number(const char *name, uint64_t standard);
-bool rig_budget_is_long(void);
 
 #endif

@@ -99,8 +99,7 @@ static void settle(struct script *script)
     if (script->db == NULL)
         return;
     db_idle(script->db);
-    while (db_step(script->db))
-        ;
+    rig_run_jobs(script->db);
 }
 
 static void script_put(struct script *script, unsigned number)
@@ -240,8 +239,7 @@ static void file_damage(struct script *script, enum file_kind kind, uint64_t id,
 static void script_step(struct script *script)
 {
     allocations.armed = true;
-    while (db_step(script->db))
-        ;
+    rig_run_jobs(script->db);
     allocations.armed = false;
     if (allocations.failed > 0)
         settle(script);
@@ -357,7 +355,7 @@ TEST_LOOP(every_allocation_fails_once, 0, 4)
     static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
                                                        script_run_salvaged, script_run_repaired};
     uint64_t calls = run_once(scripts[_i], UINT64_MAX);
-    uint64_t runs = rig_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
+    uint64_t runs = budget_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
     if (_i > 0) /* the scripts have most calls in common */
         runs = runs / 4 + 1;
     uint64_t stride = calls / runs + 1, done = 0;

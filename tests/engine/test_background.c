@@ -74,8 +74,7 @@ static void letters_put(struct varve_db *db, unsigned round)
 
 static size_t level0_runs(struct varve_db *db)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     return stats.levels[0].runs;
 }
 

@@ -357,8 +357,7 @@ TEST(test_finds_damage_during_the_backup)
 
     /* Now the damage is known, and the rest of the store can be backed up. */
     struct varve_backup_info info = {0};
-    while (db_step(f.db))
-        ;
+    rig_run_jobs(f.db);
     ck_assert_int_eq(varve_backup_create(f.db, "/second", NULL, &error), VARVE_CORRUPT);
     ck_assert_int_eq(varve_backup_salvage(f.db, "/second", &info, &error), VARVE_OK);
     ck_assert_uint_eq(info.tables_damaged, 1);

@@ -285,7 +285,7 @@ static void bytes_try_all(struct bytes *bytes)
     for (size_t i = 0; i < files.count; i++)
         total += files.at[i].used;
     uint64_t stride =
-        rig_budget_is_long() ? 1 : rig_number("VARVE_BYTES_STRIDE", budget_choose(20, 4, 1));
+        budget_is_long() ? 1 : budget_number("VARVE_BYTES_STRIDE", budget_choose(20, 4, 1));
     uint64_t small_stride = (stride + 3) / 4;
     for (size_t i = 0; i < files.count; i++) {
         struct bytes before = *bytes;
@@ -339,8 +339,7 @@ TEST(a_store_after_a_crash)
     struct varve_db *db = store_make(&bytes, &prng);
     for (size_t i = 0; i < LOG_COMMITS; i++)
         commit(&bytes, db, &prng, i < SYNCED_COMMITS && i % 3 == 0);
-    struct varve_stats stats = {0};
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     db_abandon(db);
     frames_gather(&bytes, stats.wal_segment);
     bytes_expect_whole(&bytes);

@@ -113,11 +113,10 @@ TEST(blocks_in_the_page_cache_are_read)
 
 TEST(gets_that_would_block_are_not_counted)
 {
-    struct varve_stats stats = {0};
     put_and_flush();
     page_cache_set(true);
     ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_eq(stats.gets, 0);
 }
 

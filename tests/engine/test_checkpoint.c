@@ -148,8 +148,7 @@ TEST(test_tables_stay_until_they_are_linked)
     ck_assert_uint_lt(revision, f.revision);
     copy_expect(f.env, COPY, &then, revision);
     /* The store removes the tables only after the checkpoint has linked them. */
-    struct varve_stats stats;
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(copy_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
@@ -160,7 +159,6 @@ TEST(test_is_independent_of_recycled_segments)
 {
     struct copy_fixture f;
     struct model then = {0};
-    struct varve_stats stats;
     uint64_t revision = 0;
     copy_fixture_init(&f);
     fill_everywhere(&f);
@@ -172,7 +170,7 @@ TEST(test_is_independent_of_recycled_segments)
         copy_fixture_fill(&f, 40);
         ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
     }
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.wal_segments_recycled, 6);
     ck_assert_uint_gt(f.db->versions.manifest.mu.state.first_live_segment, last_segment + 6);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
@@ -429,7 +427,6 @@ TEST(test_under_load)
     struct tmpdir dir;
     struct varve_options options;
     struct varve_db *db = NULL;
-    struct varve_stats stats;
     uint64_t revisions[LOAD_CHECKPOINTS] = {0};
     char path[LOAD_CHECKPOINTS][TMPDIR_PATH_BYTES + 16];
 
@@ -444,7 +441,7 @@ TEST(test_under_load)
     }
     copy_load_advance(load, 3000);
     copy_load_stop(load);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_gt(stats.flushes, 10);
     for (int i = 0; i < LOAD_CHECKPOINTS; i++) {
         struct model model = {0};

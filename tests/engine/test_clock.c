@@ -37,8 +37,7 @@ static void pass(struct world *world, uint64_t seconds)
 static void settle(struct world *world)
 {
     db_idle(world->db);
-    while (db_step(world->db))
-        ;
+    rig_run_jobs(world->db);
 }
 
 static void world_open(struct world *world)
@@ -139,7 +138,6 @@ static const struct {
 TEST_LOOP(clock_step_that_is_corrected, 0, COUNT(steps))
 {
     struct world world;
-    struct varve_stats stats;
     int64_t by_s = steps[_i].by_s, lost_s = steps[_i].believed ? by_s : 0;
     world_init(&world, START_S);
     put_for(&world, "short", 4);
@@ -153,7 +151,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT(steps))
     expect_left(&world, "short", lost_s > 0 ? 0 : 3);
     expect_left(&world, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s);
     expect_left(&world, "meanwhile", 9);
-    varve_stats_read(world.db, &stats);
+    struct varve_stats stats = rig_stats(world.db);
     ck_assert_int_eq(stats.clock_lead_ms, lost_s * 1000);
     ck_assert_uint_eq(stats.clock_steps, 2);
     expect_times_hold(&world);

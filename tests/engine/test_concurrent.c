@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "budget.h"
 #include "crash_env.h"
 #include "must.h"
 #include "os/sync.h"
@@ -406,8 +407,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
     for (unsigned i = 0; i < WRITERS + ROLES; i++)
         must(pthread_join(tasks[i].thread, NULL) == 0);
 
-    struct varve_stats stats = {0};
-    varve_stats_read(storm->db, &stats);
+    struct varve_stats stats = rig_stats(storm->db);
     printf("%" PRIu64 " writes in %" PRIu64 " groups, %" PRIu64 " reads, %" PRIu64
            " scans, %" PRIu64 " snapshots; %" PRIu64 " flushes, %" PRIu64 " compactions, %" PRIu64
            " waits\n",
@@ -432,6 +432,6 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
 
 TEST_LOOP(concurrent_operations, 0, 2)
 {
-    storm_run(rig_budget_is_long() ? 200000 : 5000,
+    storm_run(budget_is_long() ? 200000 : 5000,
               _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
 }

@@ -148,8 +148,7 @@ TEST(test_removes_interrupted_copies)
 static void interrupt_copy(void *context)
 {
     struct copy_fixture *f = context;
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
+    struct varve_stats stats = rig_stats(f->db);
     ck_assert_uint_eq(stats.copies, 1);
     varve_interrupt(f->db);
 }
@@ -170,7 +169,6 @@ TEST(test_interrupt_within_a_file)
 {
     static uint8_t value[5 << 20];
     struct copy_fixture f;
-    struct varve_stats stats = {0};
     const struct fault_rule no_links = {.operations = FAULT_LINK,
                                         .at = 1,
                                         .status = VARVE_UNSUPPORTED,
@@ -186,7 +184,7 @@ TEST(test_interrupt_within_a_file)
     ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
     fault_env_set_rule(f.fault, &no_links);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_CLOSED);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.copies, 0);
     ck_assert_uint_gt(stats.copied_bytes, 1 << 20);
     ck_assert_uint_lt(stats.copied_bytes, 3 << 20);

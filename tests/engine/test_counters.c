@@ -222,7 +222,7 @@ struct keeper {
 static void *keeper_run(void *context)
 {
     struct keeper *keeper = context;
-    struct prng prng = prng_make(rig_number("VARVE_SEED", 7));
+    struct prng prng = prng_make(budget_number("VARVE_SEED", 7));
     for (unsigned i = 0; !atomic_load(&keeper->stop); i++) {
         char path[32];
         struct varve_slice from = key_of((unsigned)prng_below(&prng, COUNTERS));
@@ -302,8 +302,7 @@ static void adders_run(struct adder adders[ADDERS], struct varve_db *db)
     }
     atomic_store(&keeper.stop, true);
     must(pthread_join(keeper.thread, NULL) == 0);
-    struct varve_stats stats = {0};
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     printf("%" PRIu64 " conflicts, %" PRIu64 " failures; %" PRIu64 " flushes, %" PRIu64
            " compactions, %" PRIu64 " waits\n",
            conflicts, failures, stats.flushes, stats.compactions, stats.stalls);

@@ -203,8 +203,7 @@ static void flush_many_times(struct fixture *f)
 {
     for (unsigned i = 0; i < FLUSHES; i++)
         write_and_flush(f, 30);
-    while (db_step(f->db)) {
-    }
+    rig_run_jobs(f->db);
     ck_assert_uint_le(atomic_load(&f->db->core.figures.level0_runs),
                       f->options.level0_trigger + quarantined_count(f));
 }
@@ -267,7 +266,7 @@ static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED, VARVE_CO
 
 TEST_LOOP(test_any_damage, 0, 2)
 {
-    uint64_t seed = rig_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
+    uint64_t seed = budget_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
     unsigned found = 0;
     for (uint64_t i = 0; i < count; i++)
         found += live_with_damage(seed + i, styles[_i]);
@@ -310,8 +309,7 @@ TEST_LOOP(test_removed_tables, 0, 2)
     fill(&f);
     remove_tables(&f);
     db_idle(f.db);
-    while (db_step(f.db)) {
-    }
+    rig_run_jobs(f.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert(reopen(&f));
     write_and_flush(&f, 20);
@@ -331,8 +329,7 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     fixture_init(&f, 1, style);
     fill(&f);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    while (db_step(f.db)) {
-    }
+    rig_run_jobs(f.db);
     const struct table *table = pick_table(&f, false);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
     ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
@@ -340,13 +337,11 @@ static void find_by_reading(enum varve_compaction style, bool scans)
         ck_assert_int_eq(rig_try_read(f.db, NULL, &scanned), VARVE_CORRUPT);
     else
         ck_assert_uint_gt(expect_reads(&f), 0);
-    while (db_step(f.db)) {
-    }
+    rig_run_jobs(f.db);
     ck_assert_uint_eq(quarantined_count(&f), 1);
     ck_assert_uint_eq(f.logged, 1);
     (void)expect_reads(&f); /* known damage is not reported again */
-    while (db_step(f.db)) {
-    }
+    rig_run_jobs(f.db);
     ck_assert_uint_eq(f.logged, 1);
     model_deinit(&scanned);
     fixture_deinit(&f);

@@ -531,7 +531,7 @@ static void walk_in_memory(uint64_t seed, bool stepped, size_t operations)
 
 static uint64_t seed_first(void)
 {
-    return rig_number("VARVE_SEED", 20240701);
+    return budget_number("VARVE_SEED", 20240701);
 }
 
 TEST(random_walks_without_threads)

@@ -13,6 +13,7 @@
 #include "store_rig.h"
 #include "suite.h"
 
+#include "budget.h"
 #include "engine/core.h"
 
 #define START_S 1700000000u
@@ -78,12 +79,6 @@ static void flush(struct world *world)
 static void compact(struct world *world)
 {
     ck_assert_int_eq(varve_compact(world->db, true), VARVE_OK);
-}
-
-static void jobs_run(struct world *world)
-{
-    while (db_step(world->db))
-        ;
 }
 
 static void put_until(struct world *world, const char *key, const char *value, uint64_t second)
@@ -411,20 +406,20 @@ TEST(mostly_expired_tables_are_compacted)
     garbage_fill(&world);
     clock_at(&world, 49);
     background_schedule_compaction(&world.db->background);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 0);
     expect_counts(&world, 1, 100, 0, 100);
 
     ck_assert_int_eq(varve_snapshot_acquire(world.db, &snapshot), VARVE_OK);
     clock_at(&world, 50);
     background_schedule_compaction(&world.db->background);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 0); /* the snapshot may still read them */
     expect(&world, snapshot, "k049", "value", 50);
     varve_snapshot_release(world.db, snapshot);
 
     background_schedule_compaction(&world.db->background);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 1);
     expect_counts(&world, 1, 50, 0, 50);
     ck_assert_uint_eq(counts_read(&world).expiry_min_s, START_S + 51);
@@ -434,7 +429,7 @@ TEST(mostly_expired_tables_are_compacted)
 
     clock_at(&world, 100);
     reopen(&world); /* an open checks whether a compaction is due */
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 1);
     expect_counts(&world, 0, 0, 0, 0);
     world_deinit(&world);
@@ -445,15 +440,15 @@ TEST(idle_store_compacts_expired_entries)
     struct world world;
     world_init(&world);
     garbage_fill(&world);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     clock_at(&world, 49);
     db_idle(world.db);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world),
                       0); /* more than half of the table's keys are alive */
     clock_at(&world, 100);
     db_idle(world.db);
-    jobs_run(&world);
+    rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 1);
     expect_counts(&world, 0, 0, 0, 0);
     world_deinit(&world);
@@ -573,7 +568,7 @@ TEST(statistics_of_expiring_entries)
 /* Many keys, each with its own expiry second, while time passes. */
 TEST(many_keys)
 {
-    uint64_t keys = rig_budget_is_long() ? 1000000 : 20000, alive = 0;
+    uint64_t keys = budget_is_long() ? 1000000 : 20000, alive = 0;
     struct world world;
     struct varve_batch *batch = NULL;
     struct varve_stats stats = {0};

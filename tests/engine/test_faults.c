@@ -266,8 +266,7 @@ static bool store_reopen_whole(struct fault_run *run)
     keys_check(run, run->db, false);
     states_settle(run);
     scan_check(run, run->db);
-    struct varve_stats stats = {0};
-    varve_stats_read(run->db, &stats);
+    struct varve_stats stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.revision >= run->last_revision, "revisions go back");
     return true;
 }
@@ -308,10 +307,9 @@ static void script(struct fault_run *run)
 /* Reads must continue, and a failed sync must not be repeated. */
 static void end_check(struct fault_run *run)
 {
-    struct varve_stats stats = {0};
     if (run->db == NULL)
         return;
-    varve_stats_read(run->db, &stats);
+    struct varve_stats stats = rig_stats(run->db);
     if (run->rule.operations == FAULT_SYNC && run->rule.status == VARVE_IO && run->rule.for_good &&
         fault_env_chosen(run->fault) > 0)
         RUN_ASSERT(run, stats.state == VARVE_STATE_READ_ONLY, "a failed sync is not reported");
@@ -351,15 +349,13 @@ static void power_cut_check(struct fault_run *run)
 /* Without the fault a store that ran out of space accepts writes again. */
 static void recovers_check(struct fault_run *run)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(run->db, &stats);
+    struct varve_stats stats = rig_stats(run->db);
     if (stats.state == VARVE_STATE_READ_ONLY)
         return;
     clock_us += 10000000;
     db_idle(run->db);
-    while (db_step(run->db))
-        ;
-    varve_stats_read(run->db, &stats);
+    rig_run_jobs(run->db);
+    stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.state == VARVE_STATE_OK, "the state of the idle store remains %d (%s)",
                (int)stats.state, stats.state_reason);
     uint64_t revision = 0;
@@ -380,7 +376,7 @@ static void recovers_check(struct fault_run *run)
 /* Executes one run. Returns how many calls matched the rule, including the failed one. */
 static uint64_t run_once(const struct fault_rule *rule, const char *kind)
 {
-    struct fault_run run = {.rule = *rule, .prng = prng_make(rig_number("VARVE_SEED", 5))};
+    struct fault_run run = {.rule = *rule, .prng = prng_make(budget_number("VARVE_SEED", 5))};
     snprintf(run.name, sizeof run.name, "%s %s at %" PRIu64 "%s%s", kind,
              varve_status_name(rule->status), rule->at, rule->for_good ? " permanently" : "",
              rule->short_write ? " (half written)" : "");
@@ -437,7 +433,7 @@ static void runs_of_way(enum varve_status status, bool short_write)
 {
     /* Each k gets two runs: in the first only the k-th call fails, in the second all calls from
      * there on. */
-    uint64_t runs_per_kind = rig_number("VARVE_FAULT_RUNS", budget_choose(1, 8, 100000));
+    uint64_t runs_per_kind = budget_number("VARVE_FAULT_RUNS", budget_choose(1, 8, 100000));
     uint64_t runs = 0;
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         struct fault_rule rule = {.operations = kinds[i].operation,

@@ -55,8 +55,7 @@ static void fill(struct fixture *f, char letter)
 
 static void work(struct fixture *f)
 {
-    while (db_step(f->db)) {
-    }
+    rig_run_jobs(f->db);
 }
 
 static double filter_bits(struct fixture *f, const struct manifest_table *meta)
@@ -98,9 +97,7 @@ static void expect_form(struct fixture *f, size_t level, enum compression compre
 
 static uint64_t compactions_of(struct fixture *f)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
-    return stats.compactions;
+    return rig_stats(f->db).compactions;
 }
 
 TEST_LOOP(compression_and_filters_by_level, 0, 2)

@@ -15,8 +15,7 @@
 
 static enum varve_state state_of(struct fixture *f)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
+    struct varve_stats stats = rig_stats(f->db);
     ck_assert_int_eq(stats.state == VARVE_STATE_OK, stats.state_reason[0] == '\0');
     return stats.state;
 }
@@ -248,7 +247,6 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
-    struct varve_stats stats = {0};
     disk_init(&f, policies[_i]);
     unsigned next = fill(&f, 0, VARVE_SYNC_ON, &model);
     settle(&f);
@@ -274,11 +272,11 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
     }
     rig_expect_model(f.db, NULL, &model, true);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_lt(stats.table_bytes, 2 * model.count * VALUE_BYTES);
     for (unsigned i = 0; i < 20; i++)
         ck_assert_int_eq(number_put(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
-    varve_stats_read(f.db, &stats);
+    stats = rig_stats(f.db);
     ck_assert_int_eq(stats.state, VARVE_STATE_OK);
     rig_expect_model(f.db, NULL, &model, true);
     die(&f);
@@ -468,7 +466,6 @@ TEST(puts_of_a_group_are_refused_individually)
 TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
 {
     struct fixture f;
-    struct varve_stats stats = {0};
     disk_init(&f, policies[_i]);
     crash_env_set_capacity(f.crash, 3 * f.options.memtable_bytes);
     f.options.wal_segments_spare = 4;
@@ -486,7 +483,7 @@ TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
         }
         ck_assert_int_eq(status, VARVE_OK);
     }
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_int_eq(stats.state, VARVE_STATE_OK);
     ck_assert_uint_gt(stats.reserve_bytes, 0);
     die(&f);
@@ -521,7 +518,6 @@ TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
 TEST(spare_segments_are_kept_with_enough_space)
 {
     struct fixture f;
-    struct varve_stats stats = {0};
     disk_init(&f, VARVE_COMPACTION_TIERED);
     crash_env_set_capacity(f.crash, (uint64_t)64 << 20);
     char value[VALUE_BYTES + 1];
@@ -530,7 +526,7 @@ TEST(spare_segments_are_kept_with_enough_space)
         rig_put(f.db, "one", value, VARVE_SYNC_OFF);
     }
     settle(&f);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.wal_segments_recycled, 0);
     ck_assert_uint_ge(stats.wal_spare_bytes, f.options.memtable_bytes);
     fixture_deinit(&f);

@@ -24,8 +24,7 @@ static void settle(struct fixture *f)
     for (int i = 0; i < 4; i++) {
         clock_us += 11000000;
         db_idle(f->db);
-        while (db_step(f->db))
-            ;
+        rig_run_jobs(f->db);
     }
 }
 
@@ -70,7 +69,7 @@ TEST_LOOP(deletes_always_succeed, 0, 2)
     static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED,
                                                    VARVE_COMPACTION_LEVELED};
     static const size_t memtables[] = {64 << 10, 256 << 10, 1 << 20};
-    uint64_t seed = rig_number("VARVE_SEED", 1), count = budget_choose(2, 7, 1000);
+    uint64_t seed = budget_number("VARVE_SEED", 1), count = budget_choose(2, 7, 1000);
     for (uint64_t i = 0; i < count; i++) {
         struct fixture f;
         struct prng prng = prng_make(seed + i);

@@ -29,7 +29,6 @@ TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
 {
     struct fixture f;
     struct model model = {0};
-    struct varve_stats stats = {0};
     unsigned next = memtables_fill(&f, &model, policies[_i]);
     while (model.count > 0) {
         struct varve_slice key = model.entries[0]->key;
@@ -37,7 +36,7 @@ TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
         ck_assert(model_delete(&model, key));
     }
     settle(&f);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_msg(stats.state == VARVE_STATE_OK, "%s", stats.state_reason);
     for (unsigned i = 0; i < 20; i++)
         ck_assert_int_eq(number_put(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);

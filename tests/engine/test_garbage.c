@@ -82,16 +82,13 @@ static void seconds_pass(struct world *world, unsigned seconds)
         clock_us += 1000000;
         crash_env_pass_ms(world->crash, 1000);
         db_idle(world->db);
-        while (db_step(world->db))
-            ;
+        rig_run_jobs(world->db);
     }
 }
 
 static struct varve_stats stats_of(struct world *world)
 {
-    struct varve_stats stats;
-    varve_stats_read(world->db, &stats);
-    return stats;
+    return rig_stats(world->db);
 }
 
 static uint64_t compactions_of(struct world *world)

@@ -30,8 +30,7 @@ static uint64_t put(struct varve_db *db, const char *value)
 
 static uint64_t history_of(struct varve_db *db)
 {
-    struct varve_stats stats;
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_ne(stats.history, 0);
     return stats.history;
 }

@@ -45,13 +45,6 @@ static void letters_put(struct varve_db *db, char from, char to, unsigned round)
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
 }
 
-static struct varve_stats stats_of(struct varve_db *db)
-{
-    struct varve_stats stats = {0};
-    varve_stats_read(db, &stats);
-    return stats;
-}
-
 /* The number of tables that contain keys of a letter and are above the deepest level with such
  * keys. */
 static size_t tables_above(struct varve_db *db, char letter)
@@ -91,14 +84,14 @@ TEST_LOOP(compaction_of_a_range, 0, 2)
     letters_put(db, 'm', 'n', 3);
     ck_assert_int_eq(rig_try_read(db, NULL, &model), VARVE_OK);
 
-    uint64_t read_before = stats_of(db).compaction_bytes_read;
-    uint64_t all_bytes = stats_of(db).table_bytes;
+    uint64_t read_before = rig_stats(db).compaction_bytes_read;
+    uint64_t all_bytes = rig_stats(db).table_bytes;
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str("m"), varve_slice_str("n"), true),
                      VARVE_OK);
     ck_assert_uint_eq(tables_above(db, 'm'), 0);
     ck_assert_uint_gt(tables_above(db, 'a'), 0);
     ck_assert_uint_gt(tables_above(db, 'k'), 0);
-    uint64_t read = stats_of(db).compaction_bytes_read - read_before;
+    uint64_t read = rig_stats(db).compaction_bytes_read - read_before;
     ck_assert_uint_gt(read, 0);
     ck_assert_uint_lt(read, all_bytes / 2);
     rig_expect_model(db, NULL, &model, true);
@@ -146,8 +139,7 @@ TEST(queue_of_manual_compactions_is_limited)
     /* A second identical request joins the waiting one. */
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str(key), varve_slice_str("x"), false),
                      VARVE_OK);
-    while (db_step(db)) {
-    }
+    rig_run_jobs(db);
     ck_assert_uint_eq(tables_above(db, 'm'), 0);
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str("a"), varve_slice_str("b"), false),
@@ -229,10 +221,9 @@ TEST(concurrent_manual_compactions)
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
     letters_put(db, 'a', 'b', 1);
     letters_put(db, 'm', 'n', 2);
-    while (db_step(db)) {
-    }
-    ck_assert_uint_eq(stats_of(db).levels[0].runs, 0);
-    ck_assert_uint_ge(stats_of(db).levels[1].tables, 2);
+    rig_run_jobs(db);
+    ck_assert_uint_eq(rig_stats(db).levels[0].runs, 0);
+    ck_assert_uint_ge(rig_stats(db).levels[1].tables, 2);
     ck_assert_int_eq(rig_try_read(db, NULL, &model), VARVE_OK);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
 
@@ -278,7 +269,7 @@ TEST_LOOP(many_by_several_workers, 0, 2)
     }
     ck_assert_int_eq(rig_try_read(db, NULL, &model), VARVE_OK);
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
-    ck_assert_uint_eq(stats_of(db).levels[0].runs, 0);
+    ck_assert_uint_eq(rig_stats(db).levels[0].runs, 0);
     wait_for_rest(db); /* a worker may still check for more work */
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     db = rig_open(crash_env_env(crash), &options);

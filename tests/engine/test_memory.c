@@ -61,13 +61,6 @@ static void options_make(struct varve_options *options)
     options->memory_budget_bytes = MIB(4);
 }
 
-static struct varve_stats stats_of(struct varve_db *db)
-{
-    struct varve_stats stats;
-    varve_stats_read(db, &stats);
-    return stats;
-}
-
 #define VALUE_BYTES 1000u
 
 static enum varve_status put(struct varve_db *db, uint64_t number)
@@ -109,13 +102,13 @@ TEST(counters_of_each_kind)
     struct varve_options options;
     options_make(&options);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    struct varve_stats empty = stats_of(db);
+    struct varve_stats empty = rig_stats(db);
     ck_assert_uint_eq(empty.memory_budget_bytes, MIB(4));
     ck_assert_uint_eq(empty.memory_used_bytes, kinds_sum(&empty));
     ck_assert_uint_eq(empty.memory_writer_bytes + empty.memory_table_bytes, 0);
 
     put_many(db, 0, 200);
-    struct varve_stats filled = stats_of(db);
+    struct varve_stats filled = rig_stats(db);
     ck_assert_uint_ge(filled.memory_memtable_bytes, 200 * VALUE_BYTES);
     ck_assert_uint_ge(filled.memory_memtable_bytes, filled.memtable_bytes);
     ck_assert_uint_eq(filled.memory_queue_bytes, 0);
@@ -125,16 +118,16 @@ TEST(counters_of_each_kind)
     struct varve_iterator_options unkept = {.fill_cache = false};
     ck_assert_int_eq(varve_iterator_new(db, &unkept, &it), VARVE_OK);
     ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
-    struct varve_stats reading = stats_of(db);
+    struct varve_stats reading = rig_stats(db);
     ck_assert_uint_ge(reading.memory_read_bytes, VALUE_BYTES);
     ck_assert_uint_ge(reading.memory_table_bytes, 200 * 10 / 8); /* at least the filter */
     ck_assert_uint_eq(reading.memory_cache_bytes, empty.memory_cache_bytes);
     ck_assert_int_eq(varve_iterator_next(it), VARVE_OK);
     varve_iterator_free(it);
-    ck_assert_uint_eq(stats_of(db).memory_read_bytes, 0);
+    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
 
     get(db, 7);
-    struct varve_stats cached = stats_of(db);
+    struct varve_stats cached = rig_stats(db);
     ck_assert_uint_ge(cached.memory_cache_bytes, empty.memory_cache_bytes + VALUE_BYTES);
     ck_assert_uint_eq(cached.memory_read_bytes, 0);
     ck_assert_uint_eq(cached.memory_used_bytes, kinds_sum(&cached));
@@ -155,11 +148,11 @@ TEST(pinned_blocks_of_dropped_tables)
     struct varve_value value = {0};
     uint64_t key = __builtin_bswap64(5);
     ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
-    ck_assert_uint_eq(stats_of(db).memory_read_bytes, 0);
+    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
     put_many(db, 0, 200);
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK); /* replaces the table */
-    ck_assert_uint_ge(stats_of(db).memory_cache_bytes, VALUE_BYTES);
-    ck_assert_uint_eq(stats_of(db).memory_read_bytes, 0);
+    ck_assert_uint_ge(rig_stats(db).memory_cache_bytes, VALUE_BYTES);
+    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
     ck_assert_uint_eq(value.data.size, VALUE_BYTES);
     varve_value_release(&value);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
@@ -179,8 +172,8 @@ TEST(pinned_bytes_of_a_value)
     ck_assert_uint_eq(varve_value_pinned_bytes(&value), 0);
     put_many(db, 0, 400); /* more than fits into one memtable */
     ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
-    ck_assert_uint_eq(stats_of(db).memtables, 2);
-    ck_assert_uint_eq(varve_value_pinned_bytes(&value), stats_of(db).memtable_bytes);
+    ck_assert_uint_eq(rig_stats(db).memtables, 2);
+    ck_assert_uint_eq(varve_value_pinned_bytes(&value), rig_stats(db).memtable_bytes);
     varve_value_release(&value);
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
     ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
@@ -189,13 +182,6 @@ TEST(pinned_bytes_of_a_value)
     varve_value_release(&value);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
-}
-
-/* Runs background jobs until there are none left. */
-static void settle(struct varve_db *db)
-{
-    while (db_step(db))
-        ;
 }
 
 static struct varve_iterator *pin(struct varve_db *db)
@@ -222,29 +208,29 @@ TEST(pinned_memtables)
     size_t refused = 0;
 
     for (size_t i = 0; i < PINS; i++) {
-        uint64_t early = stats_of(db).early_flushes;
-        while (stats_of(db).memtable_bytes < KIB(200)) {
+        uint64_t early = rig_stats(db).early_flushes;
+        while (rig_stats(db).memtable_bytes < KIB(200)) {
             put_many(db, number++, 1);
-            if (stats_of(db).early_flushes > early)
+            if (rig_stats(db).early_flushes > early)
                 break;
         }
-        struct varve_stats stats = stats_of(db);
+        struct varve_stats stats = rig_stats(db);
         if (!was_near && stats.memory_used_bytes < near - KIB(64))
             ck_assert_uint_eq(stats.early_flushes, 0);
         was_near = was_near || stats.memory_used_bytes >= near;
-        bool is_over = stats_of(db).memory_used_bytes > options.memory_budget_bytes;
+        bool is_over = rig_stats(db).memory_used_bytes > options.memory_budget_bytes;
         pins[i] = NULL;
         ck_assert_int_eq(varve_iterator_new(db, NULL, &pins[i]), is_over ? VARVE_BUSY : VARVE_OK);
         if (!is_over)
             ck_assert_int_eq(varve_iterator_seek_first(pins[i]), VARVE_OK);
         refused += is_over;
         ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-        settle(db);
+        rig_run_jobs(db);
     }
     ck_assert_uint_gt(refused, 0);
     ck_assert_uint_lt(refused, PINS / 2);
     ck_assert(was_near);
-    struct varve_stats held = stats_of(db);
+    struct varve_stats held = rig_stats(db);
     ck_assert_uint_ge(held.early_flushes, 3);
     ck_assert_uint_gt(held.memory_memtable_bytes, near / 2);
     ck_assert_uint_lt(held.cache_bytes_max, options.block_cache_bytes);
@@ -255,7 +241,7 @@ TEST(pinned_memtables)
         put_many(db, number++, 1);
     for (uint64_t i = 0; i < number; i += 7)
         get(db, i);
-    held = stats_of(db);
+    held = rig_stats(db);
     ck_assert_uint_lt(held.flushes, 2000 / 25); /* does not create many tiny tables */
     for (size_t i = 0; i < PINS - refused; i++) {
         if (i % 2 == 0)
@@ -263,12 +249,12 @@ TEST(pinned_memtables)
         else
             ck_assert_int_eq(varve_iterator_next(pins[i]), VARVE_OK);
     }
-    settle(db);
-    struct varve_stats after = stats_of(db);
+    rig_run_jobs(db);
+    struct varve_stats after = rig_stats(db);
     ck_assert_uint_lt(after.memory_used_bytes, near);
     ck_assert_uint_gt(after.cache_bytes_max, options.block_cache_bytes / 4);
     put_many(db, number, 400);
-    ck_assert_uint_eq(stats_of(db).early_flushes, after.early_flushes);
+    ck_assert_uint_eq(rig_stats(db).early_flushes, after.early_flushes);
     for (size_t i = 0; i < PINS - refused; i++)
         varve_iterator_free(pins[i]);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
@@ -286,9 +272,9 @@ TEST(writes_wait_for_flushes)
     options.block_cache_bytes = MIB(1);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     uint64_t number = 0;
-    while (stats_of(db).memory_stalls == 0 && number < 20000)
+    while (rig_stats(db).memory_stalls == 0 && number < 20000)
         put_many(db, number++, 1);
-    struct varve_stats stats = stats_of(db);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_ge(stats.memory_stalls, 1);
     ck_assert_uint_le(stats.memory_stalls, 2); /* a job of the log may run before the flush */
     ck_assert_uint_gt(stats.memory_used_bytes, options.memory_budget_bytes / 2);
@@ -297,7 +283,7 @@ TEST(writes_wait_for_flushes)
     for (uint64_t i = 0; i < 20000; i++) {
         put_many(db, number++, 1);
         if (i % 100 == 0)
-            ck_assert_uint_le(stats_of(db).memory_used_bytes, options.memory_budget_bytes);
+            ck_assert_uint_le(rig_stats(db).memory_used_bytes, options.memory_budget_bytes);
     }
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
@@ -313,10 +299,10 @@ TEST(cache_shrinks_first)
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     put_many(db, 0, 4000);
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    settle(db);
+    rig_run_jobs(db);
     for (uint64_t i = 0; i < 4000; i++)
         get(db, i);
-    struct varve_stats full = stats_of(db);
+    struct varve_stats full = rig_stats(db);
     ck_assert_uint_gt(full.memory_cache_bytes, MIB(2));
     struct varve_iterator *pins[4];
     uint64_t number = 4000;
@@ -327,7 +313,7 @@ TEST(cache_shrinks_first)
         ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
     }
     put_many(db, number, 100);
-    struct varve_stats tight = stats_of(db);
+    struct varve_stats tight = rig_stats(db);
     ck_assert_uint_lt(tight.memory_cache_bytes, full.memory_cache_bytes - KIB(200));
     ck_assert_uint_lt(tight.cache_bytes_max, full.cache_bytes_max);
     ck_assert_uint_le(tight.memory_used_bytes, options.memory_budget_bytes);
@@ -378,7 +364,7 @@ static void put_all_long(struct varve_db *db)
     for (uint64_t i = 0; i < LONG_KEYS; i++)
         put_long(db, i);
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    settle(db);
+    rig_run_jobs(db);
 }
 
 static void get_all_long(struct varve_db *db)
@@ -401,7 +387,7 @@ TEST(indexes_larger_than_the_cache)
     struct varve_db *db = rig_open(fault_env_env(calls), &options);
     put_all_long(db);
     get_all_long(db);
-    const struct varve_stats roomy = stats_of(db);
+    const struct varve_stats roomy = rig_stats(db);
     ck_assert_uint_gt(roomy.memory_table_bytes, options.block_cache_bytes / 2 * 3);
     ck_assert_uint_le(roomy.cache_bytes, roomy.cache_bytes_max);
     ck_assert_uint_eq(roomy.tables_open, roomy.tables);
@@ -419,7 +405,7 @@ TEST(indexes_larger_than_the_cache)
     opens = fault_env_calls(calls, FAULT_OPEN);
     get_all_long(db);
     ck_assert_uint_eq(fault_env_calls(calls, FAULT_OPEN), opens);
-    const struct varve_stats tight = stats_of(db);
+    const struct varve_stats tight = rig_stats(db);
     ck_assert_uint_eq(tight.tables_open, tight.tables);
     ck_assert_uint_le(tight.cache_bytes, options.block_cache_bytes);
     ck_assert_uint_gt(tight.tables, 16);
@@ -441,18 +427,18 @@ TEST(tables_are_closed_when_memory_is_short)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     db = rig_open(crash_env_env(crash), &options); /* a reopened store has no spare chunks */
     get_all_long(db);
-    const struct varve_stats roomy = stats_of(db);
+    const struct varve_stats roomy = rig_stats(db);
     ck_assert_uint_gt(roomy.memory_table_bytes, options.block_cache_bytes / 2 * 3);
     const int64_t others = (int64_t)(MIB(8) / 10 * 9 - roomy.memory_used_bytes);
     memory_budget_charge(&db->core.memory, MEMORY_READS, others);
-    const uint64_t memtable_bytes = stats_of(db).memory_memtable_bytes;
+    const uint64_t memtable_bytes = rig_stats(db).memory_memtable_bytes;
     uint8_t *value = must_calloc(1, LARGE_BYTES); /* larger than what blocks could free */
     for (size_t i = 0; i < 2; i++)
         ck_assert_int_eq(varve_put(db, varve_slice_of(&i, sizeof i),
                                    varve_slice_of(value, LARGE_BYTES), VARVE_SYNC_OFF, NULL),
                          VARVE_OK);
     free(value);
-    const struct varve_stats tight = stats_of(db);
+    const struct varve_stats tight = rig_stats(db);
     ck_assert_uint_gt(tight.memory_memtable_bytes, memtable_bytes + LARGE_BYTES);
     ck_assert_uint_lt(tight.tables_open, roomy.tables_open);
     ck_assert_uint_gt(tight.tables_open, 16);
@@ -512,8 +498,8 @@ TEST(default_budget)
     options_make(&options);
     options.memory_budget_bytes = 0;
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    ck_assert_uint_eq(stats_of(db).memory_budget_bytes, 8 * KIB(256) + options.block_cache_bytes +
-                                                            MIB(64) + options.write_queue_bytes);
+    ck_assert_uint_eq(rig_stats(db).memory_budget_bytes, 8 * KIB(256) + options.block_cache_bytes +
+                                                             MIB(64) + options.write_queue_bytes);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }
@@ -531,16 +517,16 @@ TEST(spare_chunks_are_freed_when_idle)
     options_make(&options);
     struct varve_db *db = rig_open(env, &options);
     put_many(db, 0, 3 * KIB(256) / VALUE_BYTES);
-    ck_assert_uint_gt(stats_of(db).memory_memtable_bytes, 3 * KIB(256));
+    ck_assert_uint_gt(rig_stats(db).memory_memtable_bytes, 3 * KIB(256));
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    settle(db);
+    rig_run_jobs(db);
     clock_us += idle_us - 1;
     db_idle(db);
-    ck_assert_uint_gt(stats_of(db).memory_memtable_bytes, 3 * KIB(256));
+    ck_assert_uint_gt(rig_stats(db).memory_memtable_bytes, 3 * KIB(256));
     clock_us += 1;
     db_idle(db);
-    ck_assert_uint_le(stats_of(db).memory_memtable_bytes, KIB(256) + 2 * KIB(32));
-    ck_assert_uint_ge(stats_of(db).memory_memtable_bytes, KIB(256));
+    ck_assert_uint_le(rig_stats(db).memory_memtable_bytes, KIB(256) + 2 * KIB(32));
+    ck_assert_uint_ge(rig_stats(db).memory_memtable_bytes, KIB(256));
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
 }

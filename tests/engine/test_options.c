@@ -236,14 +236,13 @@ TEST(statistics_are_plausible)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
-    struct varve_stats stats = {0};
     struct varve_latency_stats latency = {0};
     rig_put(db, "a", "12345", VARVE_SYNC_ON);
     rig_put(db, "b", "1", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_delete(db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL), VARVE_OK);
     rig_expect(db, "a", "12345");
     rig_expect(db, "b", NULL);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_eq(stats.revision, 3);
     ck_assert_uint_eq(stats.puts, 2);
     ck_assert_uint_eq(stats.deletes, 1);
@@ -254,7 +253,7 @@ TEST(statistics_are_plausible)
     ck_assert_uint_eq(stats.wal_groups, 3);
     ck_assert_uint_eq(stats.wal_syncs, 1);
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    varve_stats_read(db, &stats);
+    stats = rig_stats(db);
     ck_assert_uint_eq(stats.memtable_entries, 0);
     ck_assert_uint_eq(stats.flushes, 1);
     ck_assert_uint_eq(stats.tables, 1);
@@ -271,7 +270,6 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
     struct varve_options options;
-    struct varve_stats stats = {0};
     struct varve_db *db = NULL;
     rig_options(&options);
     ck_assert_int_eq(db_open(RIG_STORE, &options, fault_env_env(fault), false, &db, NULL),
@@ -288,7 +286,7 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
     enum varve_status status = varve_flush(db, true);
     if (_i == 1) /* creating a new segment fails */
         ck_assert_int_eq(status, VARVE_NO_SPACE);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_int_ne(status, VARVE_OK);
     ck_assert_int_eq(stats.state, VARVE_STATE_NO_SPACE);
     ck_assert_int_ne(stats.state_reason[0], '\0');
@@ -298,7 +296,7 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
     while (stats.state != VARVE_STATE_OK) {
         const struct timespec pause = {.tv_nsec = 10000000};
         nanosleep(&pause, NULL);
-        varve_stats_read(db, &stats);
+        stats = rig_stats(db);
     }
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
     rig_put(db, "b", "2", VARVE_SYNC_ON);
@@ -343,7 +341,6 @@ TEST(few_descriptors)
     struct rlimit before = {0};
     struct varve_options options;
     struct varve_db *db = NULL;
-    struct varve_stats stats = {0};
     tmpdir_make(&dir);
     must(getrlimit(RLIMIT_NOFILE, &before) == 0);
     const struct rlimit few = {.rlim_cur = DESCRIPTORS, .rlim_max = before.rlim_max};
@@ -357,7 +354,7 @@ TEST(few_descriptors)
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
     for (unsigned i = 0; i < 2 * TABLES_LEAST; i++)
         get_table(db, i);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_ge(stats.tables, TABLES_LEAST);
     ck_assert_uint_le(stats.tables_open, DESCRIPTORS / 4 * 3);
     ck_assert_int_eq(varve_close(db), VARVE_OK);

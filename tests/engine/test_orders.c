@@ -522,8 +522,8 @@ static void orders_of(const struct style *style)
         buf_deinit(&shape);
         return;
     }
-    bool is_long = rig_budget_is_long();
-    orders_all(style, rig_number("VARVE_STEPS", budget_choose(4, 5, 7)), true);
+    bool is_long = budget_is_long();
+    orders_all(style, budget_number("VARVE_STEPS", budget_choose(4, 5, 7)), true);
     if (is_long)
         orders_all(style, STEPS_LONG_UNMERGED, false);
 }

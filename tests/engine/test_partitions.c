@@ -72,13 +72,6 @@ static void store_free(void)
     crash_env_free(crash);
 }
 
-static struct varve_stats stats_now(void)
-{
-    struct varve_stats stats;
-    varve_stats_read(db, &stats);
-    return stats;
-}
-
 static enum varve_status get(uint64_t number, bool may_wait)
 {
     uint8_t key[KEY_BYTES];
@@ -109,7 +102,7 @@ TEST(bytes_per_get)
     ck_assert_uint_le(get_random(2, GETS, false), GET_BYTES_MAX);
     ck_assert_uint_le(get_random(3, GETS, true), 500);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_OPEN), opens);
-    ck_assert_uint_le(stats_now().cache_bytes, MIB(1));
+    ck_assert_uint_le(rig_stats(db).cache_bytes, MIB(1));
 
     /* Partitions that are used again and again stay in the cache. */
     for (int round = 0; round < 100; round++)
@@ -123,7 +116,7 @@ TEST(bytes_per_get)
 TEST(more_tables_than_may_be_open)
 {
     store_open(MIB(16), 16);
-    ck_assert_uint_ge(stats_now().tables, 32);
+    ck_assert_uint_ge(rig_stats(db).tables, 32);
     (void)get_random(1, GETS, false);
     ck_assert_uint_le(get_random(2, GETS, false), GET_BYTES_MAX + 14000);
     must_ok(varve_close(db));
@@ -143,7 +136,7 @@ TEST(scans_read_ahead)
     ck_assert_uint_eq(seen, KEYS);
     ck_assert_uint_lt(fault_env_calls(fault, FAULT_READ) - reads, KEYS / 4);
     varve_iterator_free(it);
-    ck_assert_uint_eq(stats_now().memory_read_bytes, 0);
+    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
     must_ok(varve_close(db));
 }
 
@@ -162,10 +155,10 @@ static void open_by_a_scan(void)
 TEST(pinned_tables_make_room_later)
 {
     open_by_a_scan();
-    ck_assert_uint_gt(stats_now().memory_table_bytes, MIB(1));
+    ck_assert_uint_gt(rig_stats(db).memory_table_bytes, MIB(1));
     for (int i = 0; i < 1000; i++)
         must_ok(get(0, true));
-    ck_assert_uint_lt(stats_now().memory_table_bytes, MIB(1));
+    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, MIB(1));
     must_ok(varve_close(db));
 }
 
@@ -208,10 +201,10 @@ TEST(whole_filters_are_charged)
     must_ok(table_cache_acquire(db->tables, oldest->tables[0], &handle, NULL));
     const struct partition_map *map = sstable_reader_partitions(table_handle_reader(handle));
     const uint64_t expected =
-        stats_now().memory_table_bytes + map->filter.size + SSTABLE_BLOCK_TRAILER_BYTES;
+        rig_stats(db).memory_table_bytes + map->filter.size + SSTABLE_BLOCK_TRAILER_BYTES;
     for (int i = 0; i < 2; i++) {
         must_ok(table_cache_load_filter(db->tables, handle));
-        ck_assert_uint_eq(stats_now().memory_table_bytes, expected);
+        ck_assert_uint_eq(rig_stats(db).memory_table_bytes, expected);
     }
     table_cache_release(db->tables, handle);
     must_ok(varve_close(db));
@@ -233,13 +226,13 @@ TEST(room_comes_and_goes)
 {
     store_open(MIB(12), 100);
     (void)get_random(1, GETS, false);
-    const uint64_t resident = stats_now().memory_table_bytes;
+    const uint64_t resident = rig_stats(db).memory_table_bytes;
     ck_assert_uint_gt(resident, MIB(7));
 
     others_take((int64_t)MIB(64));
     (void)get_random(2, GETS, false);
-    ck_assert_uint_lt(stats_now().memory_table_bytes, MIB(3));
-    ck_assert_uint_eq(stats_now().tables_open, stats_now().tables);
+    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, MIB(3));
+    ck_assert_uint_eq(rig_stats(db).tables_open, rig_stats(db).tables);
 
     others_take(-(int64_t)MIB(64));
     pthread_t threads[2];
@@ -247,7 +240,7 @@ TEST(room_comes_and_goes)
         ck_assert_int_eq(pthread_create(&threads[i], NULL, reader_run, (void *)i), 0);
     for (size_t i = 0; i < 2; i++)
         pthread_join(threads[i], NULL);
-    ck_assert_uint_eq(stats_now().memory_table_bytes, resident);
+    ck_assert_uint_eq(rig_stats(db).memory_table_bytes, resident);
     must_ok(varve_close(db));
 }
 

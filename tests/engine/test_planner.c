@@ -114,7 +114,7 @@ static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, 
 
 static void sims(enum sim_history history)
 {
-    uint64_t seed = rig_number("VARVE_SEED", 20240229), plans = 0, moves = 0;
+    uint64_t seed = budget_number("VARVE_SEED", 20240229), plans = 0, moves = 0;
     unsigned count = (unsigned)budget_choose(30, 200, 20000);
     for (unsigned i = 0; i < count; i++)
         sim_whole(seed + i, history, &plans, &moves);
@@ -213,7 +213,7 @@ static void walk_run(uint64_t seed, bool damaged, struct walk *total)
 
 static void walks(bool damaged)
 {
-    uint64_t seed = rig_number("VARVE_SEED", 20240301);
+    uint64_t seed = budget_number("VARVE_SEED", 20240301);
     unsigned count = (unsigned)budget_choose(60, 400, 20000);
     struct walk total = {0};
     for (unsigned i = 0; i < count; i++)

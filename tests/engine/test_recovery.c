@@ -19,7 +19,6 @@ TEST(torn_tail_is_saved_and_removed)
 {
     struct fixture f;
     struct search lost = {0};
-    struct varve_stats stats = {0};
     fixture_init(&f);
     uint64_t id = active_segment(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
@@ -38,7 +37,7 @@ TEST(torn_tail_is_saved_and_removed)
     rig_expect(f.db, "a", "1");
     rig_expect(f.db, "b", NULL);
     rig_expect(f.db, "c", NULL);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.recovery_truncated_frames, 1);
     ck_assert_uint_eq(stats.recovery_truncated_bytes, after.end_offset - frame.offset);
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", &lost), 1);
@@ -131,8 +130,7 @@ TEST(values_of_all_sizes_are_recovered)
         value[i * 120] = '\0';
         rig_expect(f.db, key, value);
     }
-    struct varve_stats stats = {0};
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.recovery_segments, 1);
     ck_assert_uint_gt(stats.levels[0].tables, 1);
     fixture_deinit(&f);
@@ -219,10 +217,9 @@ static void second_write_damage(struct fixture *f, enum damage damage)
 
 static void expect_rest(struct fixture *f, enum damage damage, enum varve_state state)
 {
-    struct varve_stats stats = {0};
     struct varve_value value = {0};
     bool has_c = f->options.recovery_mode == VARVE_RECOVERY_SALVAGE;
-    varve_stats_read(f->db, &stats);
+    struct varve_stats stats = rig_stats(f->db);
     ck_assert_uint_eq(stats.recovery_damaged_places, 1);
     ck_assert_int_eq(stats.state, state);
     ck_assert_int_eq(varve_get(f->db, varve_slice_str("a"), NULL, &value), VARVE_OK);
@@ -372,12 +369,11 @@ TEST(segments_are_replayed_in_order)
     three_segments(&f);
     struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
     struct fixture g = {.crash = image, .env = crash_env_env(image), .options = f.options};
-    struct varve_stats stats = {0};
     reopen(&g);
     rig_expect(g.db, "a", "1");
     rig_expect(g.db, "b", "2");
     rig_expect(g.db, "c", "3");
-    varve_stats_read(g.db, &stats);
+    struct varve_stats stats = rig_stats(g.db);
     ck_assert_uint_eq(stats.recovery_segments, 3);
     ck_assert_uint_eq(stats.recovery_entries, 3);
     fixture_deinit(&g);
@@ -444,7 +440,6 @@ TEST(linked_segment_is_not_recycled)
 {
     struct fixture f;
     struct search before = {0}, after = {0};
-    struct varve_stats stats = {0};
     fixture_init(&f);
     f.options.wal_segments_spare = 4;
     shut(&f);
@@ -457,7 +452,7 @@ TEST(linked_segment_is_not_recycled)
         rig_put(f.db, "b", "2", VARVE_SYNC_ON);
         ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
     }
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.wal_segments_recycled, 0);
     ck_assert_uint_eq(files_find(&f, "/checkpoint.wal", "", &after), 1);
     /* The segment that the checkpoint links still has its own frames. */

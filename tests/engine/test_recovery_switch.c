@@ -53,7 +53,6 @@ static void frame_damage(struct fixture *f, uint64_t segment, size_t n)
 TEST(both_segments_are_replayed)
 {
     struct fixture f;
-    struct varve_stats stats = {0};
     fixture_init(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
@@ -67,7 +66,7 @@ TEST(both_segments_are_replayed)
     rig_expect(f.db, "a", "1");
     rig_expect(f.db, "b", "4");
     rig_expect(f.db, "c", "3");
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.recovery_segments, 2);
     ck_assert_uint_eq(stats.recovery_truncated_frames, 0);
     fixture_deinit(&f);
@@ -77,7 +76,6 @@ TEST(both_segments_are_replayed)
 TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
 {
     struct fixture f;
-    struct varve_stats stats = {0};
     uint64_t n = (uint64_t)_i;
     fixture_init(&f);
     uint64_t id = active_segment(&f);
@@ -100,7 +98,7 @@ TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
     rig_expect(f.db, "b", NULL);
     rig_expect(f.db, "c", NULL);
     rig_expect(f.db, "d", NULL);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.recovery_truncated_frames, 2); /* damaged frames do not count */
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 2);
     char part[32];
@@ -142,7 +140,6 @@ TEST(torn_tail_of_the_next_segment_is_removed)
 TEST(next_segment_with_a_torn_start_is_removed)
 {
     struct fixture f;
-    struct varve_stats stats = {0};
     fixture_init(&f);
     uint64_t id = active_segment(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
@@ -160,7 +157,7 @@ TEST(next_segment_with_a_torn_start_is_removed)
     rig_expect(f.db, "a", "1");
     rig_expect(f.db, "b", NULL);
     rig_expect(f.db, "c", NULL);
-    varve_stats_read(f.db, &stats);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.recovery_truncated_frames, 1);
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 1);
     fixture_deinit(&f);
@@ -364,8 +361,7 @@ TEST(rotation_does_not_wait_for_an_edit)
     ck_assert_uint_eq(fault_env_chosen(fault), 1);
     fault_env_set_rule(fault, NULL);
 
-    struct varve_stats stats = {0};
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     ck_assert_uint_eq(stats.wal_segment, full + 2);
     ck_assert_uint_eq(atomic_load(&db->core.figures.waiting_memtables), 1);
     ck_assert_uint_eq(stats.levels[0].runs, 1);

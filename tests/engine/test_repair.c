@@ -435,8 +435,8 @@ static void scene_run(uint64_t seed)
 
 TEST(damaged_stores_match_the_model)
 {
-    uint64_t stores = rig_number("VARVE_STORES", budget_choose(30, 120, 20000));
-    for (uint64_t seed = rig_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
+    uint64_t stores = budget_number("VARVE_STORES", budget_choose(30, 120, 20000));
+    for (uint64_t seed = budget_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
         scene_run(seed);
     printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened by "
            "salvage\n"

@@ -282,7 +282,7 @@ static uint64_t run_once(const struct fault_rule *rule, const char *name, struct
              rule->for_good    ? " permanently"
              : rule->every > 0 ? " and repeatedly"
                                : "");
-    world->prng = prng_make(rig_number("VARVE_SEED", 1) + script);
+    world->prng = prng_make(budget_number("VARVE_SEED", 1) + script);
     world->crash = crash_env_new(1);
     world->fault = fault_env_new(crash_env_env(world->crash));
     for (size_t i = 0; i < 2; i++)

@@ -58,16 +58,9 @@ static void key_delete(struct fixture *f, const char *key)
     ck_assert_int_eq(varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_OFF, NULL), VARVE_OK);
 }
 
-static struct varve_stats stats_of(struct fixture *f)
-{
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
-    return stats;
-}
-
 static uint64_t entries_of(struct fixture *f)
 {
-    struct varve_stats stats = stats_of(f);
+    struct varve_stats stats = rig_stats(f->db);
     uint64_t entries = 0;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         entries += stats.levels[l].entries;
@@ -103,11 +96,11 @@ TEST_LOOP(snapshots_do_not_change, 0, 2)
         turn_over(&f, 3);
         rig_put(f.db, "unflushed", "yes", VARVE_SYNC_OFF);
         ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshots[i]), VARVE_OK);
-        ck_assert_uint_eq(varve_snapshot_revision(snapshots[i]), stats_of(&f).revision);
+        ck_assert_uint_eq(varve_snapshot_revision(snapshots[i]), rig_stats(f.db).revision);
         ck_assert_int_eq(rig_try_read(f.db, NULL, &models[i]), VARVE_OK);
     }
     turn_over(&f, 4);
-    ck_assert_uint_eq(stats_of(&f).snapshots, 5);
+    ck_assert_uint_eq(rig_stats(f.db).snapshots, 5);
     static const size_t order[] = {2, 0, 4, 1, 3};
     for (size_t i = 0; i < 5; i++) {
         for (size_t k = i; k < 5; k++)
@@ -182,7 +175,7 @@ TEST(iterators_outlive_compactions)
         rig_put(f.db, "unflushed", "yes", VARVE_SYNC_OFF);
         ck_assert_int_eq(rig_try_read(f.db, NULL, &model), VARVE_OK);
         ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
-        ck_assert_uint_eq(varve_iterator_view_revision(it), stats_of(&f).revision);
+        ck_assert_uint_eq(varve_iterator_view_revision(it), rig_stats(f.db).revision);
         enum varve_status status =
             backwards ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
         for (size_t i = 0; i < model.count; i++) {
@@ -219,14 +212,14 @@ TEST(moved_table_stays_for_older_iterators)
     flush(&f);
     ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
     compact(&f);
-    ck_assert_uint_eq(stats_of(&f).trivial_moves, 1);
+    ck_assert_uint_eq(rig_stats(f.db).trivial_moves, 1);
     rig_put(f.db, "a", "2", VARVE_SYNC_OFF);
     flush(&f);
     compact(&f);
     ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
     ck_assert(varve_slice_compare(varve_iterator_value(it), varve_slice_str("1")) == 0);
     varve_iterator_free(it);
-    ck_assert_uint_eq(stats_of(&f).tables, 1);
+    ck_assert_uint_eq(rig_stats(f.db).tables, 1);
     fixture_deinit(&f);
 }
 
@@ -272,7 +265,7 @@ TEST(tombstones_are_dropped_when_nothing_is_below)
     key_delete(&f, "b");
     compact(&f);
     ck_assert_uint_eq(entries_of(&f), 0);
-    ck_assert_uint_eq(stats_of(&f).tables, 0);
+    ck_assert_uint_eq(rig_stats(f.db).tables, 0);
     rig_expect(f.db, "b", NULL);
     fixture_deinit(&f);
 }

@@ -143,8 +143,7 @@ static void world_open(struct world *world)
     options.max_levels = 3;
     world->db = rig_open(fault_env_env(world->fault), &options);
     world->db->core.options.memtable_entries = 1; /* below the minimum of the option */
-    while (db_step(world->db))
-        ;
+    rig_run_jobs(world->db);
     for (size_t run = 0; run + 1 < options.level0_stop; run++) {
         world_write(world, true);
         ck_assert_int_eq(varve_flush(world->db, true), VARVE_OK);

@@ -40,13 +40,6 @@ static void fixture_deinit(struct fixture *f)
     crash_env_free(f->crash);
 }
 
-static struct varve_stats stats_of(const struct fixture *f)
-{
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
-    return stats;
-}
-
 /* Puts keys of 8 bytes with values of 100 bytes, and flushes them to one table. */
 static void fill(struct fixture *f, char letter, unsigned count)
 {
@@ -82,7 +75,7 @@ TEST(statistics_of_an_empty_store)
 {
     struct fixture f;
     fixture_init(&f, 10);
-    struct varve_stats stats = stats_of(&f);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, 0);
     ck_assert_double_eq(stats.amplification.write, 0);
     ck_assert_double_eq(stats.amplification.write_with_log, 0);
@@ -100,13 +93,13 @@ TEST(compactions_by_level_and_reason)
     fixture_init(&f, 10);
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
-    struct varve_stats before = stats_of(&f);
+    struct varve_stats before = rig_stats(f.db);
     ck_assert_uint_eq(before.flush_bytes, before.table_bytes);
     ck_assert_uint_eq(before.user_write_bytes, 2 * KEYS * 108);
     ck_assert_uint_eq(compaction_count(&before), 0);
 
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    struct varve_stats after = stats_of(&f);
+    struct varve_stats after = rig_stats(f.db);
     const struct varve_compaction_stats *compacted =
         &after.compactions_by_level[VARVE_LEVELS_MAX - 1][manual];
     ck_assert_uint_eq(compaction_count(&after), 1);
@@ -129,9 +122,9 @@ TEST(compactions_by_level_and_reason)
 /* Runs all jobs. Returns the number of bytes that the largest compaction has read. */
 static uint64_t largest_compaction(const struct fixture *f)
 {
-    uint64_t largest = 0, read = stats_of(f).compaction_bytes_read;
+    uint64_t largest = 0, read = rig_stats(f->db).compaction_bytes_read;
     while (db_step(f->db)) {
-        uint64_t now = stats_of(f).compaction_bytes_read;
+        uint64_t now = rig_stats(f->db).compaction_bytes_read;
         largest = now - read > largest ? now - read : largest;
         read = now;
     }
@@ -160,7 +153,7 @@ TEST(no_compaction_includes_the_whole_store)
             largest = bytes > largest ? bytes : largest;
         }
     }
-    struct varve_stats stats = stats_of(&f);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.compactions, writes / 222); /* 900 for 200,000 writes */
     ck_assert_uint_gt(stats.levels[VARVE_LEVELS_MAX - 1].tables, 10);
     ck_assert_msg(largest < stats.table_bytes / 4 * 3,
@@ -174,10 +167,10 @@ TEST(moves_do_not_count_as_compactions)
     fixture_init(&f, 10);
     fill(&f, 'a', KEYS);
     fill(&f, 'b', KEYS);
-    struct varve_stats before = stats_of(&f);
+    struct varve_stats before = rig_stats(f.db);
     ck_assert_double_eq_tol(before.amplification.space, 1, 1e-9); /* the ranges do not overlap */
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    struct varve_stats after = stats_of(&f);
+    struct varve_stats after = rig_stats(f.db);
     ck_assert_uint_eq(after.trivial_moves, 1);
     ck_assert_uint_eq(compaction_count(&after), 0);
     ck_assert_uint_eq(after.levels[0].tables, 0);
@@ -190,14 +183,14 @@ TEST(space_amplification)
     struct fixture f;
     fixture_init(&f, 10);
     fill(&f, 'a', KEYS);
-    ck_assert_double_eq_tol(stats_of(&f).amplification.space, 1, 1e-9);
+    ck_assert_double_eq_tol(rig_stats(f.db).amplification.space, 1, 1e-9);
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
-    struct varve_stats stats = stats_of(&f);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, stats.table_bytes / 3);
     ck_assert_double_eq_tol(stats.amplification.space, 3, 0.01);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    ck_assert_double_eq_tol(stats_of(&f).amplification.space, 1, 1e-9);
+    ck_assert_double_eq_tol(rig_stats(f.db).amplification.space, 1, 1e-9);
 
     /* A quarter of the data is deleted: one table of tombstones above the largest run. */
     for (unsigned i = 0; i < KEYS / 4; i++) {
@@ -205,9 +198,9 @@ TEST(space_amplification)
         snprintf(key, sizeof key, "a%07u", 2 * i);
         ck_assert_int_eq(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL), VARVE_OK);
     }
-    uint64_t live = stats_of(&f).live_bytes_estimate;
+    uint64_t live = rig_stats(f.db).live_bytes_estimate;
     ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
-    stats = stats_of(&f);
+    stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, live);
     ck_assert_double_gt(stats.amplification.space, 1);
     fixture_deinit(&f);
@@ -232,19 +225,19 @@ TEST(runs_and_blocks_of_a_get)
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
     get_missing(&f, 50);
-    struct varve_stats stats = stats_of(&f);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.gets, 50);
     ck_assert_uint_eq(stats.get_runs, 150);
     ck_assert_uint_eq(stats.get_blocks, 150);
     ck_assert_double_eq_tol(stats.amplification.runs_per_get, 3, 1e-9);
     ck_assert_double_eq_tol(stats.amplification.blocks_per_get, 3, 1e-9);
     rig_expect(f.db, "a", NULL); /* outside the key ranges of all tables */
-    ck_assert_uint_eq(stats_of(&f).get_runs, 150);
+    ck_assert_uint_eq(rig_stats(f.db).get_runs, 150);
     struct varve_value value = {0};
     ck_assert_int_eq(varve_get(f.db, varve_slice_str("a0000000"), NULL, &value), VARVE_OK);
     varve_value_release(&value);
-    ck_assert_uint_eq(stats_of(&f).get_runs, 151); /* the newest run contains the key */
-    ck_assert_uint_eq(stats_of(&f).get_blocks, 151);
+    ck_assert_uint_eq(rig_stats(f.db).get_runs, 151); /* the newest run contains the key */
+    ck_assert_uint_eq(rig_stats(f.db).get_blocks, 151);
     fixture_deinit(&f);
 }
 
@@ -256,7 +249,7 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
     fill(&f, 'a', KEYS);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     get_missing(&f, MISSING);
-    struct varve_stats stats = stats_of(&f);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.get_runs, MISSING);
     ck_assert_uint_eq(stats.bloom_checks, MISSING);
     ck_assert_uint_eq(stats.bloom_useful + stats.bloom_false_positives, MISSING);
@@ -310,8 +303,7 @@ static void stall_fixture_deinit(struct stall_fixture *f)
 static void expect_stall(struct stall_fixture *f, enum varve_stall stall,
                          enum varve_stall_cause cause, unsigned debt_percent)
 {
-    struct varve_stats stats = {0};
-    varve_stats_read(f->db, &stats);
+    struct varve_stats stats = rig_stats(f->db);
     ck_assert_int_eq(stats.stall, stall);
     ck_assert_int_eq(stats.stall_cause, cause);
     ck_assert_uint_eq(stats.debt_percent, debt_percent);
@@ -417,13 +409,12 @@ static enum varve_status open_or_fail(struct env *env, const char *path, unsigne
 
 static void expect_writes(struct stall_fixture *f, enum varve_status put, enum varve_status failure)
 {
-    struct varve_stats stats = {0};
     static char value[60 << 10];
     struct varve_slice bytes = varve_slice_of(value, sizeof value);
     if (put != VARVE_WOULD_BLOCK) /* VARVE_WOULD_BLOCK: only check the statistics */
         ck_assert_int_eq(varve_put(f->db, varve_slice_str("key"), bytes, VARVE_SYNC_OFF, NULL),
                          put);
-    varve_stats_read(f->db, &stats);
+    struct varve_stats stats = rig_stats(f->db);
     ck_assert_int_eq(stats.writes_failure, failure);
     ck_assert_uint_eq(stats.writes_wait_ms, 0);
 }
@@ -464,8 +455,7 @@ TEST(refused_writes_are_reported)
     /* The state ends as soon as the tables are readable, without a write. */
     opening.suffix = NULL;
     db_idle(f.db);
-    while (db_step(f.db)) {
-    }
+    rig_run_jobs(f.db);
     expect_writes(&f, VARVE_WOULD_BLOCK, VARVE_OK);
     expect_writes(&f, VARVE_OK, VARVE_OK);
 

@@ -239,7 +239,6 @@ static int child_calls(struct varve_db *db, struct varve_iterator *it, struct va
     struct varve_value other = {0};
     struct varve_iterator *other_it = NULL;
     const struct varve_snapshot *other_snapshot = NULL;
-    struct varve_stats stats;
     char path[300];
 
     must_ok(varve_batch_new(&batch));
@@ -266,7 +265,7 @@ static int child_calls(struct varve_db *db, struct varve_iterator *it, struct va
         if (calls[i] != VARVE_CLOSED)
             return (int)i + 1;
     varve_write_async_list(db, &request);
-    varve_stats_read(db, &stats);
+    struct varve_stats stats = rig_stats(db);
     varve_interrupt(db);
     varve_value_release(value);
     varve_snapshot_release(db, snapshot);

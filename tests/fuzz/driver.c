@@ -15,6 +15,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "budget.h"
 #include "fuzz.h"
 #include "must.h"
 #include "prng.h"
@@ -109,12 +110,6 @@ static uint64_t now_ms(void)
     return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
 }
 
-static uint64_t number_of(const char *variable, uint64_t otherwise)
-{
-    const char *text = getenv(variable);
-    return text != NULL && *text != 0 ? strtoull(text, NULL, 10) : otherwise;
-}
-
 /* Runs the target on a copy of exact size, so that the sanitizer detects reads beyond it. */
 static void target_run(struct varve_slice input)
 {
@@ -152,8 +147,8 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < input_count; i++)
         target_run(buf_slice(&inputs[i]));
 
-    const uint64_t seed = number_of("VARVE_SEED", now_ms());
-    const uint64_t end = now_ms() + number_of("VARVE_FUZZ_MS", TIME_MS);
+    const uint64_t seed = budget_number("VARVE_SEED", now_ms());
+    const uint64_t end = now_ms() + budget_number("VARVE_FUZZ_MS", TIME_MS);
     printf("seed %" PRIu64 ", %zu inputs\n", seed, input_count);
     fflush(stdout);
     struct prng prng = prng_make(seed);

@@ -7,6 +7,7 @@
 #ifndef TESTS_LIB_BUDGET_H
 #define TESTS_LIB_BUDGET_H
 
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,11 +22,22 @@ static inline uint64_t budget_choose(uint64_t small, uint64_t standard, uint64_t
     return strcmp(budget, "long") == 0 ? large : standard;
 }
 
+static inline bool budget_is_long(void)
+{
+    return budget_choose(false, false, true);
+}
+
+/* Returns a number from an environment variable, or `standard` if it is not set. */
+static inline uint64_t budget_number(const char *name, uint64_t standard)
+{
+    const char *text = getenv(name);
+    return text != NULL && *text != '\0' ? strtoull(text, NULL, 10) : standard;
+}
+
 /* The first case (0 to stride - 1) when only every `stride`-th one is run. */
 static inline uint64_t budget_offset(uint64_t stride)
 {
-    const char *seed = getenv("VARVE_SEED");
-    return (seed != NULL ? strtoull(seed, NULL, 10) : 0) % stride;
+    return budget_number("VARVE_SEED", 0) % stride;
 }
 
 #endif
