@@ -232,6 +232,7 @@ void copy_fixture_deinit(struct copy_fixture *f)
     if (f->db != NULL)
         db_abandon(f->db);
     ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
     model_deinit(&f->model);
     fault_env_free(f->fault);
     crash_env_free(f->crash);

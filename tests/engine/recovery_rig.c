@@ -34,6 +34,19 @@ void die(struct fixture *f)
     f->db = NULL;
 }
 
+struct fixture fixture_image(const struct fixture *f, enum crash_cut cut)
+{
+    struct crash_env *image = crash_env_cut(f->crash, 1, cut);
+    return (struct fixture){.crash = image, .env = crash_env_env(image), .options = f->options};
+}
+
+void power_cut(struct fixture *f, enum crash_cut cut)
+{
+    struct fixture image = fixture_image(f, cut);
+    fixture_deinit(f);
+    *f = image;
+}
+
 void shut(struct fixture *f)
 {
     ck_assert_int_eq(varve_close(f->db), VARVE_OK);
@@ -85,6 +98,12 @@ struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n)
         ck_assert_int_eq(wal_reader_next(&reader, &frame), VARVE_OK);
     wal_reader_close(&reader);
     return frame;
+}
+
+void frame_damage(struct fixture *f, uint64_t segment, size_t n)
+{
+    uint64_t offset = frame_find(f, segment, n).offset;
+    ck_assert(crash_env_flip_byte(f->crash, segment_path(segment), offset + 50, 1));
 }
 
 static void search_each(void *context, const char *path, struct varve_slice content)

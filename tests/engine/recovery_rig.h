@@ -23,6 +23,11 @@ void die(struct fixture *f);  /* simulates the death of the process */
 void shut(struct fixture *f); /* closes the store */
 void reopen(struct fixture *f);
 
+/* A second fixture, not open, with the files that a power cut would leave now. */
+struct fixture fixture_image(const struct fixture *f, enum crash_cut cut);
+/* Replaces `f` by its image. CRASH_CUT_ALL is like a kill before any further job has run. */
+void power_cut(struct fixture *f, enum crash_cut cut);
+
 /* Opening must return `status` with an error that contains `name` in its path or text, and `offset`
  * unless it is 0. A second attempt must return the same, so the first one has changed nothing that
  * matters. */
@@ -33,6 +38,8 @@ uint64_t active_segment(struct fixture *f);
 const char *segment_path(uint64_t id);
 /* The n-th frame of a segment, from 0, without its payload. */
 struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n);
+/* Damages the n-th frame of the segment, like a power cut that loses it. */
+void frame_damage(struct fixture *f, uint64_t segment, size_t n);
 
 /* Searches for files whose path begins with `prefix` and contains `part`. Returns their number, and
  * path and content of the first one. The caller frees the content with buf_deinit. */

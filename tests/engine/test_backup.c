@@ -27,17 +27,7 @@
 #define FILES_MAX 64
 #define PATH_MAX_BYTES 64
 
-struct fixture {
-    struct crash_env *crash;
-    struct env *env;
-    struct varve_options options;
-    struct varve_db *db;
-    struct model model;
-    struct prng prng;
-    uint64_t revision;
-};
-
-static void fill(struct fixture *f, unsigned writes)
+static void fill(struct copy_fixture *f, unsigned writes)
 {
     uint8_t value[200];
     char key[32];
@@ -51,10 +41,11 @@ static void fill(struct fixture *f, unsigned writes)
 }
 
 /* A store with tables on two levels and a log, and its backup. */
-static void fixture_init(struct fixture *f)
+static void fixture_init(struct copy_fixture *f)
 {
-    *f = (struct fixture){.crash = crash_env_new(1), .prng = prng_make(3)};
-    f->env = crash_env_env(f->crash);
+    *f = (struct copy_fixture){.crash = crash_env_new(1), .prng = prng_make(3)};
+    f->fault = fault_env_new(crash_env_env(f->crash));
+    f->env = fault_env_env(f->fault);
     rig_options(&f->options);
     f->db = rig_open(f->env, &f->options);
     crash_env_set_wall_ms(f->crash, 1700000000000);
@@ -72,18 +63,9 @@ static void fixture_init(struct fixture *f)
     ck_assert_uint_gt(info.bytes, 300 * 200);
 }
 
-static void fixture_deinit(struct fixture *f)
-{
-    if (f->db != NULL)
-        db_abandon(f->db);
-    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
-    model_deinit(&f->model);
-    crash_env_free(f->crash);
-}
-
 TEST(test_restores_what_was_backed_up)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_backup_info info = {0}, again = {0};
     struct env_file_info file = {0};
     struct model then = {0};
@@ -110,7 +92,7 @@ TEST(test_restores_what_was_backed_up)
     ck_assert_int_eq(backup_restore(BACKUP, RIG_STORE, f.env, NULL, NULL), VARVE_EXISTS);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* The paths of a backup's files. */
@@ -176,7 +158,7 @@ static void file_lengthen(struct env *env, const char *path, uint64_t bytes)
  * between. */
 TEST(test_file_that_shrinks_while_read)
 {
-    struct fixture f;
+    struct copy_fixture f;
     uint32_t crc = 0;
     struct env_file_info info = {0};
     fixture_init(&f);
@@ -188,12 +170,12 @@ TEST(test_file_that_shrinks_while_read)
     ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", info.size_bytes + 1, NULL, &crc),
                      VARVE_CORRUPT);
     ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", 1, NULL, &crc), VARVE_EXISTS);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 TEST(test_rejects_a_damaged_file)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct file_paths files = {0};
     fixture_init(&f);
     crash_env_each_file(f.crash, path_gather, &files);
@@ -226,13 +208,13 @@ TEST(test_rejects_a_damaged_file)
         expect_refused(crash_env_env(image), path);
         crash_env_free(image);
     }
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* Beyond the sealed length the segment contains old frames from before it was recycled. */
 TEST(test_segment_is_checked_up_to_its_sealed_length)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct file_paths files = {0};
     unsigned seen = 0;
     fixture_init(&f);
@@ -249,12 +231,12 @@ TEST(test_segment_is_checked_up_to_its_sealed_length)
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
     ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_OK);
     copy_expect(f.env, RESTORED, &f.model, f.revision);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 TEST(test_rejects_other_directories)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_error error = {0};
     fixture_init(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, "/checkpoint", NULL), VARVE_OK);
@@ -263,7 +245,7 @@ TEST(test_rejects_other_directories)
     ck_assert_int_eq(backup_restore("/nowhere", RESTORED, f.env, NULL, &error), VARVE_NOT_FOUND);
     ck_assert(!copy_exists(f.env, RESTORED));
 
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* The target can be a mount point, which exists already and cannot be replaced. If any call
@@ -271,7 +253,7 @@ TEST(test_rejects_other_directories)
  * must succeed. */
 TEST(test_restores_into_an_empty_directory)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct prng prng = prng_make(3);
@@ -309,14 +291,14 @@ TEST(test_restores_into_an_empty_directory)
         crash_env_free(after);
         crash_env_free(image);
     }
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* Opening a backup would change its files, so it would no longer match its list. Only after the
  * list was removed can it be opened. */
 TEST(test_is_not_opened_as_a_store)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_error error = {0};
     struct varve_db *opened = NULL;
     fixture_init(&f);
@@ -334,13 +316,13 @@ TEST(test_is_not_opened_as_a_store)
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, &error), VARVE_CORRUPT);
     must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL)); /* an ordinary store now */
     ck_assert_int_eq(varve_close(opened), VARVE_OK);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* Damage in the store is found when the backup is made, not when it is restored. */
 TEST(test_finds_damage_during_the_backup)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_error error = {0};
     char path[FILENAME_BYTES_MAX];
     fixture_init(&f);
@@ -367,12 +349,12 @@ TEST(test_finds_damage_during_the_backup)
     struct varve_db *restored = NULL;
     must_ok(db_open(RESTORED, &f.options, f.env, true, &restored, &error));
     ck_assert_int_eq(varve_close(restored), VARVE_OK);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* A power cut at any time during backup or restore leaves a complete result or none. */
 struct cut_check {
-    struct fixture *f;
+    struct copy_fixture *f;
     const char *path;
     bool is_backup;
     struct prng prng;
@@ -401,7 +383,7 @@ static void cut_hook(void *context)
 
 TEST(test_power_cuts)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_backup_info info = {0};
     fixture_init(&f);
     fill(&f, 20);
@@ -433,13 +415,13 @@ TEST(test_power_cuts)
     f.db = NULL;
     ck_assert_uint_eq(fault_env_handles(fault), 0);
     fault_env_free(fault);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 /* A power cut at any time during a removal leaves the complete backup, or none with that name. */
 TEST(test_removal)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct varve_error error = {0};
     uint64_t count = 0;
     fixture_init(&f);
@@ -462,7 +444,7 @@ TEST(test_removal)
     ck_assert_int_eq(staged_dir_sweep(f.env, "/", &count), VARVE_OK);
     ck_assert_uint_eq(count, 0);
     ck_assert_uint_ge(check.found, 2);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 static const char list_text[] = "varve-backup 1 revision=9 time_ms=8 files=4\n"
@@ -535,7 +517,7 @@ TEST(test_rejects_lists_that_are_not_canonical)
 /* The list is valid, but it belongs to other files. */
 TEST(test_rejects_a_list_of_another_revision)
 {
-    struct fixture f;
+    struct copy_fixture f;
     struct buf text = {0};
     struct backup_list list = {0};
     struct varve_error error = {0};
@@ -550,7 +532,7 @@ TEST(test_rejects_a_list_of_another_revision)
     ck_assert(strstr(error.text, "revision") != NULL);
     backup_list_deinit(&list);
     buf_deinit(&text);
-    fixture_deinit(&f);
+    copy_fixture_deinit(&f);
 }
 
 #define LOAD_BACKUPS 10

@@ -150,14 +150,9 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->room, &full));
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
-    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_ALL);
-    die(&f);
-    crash_env_free(f.crash);
-    f.crash = image;
-    f.env = crash_env_env(image);
+    power_cut(&f, CRASH_CUT_ALL);
     if (_i == 1) /* the first segment lost its end, so the second one is dropped as well */
-        ck_assert(crash_env_flip_byte(f.crash, segment_path(full),
-                                      frame_find(&f, full, 1).offset + 50, 1));
+        frame_damage(&f, full, 1);
     for (int i = 0; i < 2; i++) {
         remove_all_space(&f);
         reopen(&f);

@@ -9,21 +9,11 @@
 
 #include "budget.h"
 #include "crash_env.h"
+#include "full_disk_rig.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
-#define VALUE_BYTES 1000u
-#define DISK_BYTES ((uint64_t)384 << 10)
-
-static void value_make(char value[VALUE_BYTES + 1], uint32_t operation)
-{
-    struct prng prng = prng_make(operation);
-    prng_bytes(&prng, value, VALUE_BYTES);
-    for (size_t i = 0; i < VALUE_BYTES; i++)
-        value[i] = (char)('a' + (unsigned char)value[i] % 26);
-    value[VALUE_BYTES] = '\0';
-}
+#define SMALL_DISK_BYTES ((uint64_t)384 << 10)
 
 #define CALLERS 3u
 #define CALLER_KEYS 250u
@@ -107,7 +97,7 @@ TEST_LOOP(concurrent_callers_on_a_full_disk, 0, 2)
     struct varve_db *db = NULL;
     struct varve_stats stats = {0};
     atomic_store(&stop, false);
-    crash_env_set_capacity(crash, DISK_BYTES);
+    crash_env_set_capacity(crash, SMALL_DISK_BYTES);
     rig_options(&options);
     options.compaction = _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
     ck_assert_int_eq(db_open(RIG_STORE, &options, crash_env_env(crash), false, &db, NULL),
@@ -117,7 +107,7 @@ TEST_LOOP(concurrent_callers_on_a_full_disk, 0, 2)
         must(pthread_create(&threads[i], NULL, caller_run, &callers[i]) == 0);
     }
     for (unsigned turn = 0; turn < budget_choose(3, 5, 200); turn++) {
-        crash_env_set_capacity(crash, DISK_BYTES);
+        crash_env_set_capacity(crash, SMALL_DISK_BYTES);
         count_wait(&refused, TURN_REFUSALS);
         crash_env_set_capacity(crash, 0);
         count_wait(&written, TURN_WRITES);

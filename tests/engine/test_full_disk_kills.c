@@ -31,12 +31,9 @@ static void settle(struct fixture *f)
 /* Continues with the disk as the killed process left it. */
 static void disk_take_over(struct fixture *f)
 {
-    struct crash_env *left = crash_env_cut(f->crash, 1, CRASH_CUT_ALL);
-    crash_env_free(f->crash);
-    f->crash = left;
-    f->env = crash_env_env(left);
+    power_cut(f, CRASH_CUT_ALL);
     fake_clock_install(f->env, 10);
-    crash_env_set_capacity(left, DISK_BYTES);
+    crash_env_set_capacity(f->crash, DISK_BYTES);
 }
 
 static enum varve_status write_any(struct fixture *f, struct prng *prng)

@@ -66,10 +66,7 @@ TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
     varve_batch_free(batch);
     work(&f, false); /* an idle store would sync them */
     die(&f);
-    struct crash_env *before = f.crash;
-    f.crash = crash_env_cut(before, 1, CRASH_CUT_NONE);
-    f.env = crash_env_env(f.crash);
-    crash_env_free(before);
+    power_cut(&f, CRASH_CUT_NONE);
     clock_take(f.env);
     reopen(&f);
     ck_assert_int_eq(rig_try_read(f.db, NULL, &found), VARVE_OK);

@@ -157,8 +157,7 @@ TEST(missing_segment_is_rejected)
         uint64_t first = three_segments(&f);
         /* A close would flush, so the test opens an image of the files while the segments are
          * live. */
-        struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_ALL);
-        struct fixture g = {.crash = image, .env = crash_env_env(image), .options = f.options};
+        struct fixture g = fixture_image(&f, CRASH_CUT_ALL);
         char text[32];
         must_ok(env_remove(g.env, segment_path(first + i)));
         snprintf(text, sizeof text, "segment %" PRIu64, first + i);
@@ -173,13 +172,12 @@ TEST(sealed_segment_must_be_complete)
     for (int cut = 0; cut < 2; cut++) {
         struct fixture f;
         uint64_t first = three_segments(&f);
-        struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_ALL);
-        struct fixture g = {.crash = image, .env = crash_env_env(image), .options = f.options};
+        struct fixture g = fixture_image(&f, CRASH_CUT_ALL);
         struct wal_frame frame = frame_find(&g, first + 1, 0);
         if (cut)
-            ck_assert(crash_env_cut_file(image, segment_path(first + 1), frame.offset + 8));
+            ck_assert(crash_env_cut_file(g.crash, segment_path(first + 1), frame.offset + 8));
         else
-            ck_assert(crash_env_flip_byte(image, segment_path(first + 1), frame.offset + 50, 1));
+            ck_assert(crash_env_flip_byte(g.crash, segment_path(first + 1), frame.offset + 50, 1));
         expect_refused(&g, VARVE_CORRUPT, segment_path(first + 1), 0);
         fixture_deinit(&g);
         fixture_deinit(&f);
@@ -201,17 +199,15 @@ static void second_write_damage(struct fixture *f, enum damage damage)
     } else {
         first = three_segments(&live);
     }
-    struct crash_env *image = crash_env_cut(live.crash, 1, CRASH_CUT_ALL);
-    *f = (struct fixture){.crash = image, .env = crash_env_env(image), .options = live.options};
+    *f = fixture_image(&live, CRASH_CUT_ALL);
     fixture_deinit(&live);
     if (damage == LAST_SEGMENT_DAMAGED)
-        ck_assert(crash_env_flip_byte(image, segment_path(first),
-                                      frame_find(f, first, 1).offset + 50, 1));
+        frame_damage(f, first, 1);
     else if (damage == SEGMENT_MISSING)
         must_ok(env_remove(f->env, segment_path(first + 1)));
     else
         ck_assert(crash_env_flip_byte(
-            image, segment_path(first + 1),
+            f->crash, segment_path(first + 1),
             damage == HEADER_DAMAGED ? 9 : frame_find(f, first + 1, 0).offset + 50, 1));
 }
 
@@ -367,8 +363,7 @@ TEST(segments_are_replayed_in_order)
 {
     struct fixture f;
     three_segments(&f);
-    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
-    struct fixture g = {.crash = image, .env = crash_env_env(image), .options = f.options};
+    struct fixture g = fixture_image(&f, CRASH_CUT_NONE);
     reopen(&g);
     rig_expect(g.db, "a", "1");
     rig_expect(g.db, "b", "2");
@@ -521,9 +516,7 @@ TEST(revisions_are_never_used_again)
             varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, &seen),
             VARVE_OK);
     for (int i = 0; i < 3; i++) {
-        struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
-        fixture_deinit(&f);
-        f = (struct fixture){.crash = image, .env = crash_env_env(image)};
+        power_cut(&f, CRASH_CUT_NONE);
         rig_options(&f.options);
         reopen(&f);
         if (i == 0)

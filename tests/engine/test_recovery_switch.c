@@ -24,16 +24,6 @@ static void fill_segment(struct fixture *f)
     ck_assert_uint_eq(active_segment(f), before + 1);
 }
 
-/* Kills the process before any job has run. */
-static void die_at_once(struct fixture *f)
-{
-    struct crash_env *image = crash_env_cut(f->crash, 1, CRASH_CUT_ALL);
-    die(f);
-    crash_env_free(f->crash);
-    f->crash = image;
-    f->env = crash_env_env(image);
-}
-
 static void expect_verified(struct fixture *f, uint64_t problems, uint64_t unfinished)
 {
     struct varve_verify_report report = {0};
@@ -41,13 +31,6 @@ static void expect_verified(struct fixture *f, uint64_t problems, uint64_t unfin
     ck_assert_int_eq(status, problems == 0 ? VARVE_OK : VARVE_CORRUPT);
     ck_assert_uint_eq(report.problems, problems);
     ck_assert_uint_eq(report.unfinished, unfinished);
-}
-
-/* Damages the n-th frame of the segment, like a power cut that loses it. */
-static void frame_damage(struct fixture *f, uint64_t segment, size_t n)
-{
-    uint64_t offset = frame_find(f, segment, n).offset;
-    ck_assert(crash_env_flip_byte(f->crash, segment_path(segment), offset + 50, 1));
 }
 
 TEST(both_segments_are_replayed)
@@ -59,7 +42,7 @@ TEST(both_segments_are_replayed)
     fill_segment(&f);
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
     rig_put(f.db, "b", "4", VARVE_SYNC_OFF);
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     expect_verified(&f, 0, 0);
     f.options.recovery_mode = VARVE_RECOVERY_STRICT;
     reopen(&f);
@@ -84,7 +67,7 @@ TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
     fill_segment(&f);
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
     rig_put(f.db, "d", "4", VARVE_SYNC_OFF);
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     for (uint64_t i = 2; i-- > n;)
         frame_damage(&f, id, i);
     uint64_t cut = frame_find(&f, id + 1, 1).end_offset - frame_find(&f, id + 1, 0).offset;
@@ -125,7 +108,7 @@ TEST(torn_tail_of_the_next_segment_is_removed)
     fill_segment(&f);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     frame_damage(&f, id + 1, 1);
     expect_verified(&f, 0, 1);
     reopen(&f);
@@ -146,7 +129,7 @@ TEST(next_segment_with_a_torn_start_is_removed)
     fill_segment(&f);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     uint64_t offset = frame_find(&f, id + 1, 0).offset;
     frame_damage(&f, id + 1, 0);
     expect_verified(&f, 0, 1);
@@ -176,7 +159,7 @@ TEST(synced_next_segment_without_a_seal_is_rejected)
     ck_assert_uint_eq(files_find(&f, RIG_STORE, "manifest", &manifest), 1);
     rig_put(f.db, "b", "2", VARVE_SYNC_ON);
     db_idle(f.db); /* records that b was synced */
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     file_write(&f, manifest.path, manifest.content.data, manifest.content.size);
     buf_deinit(&manifest.content);
     expect_verified(&f, 1, 0);
@@ -246,7 +229,7 @@ TEST(next_segment_is_created_ahead)
     /* The rotation itself did not access the disk. */
     ck_assert_uint_eq(crash_env_operations(f.crash) - operations, 2 * put);
     wal_maintain(&f.db->wal);
-    die_at_once(&f);
+    power_cut(&f, CRASH_CUT_ALL);
     expect_verified(&f, 0, 0);
     reopen(&f);
     rig_expect(f.db, "a", "1");
