@@ -2,6 +2,7 @@
  * move. */
 #include "array_iterator.h"
 
+#include <check.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -153,4 +154,15 @@ struct entry_iterator *array_iterator_new(const struct array *array, uint64_t *m
     it->moves = moves;
     it->fail_after = fail_after;
     return &it->base;
+}
+
+void array_expect_at(const struct array *array, const struct entry_iterator *it, size_t at)
+{
+    ck_assert_int_eq(it->status, VARVE_OK);
+    ck_assert_int_eq(it->valid, at < array->count);
+    if (!it->valid)
+        return;
+    const struct array_entry *entry = &array->entries[at];
+    ck_assert_int_eq(varve_slice_compare(it->key, buf_slice(&entry->key)), 0);
+    ck_assert_int_eq(varve_slice_compare(it->value, buf_slice(&entry->value)), 0);
 }

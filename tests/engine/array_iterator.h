@@ -41,4 +41,7 @@ struct array_iterator {
 struct entry_iterator *array_iterator_new(const struct array *array, uint64_t *moves,
                                           uint64_t *fail_after);
 
+/* Fails the test unless `it` is at the entry `at`, or at its end if the array has no such entry. */
+void array_expect_at(const struct array *array, const struct entry_iterator *it, size_t at);
+
 #endif

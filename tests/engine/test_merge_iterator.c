@@ -59,17 +59,6 @@ static void tear_down(struct fixture *f)
     array_deinit(&f->all);
 }
 
-static void assert_position(const struct entry_iterator *it, const struct array *all, size_t at)
-{
-    ck_assert_int_eq(it->status, VARVE_OK);
-    ck_assert_int_eq(it->valid, at < all->count);
-    if (!it->valid)
-        return;
-    const struct array_entry *entry = &all->entries[at];
-    ck_assert_int_eq(varve_slice_compare(it->key, buf_slice(&entry->key)), 0);
-    ck_assert_int_eq(varve_slice_compare(it->value, buf_slice(&entry->value)), 0);
-}
-
 /* Makes one random move of the iterator and returns the matching index in the array. An index
  * beyond the array is the end. */
 static size_t move(struct fixture *f, size_t at)
@@ -106,7 +95,7 @@ TEST(random_moves)
         size_t at = SIZE_MAX;
         for (int i = 0; i < 200; i++) {
             at = move(&f, at);
-            assert_position(f.merged, &f.all, at);
+            array_expect_at(&f.all, f.merged, at);
         }
         tear_down(&f);
     }
@@ -136,7 +125,7 @@ TEST(failing_children)
                     at = 0;
                 }
             }
-            assert_position(f.merged, &f.all, at);
+            array_expect_at(&f.all, f.merged, at);
         }
         tear_down(&f);
     }

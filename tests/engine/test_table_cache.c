@@ -319,17 +319,6 @@ TEST(threads)
     tear_down(&f);
 }
 
-static void assert_position(const struct fixture *f, const struct entry_iterator *it, size_t at)
-{
-    ck_assert_int_eq(it->status, VARVE_OK);
-    ck_assert_int_eq(it->valid, at < f->array.count);
-    if (!it->valid)
-        return;
-    const struct array_entry *entry = &f->array.entries[at];
-    ck_assert_int_eq(varve_slice_compare(it->key, buf_slice(&entry->key)), 0);
-    ck_assert_int_eq(varve_slice_compare(it->value, buf_slice(&entry->value)), 0);
-}
-
 static struct entry_iterator *run_pass(struct fixture *f, struct run *run)
 {
     *run = (struct run){.id = 1, .table_count = TABLES, .tables = f->tables};
@@ -347,18 +336,18 @@ TEST(run_forwards_and_backwards)
     struct entry_iterator *it = run_pass(&f, &run);
     it->ops->seek_first(it);
     for (size_t i = 0; i <= f.array.count; i++) {
-        assert_position(&f, it, i);
+        array_expect_at(&f.array, it, i);
         ck_assert_uint_le(table_cache_open_count(f.cache), 1);
         if (it->valid)
             it->ops->next(it);
     }
     it->ops->seek_last(it);
     for (size_t i = f.array.count; i-- > 0;) {
-        assert_position(&f, it, i);
+        array_expect_at(&f.array, it, i);
         ck_assert_uint_le(table_cache_open_count(f.cache), 1);
         it->ops->prev(it);
     }
-    assert_position(&f, it, SIZE_MAX);
+    array_expect_at(&f.array, it, SIZE_MAX);
     entry_iterator_free(it);
     tear_down(&f);
 }
@@ -387,7 +376,7 @@ TEST(run_random_moves)
             it->ops->seek(it, target);
             at = array_lower_bound(&f.array, target);
         }
-        assert_position(&f, it, at);
+        array_expect_at(&f.array, it, at);
     }
     entry_iterator_free(it);
     tear_down(&f);
@@ -424,7 +413,7 @@ static void move_within(struct fixture *f, struct entry_iterator *it, struct prn
             it->ops->seek(it, entry_key_at(f, target));
             at = place_within(target > low ? target : low, low, high);
         }
-        assert_position(f, it, at);
+        array_expect_at(&f->array, it, at);
     }
 }
 
@@ -475,7 +464,7 @@ TEST(run_with_a_missing_table)
     ck_assert(!it->valid);
     ck_assert_int_eq(it->status, VARVE_CORRUPT);
     it->ops->seek(it, table_smallest(f.tables[6]));
-    assert_position(&f, it, 6 * share);
+    array_expect_at(&f.array, it, 6 * share);
     entry_iterator_free(it);
     tear_down(&f);
 }
@@ -517,11 +506,11 @@ TEST(run_without_tables)
     struct entry_iterator *it = NULL;
     ck_assert_int_eq(run_iterator_new(f.cache, &run, true, &it), VARVE_OK);
     it->ops->seek_first(it);
-    assert_position(&f, it, SIZE_MAX);
+    array_expect_at(&f.array, it, SIZE_MAX);
     it->ops->seek_last(it);
-    assert_position(&f, it, SIZE_MAX);
+    array_expect_at(&f.array, it, SIZE_MAX);
     it->ops->seek(it, table_smallest(f.tables[0]));
-    assert_position(&f, it, SIZE_MAX);
+    array_expect_at(&f.array, it, SIZE_MAX);
     entry_iterator_free(it);
     tear_down(&f);
 }

@@ -33,3 +33,19 @@ uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy)
     *ret_copy = varve_slice_of(copy, bytes.size);
     return copy;
 }
+
+void repeat(struct buf *out, const char *text, size_t count)
+{
+    enum varve_status status = VARVE_OK;
+    for (; count > 0 && status == VARVE_OK; count--)
+        status = buf_append(out, text, strlen(text));
+    ck_ok(status);
+}
+
+struct fields read_fields(const struct header *headers, size_t count)
+{
+    struct fields fields = {0};
+    struct problem problem = {0};
+    ck_ok(fields_read(headers, count, &fields, &problem));
+    return fields;
+}

@@ -10,6 +10,7 @@
 #include <varve/slice.h>
 
 #include "base/buf.h"
+#include "service/fields.h"
 #include "service/problem.h"
 #include "suite.h"
 
@@ -27,5 +28,11 @@ void ck_problem(struct problem *problem, enum problem_code code, const char *wor
 /* A copy in memory of exact size, so that the sanitizer detects reads beyond it. The caller frees
  * it with free(). */
 uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy);
+
+/* Appends the text `count` times. Checks the status only once, because assertions are slow. */
+void repeat(struct buf *out, const char *text, size_t count);
+
+/* Fails unless the headers are accepted. */
+struct fields read_fields(const struct header *headers, size_t count);
 
 #endif

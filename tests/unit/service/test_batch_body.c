@@ -12,16 +12,6 @@
 
 #define VALUE_MAX 1000u
 
-/* Appends the text `count` times. Checks the status only once, because assertions are slow. */
-static void repeat(struct buf *out, const char *text, size_t count)
-{
-    enum varve_status status = VARVE_OK;
-    for (; count > 0 && status == VARVE_OK; count--)
-        status = buf_append(out, text, strlen(text));
-    ck_ok(status);
-}
-
-/* The nesting limit. The object itself is one level. */
 TEST(batch)
 {
     struct problem problem = {0};

@@ -7,14 +7,6 @@
 #define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_POST)
 #define BODIES (FIELD_USE_PUT | FIELD_USE_POST)
 
-static struct fields read_fields(const struct header *headers, size_t count)
-{
-    struct fields fields = {0};
-    struct problem problem = {0};
-    ck_ok(fields_read(headers, count, &fields, &problem));
-    return fields;
-}
-
 TEST(each_field_is_found)
 {
     static const char *const names[] = {

@@ -8,14 +8,6 @@
 
 #define FIELDS_MAX 8
 
-static struct fields read_fields(const struct header *headers, size_t count)
-{
-    struct fields fields = {0};
-    struct problem problem = {0};
-    ck_ok(fields_read(headers, count, &fields, &problem));
-    return fields;
-}
-
 /* Splits "Name: value" lines into a list. */
 static size_t split(const char *const *lines, struct header *ret_headers)
 {

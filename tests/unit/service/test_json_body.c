@@ -204,15 +204,6 @@ TEST(value_limit)
     }
 }
 
-/* Appends the text `count` times. Checks the status only once, because assertions are slow. */
-static void repeat(struct buf *out, const char *text, size_t count)
-{
-    enum varve_status status = VARVE_OK;
-    for (; count > 0 && status == VARVE_OK; count--)
-        status = buf_append(out, text, strlen(text));
-    ck_ok(status);
-}
-
 /* The nesting limit. The object itself is one level. */
 TEST(depth)
 {
