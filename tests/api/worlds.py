@@ -13,7 +13,6 @@ RAW = [("Content-Type", "application/octet-stream")]
 # The keys in the examples of the document.
 KEYS = ("user/1", "user/2")
 
-NOBODY = ()
 READER = [("Authorization", "Bearer reader-0123456789abcdef")]
 OPERATOR = [("Authorization", "Bearer operator-0123456789abcdef")]
 

@@ -2,8 +2,6 @@
 
 import hashlib
 import os
-import re
-import time
 
 from case_process import RAW, ProcessCase
 from harness import Case, Daemon, make_request, run_varved
@@ -58,15 +56,6 @@ class AccessCase(ProcessCase):
     def assert_refused(self, answer, status, code, challenge):
         Case.assert_problem(self, answer, status, code)
         self.assertEqual(answer.header("WWW-Authenticate"), challenge)
-
-    def log_lines(self, pattern):
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
-            lines = [line for line in self.daemon.log().splitlines() if re.search(pattern, line)]
-            if lines:
-                return lines
-            time.sleep(0.01)
-        self.fail("no line with %r in the log\n%s" % (pattern, self.daemon.log_tail()))
 
 
 class Scopes(AccessCase):
@@ -220,7 +209,7 @@ class Audit(AccessCase):
             answer = self.request(name, "POST", "/admin/flush",
                                   headers=[("X-Request-Id", request_id)])
             self.assertEqual(answer.status, status)
-            lines = self.log_lines("request_id=" + request_id)
+            lines = self.daemon.log_lines("request_id=" + request_id)
             self.assertEqual(len(lines), 1)
             self.assertRegex(
                 lines[0], r" audit method=POST target=/admin/flush token=%s peer=127\.0\.0\.1:\d+ "
@@ -229,14 +218,14 @@ class Audit(AccessCase):
     def test_refused_tokens_are_not_logged(self):
         self.daemon.request("GET", "/kv/a", headers=[("Authorization", "Bearer SECRET-GUESS"),
                                                      ("X-Request-Id", "guess")])
-        line = self.log_lines("request_id=guess")[0]
+        line = self.daemon.log_lines("request_id=guess")[0]
         self.assertIn(" warning audit method=GET target=/kv/a token=- ", line)
         self.assertIn("outcome=invalid_token status=401", line)
         self.request("ops", "GET", "/kv/a", headers=[("X-Request-Id", "lacks")])
-        self.assertIn("token=ops", self.log_lines("request_id=lacks")[0])
+        self.assertIn("token=ops", self.daemon.log_lines("request_id=lacks")[0])
         self.request("reader", "GET", "/kv/a", headers=[("X-Request-Id", "quiet")])
         self.request("ops", "POST", "/admin/flush", headers=[("X-Request-Id", "last")])
-        self.log_lines("request_id=last")
+        self.daemon.log_lines("request_id=last")
         log = self.daemon.log()
         self.assertNotIn("quiet", log)
         for secret in ["SECRET"] + [token for _, token in TOKENS.values()]:

@@ -10,12 +10,6 @@ BODY_BYTES_MAX = 32 << 20
 
 
 class BatchCase(Case):
-    def op(self, kind, name, **members):
-        return {"op": kind, "key": self.prefix + name, **members}
-
-    def put_op(self, name, value):
-        return self.op("put", name, value=b64(value))
-
     def refuse_batch(self, document, status=400, pointer=None, code=None):
         """The batch is refused without any effect, and the connection stays open."""
         body = document if isinstance(document, (str, bytes)) else json.dumps(document)

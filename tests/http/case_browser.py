@@ -1,7 +1,5 @@
 """Web pages of other origins have no access, also after DNS rebinding, unless they are listed."""
 
-import time
-
 from case_process import ProcessCase
 from harness import Case, make_request
 
@@ -32,14 +30,6 @@ class BrowserCase(ProcessCase):
             Case.assert_problem(self, answer, status, code)
             self.assertIsNone(answer.header("Access-Control-Allow-Origin"))
         self.assertEqual(self.get("role"), b"user")
-
-
-    def wait_for_log(self, words):
-        """A separate thread writes the log."""
-        deadline = time.monotonic() + 30
-        while words not in self.daemon.log():
-            self.assertLess(time.monotonic(), deadline, self.daemon.log_tail())
-            time.sleep(0.01)
 
 
 class ForeignPages(BrowserCase):
@@ -125,8 +115,8 @@ class Rebinding(BrowserCase):
         self.ask("GET", "/kv/role", ("X-Request-Id", "foreign"), ("Origin", EVIL))
         failures = self.daemon.request("GET", "/stats").json()["server"]["auth_failures"]
         self.assertEqual((failures["unknown_host"], failures["foreign_origin"]), (1, 1))
-        self.wait_for_log("outcome=unknown_host status=421 request_id=rebound")
-        self.wait_for_log("outcome=foreign_origin status=403 request_id=foreign")
+        self.daemon.log_lines("outcome=unknown_host status=421 request_id=rebound")
+        self.daemon.log_lines("outcome=foreign_origin status=403 request_id=foreign")
 
 
 class NamedServer(BrowserCase):
@@ -142,7 +132,7 @@ class Insecure(BrowserCase):
     args = ("--insecure",)
 
     def test_any_host_without_foreign_origins(self):
-        self.wait_for_log("DNS rebinding")
+        self.daemon.log_lines("DNS rebinding")
         self.assertEqual(self.ask("GET", "/kv/role", host="db.example").status, 200)
         self.refused("foreign_origin", 403, ("Origin", EVIL), host="db.example")
 

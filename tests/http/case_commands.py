@@ -422,10 +422,7 @@ class Recovery(CommandCase):
         switches.set("sync_hangs", 1000000)
         self.daemon.env.update(switches.env())
         self.daemon.start(wait=False)
-        deadline = time.monotonic() + 60
-        while not switches.failed():  # the daemon listens before it opens the store
-            self.assertLess(time.monotonic(), deadline)
-            time.sleep(0.01)
+        self.daemon.until(switches.failed)  # the daemon listens before it opens the store
         whole, partial, ended = self.resp(), self.resp(), self.resp()
         self.assertEqual(whole.pipeline([("multi",), ("discard",)]), ["OK", "OK"])
         for conn in (whole, partial, ended):

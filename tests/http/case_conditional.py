@@ -210,12 +210,6 @@ class ConditionalWrites(Case):
 
 
 class BatchChecks(Case):
-    def op(self, kind, name, **members):
-        return {"op": kind, "key": self.prefix + name, **members}
-
-    def put_op(self, name, value):
-        return self.op("put", name, value=b64(value))
-
     def failed(self, ops):
         """Sends a batch that must have no effect, and returns its failed checks."""
         before = self.scan("prefix=" + self.prefix)

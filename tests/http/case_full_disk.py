@@ -34,10 +34,7 @@ class FullDisk(unittest.TestCase):
             self.assertEqual((answer.status, answer.body), (200, value), key)
 
     def wait_for_health(self, status):
-        deadline = time.monotonic() + 60
-        while self.daemon.request("GET", "/health").status != status:
-            self.assertLess(time.monotonic(), deadline, self.daemon.log_tail())
-            time.sleep(0.02)
+        self.daemon.until(lambda: self.daemon.request("GET", "/health").status == status)
 
     def test_reads_continue_and_writes_recover(self):
         for n in range(budget_choose(50, 200, 1000)):

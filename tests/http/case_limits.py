@@ -340,10 +340,7 @@ class SlowReader(ProcessCase):
             conn.socket.recv(1)  # the response has started
             self.assertGreater(self.memtables(), 24 << 20)
             self.daemon.request("POST", "/admin/flush?wait=true")
-            deadline = time.monotonic() + 60
-            while self.memtables() > 4 << 20:
-                self.assertLess(time.monotonic(), deadline)
-                time.sleep(0.01)
+            self.daemon.until(lambda: self.memtables() <= 4 << 20)
 
     def memtables(self):
         return self.daemon.request("GET", "/stats").json()["memory"]["memtable_bytes"]

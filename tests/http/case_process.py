@@ -248,27 +248,27 @@ class Signals(ProcessCase):
 
 
 class HangingDisk(unittest.TestCase):
-    def test_shutdown_while_the_store_opens(self):
-        if not os.environ.get("FAULTS"):
-            self.skipTest("the environment variable FAULTS names no fault library")
-        daemon = Daemon()
-        self.addCleanup(daemon.remove)
-        switches = Switches(daemon.dir)
-        switches.set("sync_hangs", ALWAYS)
-        daemon.env = {**switches.env(), "VARVE_DRAIN_TIMEOUT_MS": "100ms"}
-        daemon.start(wait=False)
-        while not switches.failed():
-            time.sleep(0.01)
-        daemon.stop()
-        self.assertIn("the store has not opened", daemon.log())
-
-    def test_metrics_do_not_wait_for_the_disk(self):
+    def make_daemon(self):
+        """A daemon that is not started yet, and the switches of its faults."""
         if not os.environ.get("FAULTS"):
             self.skipTest("the environment variable FAULTS names no fault library")
         daemon = Daemon()
         self.addCleanup(daemon.remove)
         switches = Switches(daemon.dir)
         daemon.env = switches.env()
+        return daemon, switches
+
+    def test_shutdown_while_the_store_opens(self):
+        daemon, switches = self.make_daemon()
+        switches.set("sync_hangs", ALWAYS)
+        daemon.env["VARVE_DRAIN_TIMEOUT_MS"] = "100ms"
+        daemon.start(wait=False)
+        daemon.until(switches.failed)
+        daemon.stop()
+        self.assertIn("the store has not opened", daemon.log())
+
+    def test_metrics_do_not_wait_for_the_disk(self):
+        daemon, switches = self.make_daemon()
         daemon.start()
 
         def free_bytes():
@@ -279,18 +279,10 @@ class HangingDisk(unittest.TestCase):
         self.assertGreater(free_bytes(), 0)
         switches.set("disk_full", ALWAYS)
         switches.set("space_hangs", 0)
-        deadline = time.monotonic() + 60
-        while free_bytes() != 0:
-            self.assertLess(time.monotonic(), deadline, "the free space is never sampled again")
-            time.sleep(0.01)
+        daemon.until(lambda: free_bytes() == 0, "the free space is never sampled again")
 
     def test_health_reports_a_hanging_read(self):
-        if not os.environ.get("FAULTS"):
-            self.skipTest("the environment variable FAULTS names no fault library")
-        daemon = Daemon()
-        self.addCleanup(daemon.remove)
-        switches = Switches(daemon.dir)
-        daemon.env = switches.env()
+        daemon, switches = self.make_daemon()
         daemon.start()
         self.assertEqual(daemon.request("PUT", "/kv/a", b"{\"value\":\"\"}").status, 200)
         self.assertEqual(daemon.request("POST", "/admin/flush?wait=true").status, 200)
@@ -392,20 +384,11 @@ class DrainDeadline(ProcessCase):
 class Logs(ProcessCase):
     args = ("--log-level", "debug")
 
-    def log_lines(self, mark):
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline:
-            lines = [line for line in self.daemon.log().splitlines() if mark in line]
-            if lines:
-                return lines
-            time.sleep(0.01)
-        self.fail("no line with %r in the log\n%s" % (mark, self.daemon.log_tail()))
-
     def test_one_log_line_per_request(self):
         self.daemon.request("GET", "/kv/some-key", headers=[("X-Request-Id", "id-one")])
         self.daemon.request("GET", "/health", headers=[("X-Request-Id", "id-two")])
-        self.assertEqual(len(self.log_lines("id-two")), 1)
-        lines = self.log_lines("id-one")
+        self.assertEqual(len(self.daemon.log_lines("id-two")), 1)
+        lines = self.daemon.log_lines("id-one")
         self.assertEqual(len(lines), 1)
         self.assertIn("404", lines[0])
 
@@ -415,14 +398,14 @@ class Logs(ProcessCase):
         self.daemon.request("PUT", "/kv/a", {"value": "SECRET-JSON", "encoding": "utf8"})
         self.daemon.request("GET", "/kv/a?raw", headers=[("Authorization", "Bearer SECRET-TOKEN"),
                                                          ("X-Request-Id", "id-end")])
-        self.log_lines("id-end")
+        self.daemon.log_lines("id-end")
         self.assertNotIn("SECRET", self.daemon.log())
 
     def test_control_bytes_do_not_reach_the_log(self):
         self.daemon.request("GET", "/kv/%0Aforged%1B%5B31m%00", headers=[("X-Request-Id", "id-a")])
         self.daemon.request("GET", "/kv/a?%0Aforged=1", headers=[("X-Request-Id", "id-b")])
         self.daemon.request("GET", b"/kv/\x1braw", headers=[("X-Request-Id", "id-c")])
-        self.log_lines("id-c")
+        self.daemon.log_lines("id-c")
         log = self.daemon.log()
         self.assertNotIn("\x1b", log)
         self.assertNotIn("\0", log)
@@ -448,10 +431,8 @@ class ConnectionLimit(ProcessCase):
         finally:
             for conn in held:
                 conn.close()
-        deadline = time.monotonic() + 60
-        while self.daemon.request("GET", "/health").status != 200:
-            self.assertLess(time.monotonic(), deadline, "the limit holds on after the clients left")
-            time.sleep(0.01)
+        self.daemon.until(lambda: self.daemon.request("GET", "/health").status == 200,
+                          "the limit holds on after the clients left")
 
 
 class ManyClients(ProcessCase):

@@ -75,10 +75,7 @@ class ReloadCase(ProcessCase):
 
     def until(self, holds, what):
         """Event loops apply new settings in their next iteration."""
-        deadline = time.monotonic() + 60
-        while not holds():
-            self.assertLess(time.monotonic(), deadline, what)
-            time.sleep(0.01)
+        self.daemon.until(holds, what)
 
     def stats(self):
         return self.daemon.request("GET", "/stats").json()

@@ -23,6 +23,7 @@ import unittest
 START_TIMEOUT_S = 60
 STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
+WAIT_TIMEOUT_S = 60
 LOG_TAIL_BYTES = 8000
 ENDS_AT_ONCE = {"VARVE_DRAIN_DELAY_MS": "0"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
@@ -171,6 +172,20 @@ class Daemon:
 
     def log_tail(self):
         return "--- end of the log of varved\n%s\n---" % self.log()[-LOG_TAIL_BYTES:]
+
+    def until(self, holds, what="the condition never holds"):
+        """Polls until `holds()` returns a true value, and returns it. Else fails with `what`."""
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        while not (result := holds()):
+            if time.monotonic() > deadline:
+                raise AssertionError("%s\n%s" % (what, self.log_tail()))
+            time.sleep(0.01)
+        return result
+
+    def log_lines(self, mark):
+        """The lines with `mark`. Waits for the first, because a separate thread writes the log."""
+        return self.until(lambda: [line for line in self.log().splitlines() if mark in line],
+                          "no line with %r in the log" % mark)
 
     def remove(self):
         self.kill()
@@ -484,6 +499,12 @@ class Case(unittest.TestCase):
             return None
         self.assertEqual(answer.status, 200, answer)
         return answer.body
+
+    def op(self, kind, name, **members):
+        return {"op": kind, "key": self.prefix + name, **members}
+
+    def put_op(self, name, value):
+        return self.op("put", name, value=b64(value))
 
     def batch(self, ops, query=""):
         answer = self.request("POST", "/kv/batch" + query, {"ops": ops})
