@@ -1,6 +1,7 @@
 -- Requests for wrk, formatted before the run: wrk -s requests.lua URL -- KIND [KEYS [VALUE_BYTES]].
 -- KIND is one of the functions of `kinds` below. Keys are bench/00000000 and so on, in a scattered
--- order; each thread begins at another. Prints one line that scripts read:
+-- order; each thread begins at another. KIND "url" repeats one GET of the URL, which costs wrk
+-- the least. Prints one line that scripts read:
 -- RESULT <requests> <requests/s> <p50 us> <p99 us> <errors>
 
 local DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
@@ -101,6 +102,10 @@ function setup(thread)
 end
 
 function init(arguments)
+    if arguments[1] == "url" then
+        request = nil
+        return
+    end
     local kind = kinds[arguments[1] or ""]
     local keys = tonumber(arguments[2] or "20000")
     local bytes = tonumber(arguments[3] or "100")

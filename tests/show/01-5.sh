@@ -8,14 +8,13 @@ title="01-5 durable PUT"
 
 rounds=${ROUNDS:-3}
 seconds=${SECONDS_EACH:-8}
-lua=$root/tests/bench/put.lua
-get_lua=$root/tests/bench/get.lua
+lua=$root/tests/bench/requests.lua
 
-# load NAME SCRIPT PORT: one run of wrk; its RESULT goes to $work/NAME.
+# load NAME KIND PORT: one run of wrk; rate, latencies and errors go to $work/NAME.
 load() {
-    wrk -t1 -c32 -d"$seconds" -s "$2" "http://127.0.0.1:$3" >"$work/wrk.log" ||
+    wrk -t1 -c32 -d"$seconds" -s "$lua" "http://127.0.0.1:$3" -- "$2" >"$work/wrk.log" ||
         fail "wrk on $1"
-    sed -n 's/^RESULT //p' "$work/wrk.log" | tee -a "$work/$1" | grep -q ' 0$' || {
+    sed -n 's/^RESULT [0-9]* //p' "$work/wrk.log" | tee -a "$work/$1" | grep -q ' 0$' || {
         cat "$work/wrk.log"
         fail "failed requests on $1"
     }
@@ -42,9 +41,9 @@ while [ $round -lt "$rounds" ]; do
     "$build/tests/bench/fdatasync_bench" --file "$work/sync" --seconds 3 |
         sed 's/^fdatasync \([0-9]*\).s p50 \([0-9]*\) us p99 \([0-9]*\) us$/\1 \2 \3/' \
             >>"$work/fdatasync" || fail "fdatasync"
-    load empty-get "$get_lua" $((port + 1))
-    load empty-put "$lua" $((port + 1))
-    load varved "$lua" "$port"
+    load empty-get url $((port + 1))
+    load empty-put empty-put $((port + 1))
+    load varved varved-put "$port"
 done
 stop_varved
 
