@@ -109,7 +109,7 @@ static const struct {
 };
 
 /* A failed compaction would fail again at once, so it is retried after a delay. */
-TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT(failures))
+TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
 {
     struct world world;
     struct model model = {0};

@@ -135,7 +135,7 @@ static const struct {
 };
 
 /* The clock is wrong for a second and then right again, while reads and writes continue. */
-TEST_LOOP(clock_step_that_is_corrected, 0, COUNT(steps))
+TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
 {
     struct world world;
     int64_t by_s = steps[_i].by_s, lost_s = steps[_i].believed ? by_s : 0;
@@ -167,7 +167,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT(steps))
 }
 
 /* The write is the first operation after the clock step. */
-TEST_LOOP(first_write_after_a_clock_step, 0, COUNT(steps))
+TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
 {
     struct world world;
     world_init(&world, START_S);

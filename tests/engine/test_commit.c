@@ -261,7 +261,7 @@ static const struct {
     {"a?b c", "[c][a]", "1 2 ", .flushes = 100},
 };
 
-TEST_LOOP(group_commit, 0, COUNT(cases))
+TEST_LOOP(group_commit, 0, COUNT_OF(cases))
 {
     struct world *world = must_calloc(1, sizeof *world);
     world_open(world, true);

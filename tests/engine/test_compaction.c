@@ -155,7 +155,7 @@ static const struct {
     {LEVELED, DUE, "1/2/2:a-f*9 1/2/3:g-k*9 2/1/1:e-h*9", "1/2:2 2/1:1 -> 2/1 size"},
 };
 
-TEST_LOOP(scripts_of_plans, 0, COUNT(scripts))
+TEST_LOOP(scripts_of_plans, 0, COUNT_OF(scripts))
 {
     struct compaction_policy policy = policy_make((enum varve_compaction)scripts[_i].style,
                                                   (enum compaction_mode)scripts[_i].mode);
@@ -188,7 +188,7 @@ static const struct {
     {LEVELED, "1/3/3:a-k*900 3/1/1:a-k*100", 0, 0},
 };
 
-TEST_LOOP(compaction_debt_of_versions, 0, COUNT(debts))
+TEST_LOOP(compaction_debt_of_versions, 0, COUNT_OF(debts))
 {
     struct compaction_policy policy =
         policy_make((enum varve_compaction)debts[_i].style, COMPACTION_DUE);

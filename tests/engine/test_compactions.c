@@ -154,7 +154,7 @@ static const struct {
 
 /* A checksum proves that a block was not changed since it was written, not that its content is
  * valid. */
-TEST_LOOP(invalid_entries_are_damage, 0, COUNT(unsound))
+TEST_LOOP(invalid_entries_are_damage, 0, COUNT_OF(unsound))
 {
     struct parts p;
     struct array array = {0};

@@ -308,7 +308,7 @@ static void adders_run(struct adder adders[ADDERS], struct varve_db *db)
            conflicts, failures, stats.flushes, stats.compactions, stats.stalls);
 }
 
-TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT(forms))
+TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT_OF(forms))
 {
     const struct form *form = &forms[_i];
     const struct fault_rule rule = {.operations = FAULT_READ,

@@ -308,7 +308,7 @@ static const struct order {
 };
 
 /* Nodes are full enough to keep searches short and the tree small. */
-TEST_LOOP(nodes_are_well_filled, 0, COUNT(orders))
+TEST_LOOP(nodes_are_well_filled, 0, COUNT_OF(orders))
 {
     enum { ENTRIES = 50000, LIST_BYTES = 32 }; /* per entry: link, sizes, key, tag */
     struct fixture f;

@@ -457,7 +457,7 @@ static void runs_of_way(enum varve_status status, bool short_write)
            short_write ? ", half written" : "", runs);
 }
 
-TEST_LOOP(every_file_system_call_fails_once, 0, COUNT(ways))
+TEST_LOOP(every_file_system_call_fails_once, 0, COUNT_OF(ways))
 {
     runs_of_way(ways[_i].status, ways[_i].short_write);
 }

@@ -365,7 +365,7 @@ static void *read_concurrently(void *context)
     return NULL;
 }
 
-TEST_LOOP(concurrent_readers_and_a_writer, 0, COUNT(workloads))
+TEST_LOOP(concurrent_readers_and_a_writer, 0, COUNT_OF(workloads))
 {
     struct memtable_pool *pool = NULL;
     memory_budget_init(&memory, SIZE_MAX);

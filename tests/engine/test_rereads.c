@@ -321,7 +321,7 @@ static const struct {
     {"damaged reads", VARVE_OK, FAULT_READ_DAMAGED},
 };
 
-TEST_LOOP(every_table_read_fails_once, 0, COUNT(ways))
+TEST_LOOP(every_table_read_fails_once, 0, COUNT_OF(ways))
 {
     struct fault_rule rule = {.operations = FAULT_READ,
                               .pattern = "*.sst",

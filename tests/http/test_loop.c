@@ -122,7 +122,7 @@ static const struct cold_request {
      "\"current_revision\":1"},
 };
 
-TEST_LOOP(read_from_disk_does_not_block_the_loop, 0, COUNT(cold_requests))
+TEST_LOOP(read_from_disk_does_not_block_the_loop, 0, COUNT_OF(cold_requests))
 {
     const struct cold_request *request = &cold_requests[_i];
     disk_is_slow();
@@ -326,7 +326,7 @@ static const struct large_put {
     {JSON_FIELD, "\\x", 400, "invalid_json"},
 };
 
-TEST_LOOP(large_put_does_not_block_the_loop, 0, COUNT(large_puts))
+TEST_LOOP(large_put_does_not_block_the_loop, 0, COUNT_OF(large_puts))
 {
     send_put(LIMIT_INLINE_JSON_BYTES, large_puts[_i].end, large_puts[_i].fields);
     expect_work(large_puts[_i].status, large_puts[_i].part);
@@ -348,7 +348,7 @@ static const struct large_get {
      LIMIT_INLINE_JSON_BYTES / 8 * 3, "\"revision\":5"},
 };
 
-TEST_LOOP(large_response_does_not_block_the_loop, 0, COUNT(large_gets))
+TEST_LOOP(large_response_does_not_block_the_loop, 0, COUNT_OF(large_gets))
 {
     const struct large_get *request = &large_gets[_i];
     put_long("large", request->bytes);

@@ -24,7 +24,7 @@
 
 #define TEST(name) TEST_LOOP(name, 0, 1)
 
-#define COUNT(array) (sizeof(array) / sizeof((array)[0]))
+#define COUNT_OF(array) (sizeof(array) / sizeof((array)[0]))
 
 #define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))
 #define ck_ok(call) ck_status(call, VARVE_OK)

@@ -30,7 +30,7 @@ TEST(forms)
         {"\xe2\x80\xae", "\\xe2\\x80\\xae", "\\xe2\\x80\\xae", "\\u202e"},
         {"\xf3\xa0\x80\x81", "\\xf3\\xa0\\x80\\x81", "\\xf3\\xa0\\x80\\x81", "\\udb40\\udc01"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         ck_escape(cases[i].text, ESCAPE_TEXT, cases[i].as_text);
         ck_escape(cases[i].text, ESCAPE_FIELD, cases[i].as_field);
         ck_escape(cases[i].text, ESCAPE_JSON, cases[i].as_json);
@@ -57,14 +57,14 @@ TEST(hidden_characters)
     static const uint32_t shown[][2] = {{0x20, 0x7e},     {0xa0, 0xac},       {0xae, 0x17f},
                                         {0x4e00, 0x9fff}, {0x1f600, 0x1f64f}, {0xfffd, 0xfffd}};
     uint8_t bytes[4];
-    for (size_t i = 0; i < COUNT(hidden); i++) {
+    for (size_t i = 0; i < COUNT_OF(hidden); i++) {
         for (uint32_t code = hidden[i][0]; code <= hidden[i][1]; code++) {
             struct varve_slice text = varve_slice_of(bytes, encode(code, bytes));
             ck_assert_uint_eq(utf8_char_size(text), text.size);
             ck_assert_msg(escape_plain_size(text) == 0, "U+%04X", code);
         }
     }
-    for (size_t i = 0; i < COUNT(shown); i++) {
+    for (size_t i = 0; i < COUNT_OF(shown); i++) {
         for (uint32_t code = shown[i][0]; code <= shown[i][1]; code++) {
             struct varve_slice text = varve_slice_of(bytes, encode(code, bytes));
             ck_assert_msg(escape_plain_size(text) == text.size, "U+%04X", code);
@@ -79,7 +79,7 @@ TEST(room)
     static const char text[] = "a\xe2\x80\xae\xc3\xa9";
     static const size_t fitting[] = {0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 13, 13, 15, 15};
     char out[32];
-    for (size_t size = 0; size < COUNT(fitting); size++) {
+    for (size_t size = 0; size < COUNT_OF(fitting); size++) {
         memset(out, 'x', sizeof out);
         ck_assert_uint_eq(escape_write(out, size, varve_slice_str(text), ESCAPE_TEXT),
                           fitting[size]);

@@ -40,7 +40,7 @@ TEST(hosts_and_ports)
         {"xlocalhost", "xlocalhost", 0, false, false},
         {"my_db-1~", "my_db-1~", 0, false, false},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct authority authority = parsed(cases[i].text);
         ck_text(authority.host, cases[i].host);
         ck_assert_uint_eq(authority.port, cases[i].port);
@@ -84,7 +84,7 @@ TEST(invalid_authorities)
         "caf\xc3\xa9",
         "[0000:0000:0000:0000:0000:0000:0000:0000:0000:0000:0000]",
     };
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct varve_slice text;
         uint8_t *copy = exact_copy(varve_slice_str(texts[i]), &text);
         struct authority authority = {0};
@@ -111,17 +111,17 @@ TEST(lists_of_hosts)
     static const char *const out[] = {"example", "x.db.example", "db.example.evil", "db",
                                       "10.0.0.70"};
     ck_assert(host_list_is_valid(list));
-    for (size_t i = 0; i < COUNT(in); i++) {
+    for (size_t i = 0; i < COUNT_OF(in); i++) {
         struct authority authority = parsed(in[i]);
         ck_assert_msg(host_list_has(list, &authority), "%s", in[i]);
     }
-    for (size_t i = 0; i < COUNT(out); i++) {
+    for (size_t i = 0; i < COUNT_OF(out); i++) {
         struct authority authority = parsed(out[i]);
         ck_assert_msg(!host_list_has(list, &authority), "%s", out[i]);
         ck_assert(!host_list_has("", &authority));
     }
     static const char *const bad[] = {"", "a,", ",a", "a b", "a:80", "http://a", "*", "*.a", "::1"};
-    for (size_t i = 0; i < COUNT(bad); i++)
+    for (size_t i = 0; i < COUNT_OF(bad); i++)
         ck_assert_msg(!host_list_is_valid(bad[i]), "%s", bad[i]);
 }
 
@@ -148,9 +148,9 @@ TEST(lists_of_origins)
         "app.example",
     };
     ck_assert(origin_list_is_valid(list));
-    for (size_t i = 0; i < COUNT(in); i++)
+    for (size_t i = 0; i < COUNT_OF(in); i++)
         ck_assert_msg(origin_list_has(list, varve_slice_str(in[i])), "%s", in[i]);
-    for (size_t i = 0; i < COUNT(out); i++) {
+    for (size_t i = 0; i < COUNT_OF(out); i++) {
         ck_assert_msg(!origin_list_has(list, varve_slice_str(out[i])), "%s", out[i]);
         ck_assert(!origin_list_has("", varve_slice_str(out[i])));
     }
@@ -160,6 +160,6 @@ TEST(lists_of_origins)
         "://a",      "1http://a",      "https://",    "https://a,",        "https://a?b",
         "https:/a",  "ht tp://a.test",
     };
-    for (size_t i = 0; i < COUNT(bad); i++)
+    for (size_t i = 0; i < COUNT_OF(bad); i++)
         ck_assert_msg(!origin_list_is_valid(bad[i]), "%s", bad[i]);
 }

@@ -34,7 +34,7 @@ static const struct {
 
 TEST(vectors)
 {
-    for (size_t i = 0; i < COUNT(rfc_vectors); i++) {
+    for (size_t i = 0; i < COUNT_OF(rfc_vectors); i++) {
         struct buf out = {0};
         ck_ok(base64_encode(varve_slice_str(rfc_vectors[i].bytes), &out));
         ck_text(buf_slice(&out), rfc_vectors[i].text);
@@ -55,7 +55,7 @@ TEST(vectors)
 TEST(padding_is_optional_in_base64url)
 {
     static const char *const texts[] = {"Zg", "Zg==", "Zm8", "Zm8=", "Zm9v", ""};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         size_t size = 99;
         ck_ok(decoded_size(base64url_decode, varve_slice_str(texts[i]), &size));
         ck_assert_uint_eq(size, (strcspn(texts[i], "=") * 3) / 4);
@@ -142,7 +142,7 @@ static const char *const never_legal[] = {
 
 TEST(invalid_texts_are_rejected)
 {
-    for (size_t i = 0; i < COUNT(never_legal); i++) {
+    for (size_t i = 0; i < COUNT_OF(never_legal); i++) {
         struct buf out = {0};
         struct varve_slice text = varve_slice_str(never_legal[i]);
         ck_ok(buf_append(&out, "head", 4));

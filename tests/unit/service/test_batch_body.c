@@ -114,7 +114,7 @@ TEST(invalid_batches_are_rejected)
         {"{\"ops\":null}", "/ops"},
         {"{\"ops\":[{\"op\":\"get\",\"key\":\"a\"}],\"colour\":1}", "/colour"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_batch_refused(cases[i].body, PROBLEM_INVALID_BODY, cases[i].pointer);
     ck_batch_refused("", PROBLEM_INVALID_JSON, NULL);
     ck_batch_refused("[]", PROBLEM_INVALID_JSON, NULL);
@@ -176,7 +176,7 @@ TEST(malformed_json_is_rejected)
         GET GET,
         "\"ops\"",
     };
-    for (size_t i = 0; i < COUNT(bodies); i++)
+    for (size_t i = 0; i < COUNT_OF(bodies); i++)
         ck_batch_refused(bodies[i], PROBLEM_INVALID_JSON, any_op);
 }
 
@@ -211,7 +211,7 @@ TEST(lines)
 {
     static const char *const bodies[] = {GET "\n" GET, GET "\n" GET "\n", GET "\r\n" GET "\r\n",
                                          " " GET " \n\t" GET};
-    for (size_t i = 0; i < COUNT(bodies); i++) {
+    for (size_t i = 0; i < COUNT_OF(bodies); i++) {
         struct problem problem = {0};
         struct batch_ops ops = {0};
         ck_ok(batch_body_parse(varve_slice_str(bodies[i]), BATCH_LINES, VALUE_MAX, &ops, &problem));
@@ -233,7 +233,7 @@ TEST(lines)
         {GET "\n{\"op\":\"get\",\"key\":\"\n\"}", "/ops/1"},
         {GET "\nx", "/ops/1"},
     };
-    for (size_t i = 0; i < COUNT(refused); i++)
+    for (size_t i = 0; i < COUNT_OF(refused); i++)
         ck_form_refused(refused[i].body, BATCH_LINES, PROBLEM_INVALID_JSON, refused[i].pointer);
     ck_form_refused("[" GET "]", BATCH_LINES, PROBLEM_INVALID_BODY, "/ops/0");
     ck_form_refused(GET "\n{\"op\":\"put\",\"key\":\"a\"}", BATCH_LINES, PROBLEM_INVALID_BODY,
@@ -272,7 +272,7 @@ TEST(lines_of_a_stream)
         {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":9,\"ttl\":9}", "/ops/0/expires_at"},
         {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"expires_at\":9}", "/ops/0/expires_at"},
     };
-    for (size_t i = 0; i < COUNT(refused); i++)
+    for (size_t i = 0; i < COUNT_OF(refused); i++)
         ck_form_refused(refused[i].body, BATCH_LINES, PROBLEM_INVALID_BODY, refused[i].pointer);
     ck_form_refused("{\"count\":1,", BATCH_LINES, PROBLEM_INVALID_JSON, "/ops/0");
     ck_form_refused("{\"ops\":[{\"key\":\"a\",\"value\":\"\"}]}", BATCH_OBJECT,
@@ -360,7 +360,7 @@ TEST(invalid_operations_are_rejected)
         {"{\"op\":\"get\",\"key\":\"a\",\"encoding\":\"x\"}", "/ops/1/encoding"},
         {"{\"op\":\"get\",\"key\":\"a\",\"revision\":1}", "/ops/1/revision"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         char body[256];
         snprintf(body, sizeof body, "{\"ops\":[{\"op\":\"get\",\"key\":\"a\"},%s]}", cases[i].op);
         ck_batch_refused(body, PROBLEM_INVALID_BODY, cases[i].pointer);
@@ -401,8 +401,8 @@ TEST(all_errors_are_collected_up_to_a_limit)
               VARVE_INVALID);
     static const char *const pointers[] = {"/ops/0/key", "/ops/0/value", "/ops/1", "/ops/3/x",
                                            "/ops/3/key"};
-    ck_assert_uint_eq(problem.error_count, COUNT(pointers));
-    for (size_t i = 0; i < COUNT(pointers); i++)
+    ck_assert_uint_eq(problem.error_count, COUNT_OF(pointers));
+    for (size_t i = 0; i < COUNT_OF(pointers); i++)
         ck_assert_str_eq(problem.errors[i].pointer, pointers[i]);
     ck_problem(&problem, PROBLEM_INVALID_BODY, "/ops/0/key");
 

@@ -66,11 +66,11 @@ TEST(hosts_of_a_server_without_tokens)
                                             "http://localhost",       "localhost/",  "::1"};
     struct scene scene;
     scene_init(&scene);
-    for (size_t i = 0; i < COUNT(good); i++)
+    for (size_t i = 0; i < COUNT_OF(good); i++)
         ck_assert_int_eq(judge_host(&scene, good[i]), 0);
-    for (size_t i = 0; i < COUNT(strange); i++)
+    for (size_t i = 0; i < COUNT_OF(strange); i++)
         ck_assert_int_eq(judge_host(&scene, strange[i]), PROBLEM_UNKNOWN_HOST);
-    for (size_t i = 0; i < COUNT(malformed); i++)
+    for (size_t i = 0; i < COUNT_OF(malformed); i++)
         ck_assert_int_eq(judge_host(&scene, malformed[i]), PROBLEM_BAD_FRAMING);
     ck_assert_int_eq(JUDGE(&scene, "User-Agent: of HTTP/1.0"), 0);
 
@@ -89,7 +89,7 @@ TEST(names_of_the_local_network)
     struct scene scene;
     scene_init(&scene);
     ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", "User-Agent: x", "Accept: */*"), 0);
-    for (size_t i = 0; i < COUNT(of_browsers); i++)
+    for (size_t i = 0; i < COUNT_OF(of_browsers); i++)
         ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[i]), PROBLEM_UNKNOWN_HOST);
     snprintf(scene.config.server_names, sizeof scene.config.server_names, "varve");
     ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[0]), 0);
@@ -142,7 +142,7 @@ TEST(absolute_targets)
     };
     struct scene scene;
     scene_init(&scene);
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         scene.request.target = varve_slice_str(cases[i].target);
         ck_assert_int_eq(judge_host(&scene, "localhost:7070"), cases[i].code);
     }
@@ -186,7 +186,7 @@ TEST(origins)
     ck_assert_int_eq(judge_origin(&scene, "localhost:443", "https://localhost"), 0);
     ck_assert_int_eq(judge_origin(&scene, "localhost:443", "http://localhost"),
                      PROBLEM_FOREIGN_ORIGIN);
-    for (size_t i = 0; i < COUNT(foreign); i++)
+    for (size_t i = 0; i < COUNT_OF(foreign); i++)
         ck_assert_msg(judge_origin(&scene, "localhost:7070", foreign[i]) == PROBLEM_FOREIGN_ORIGIN,
                       "%s", foreign[i]);
     ck_assert_int_eq(JUDGE(&scene, "Origin: http://localhost"), PROBLEM_FOREIGN_ORIGIN);
@@ -238,7 +238,7 @@ TEST(settings)
         {"cors_origins", "*", NULL},
         {"cors_origins", "https://a/", NULL},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct service_config config;
         char reason[CONFIG_REASON_BYTES] = "";
         const struct config_field *field = config_field_find(cases[i].name);

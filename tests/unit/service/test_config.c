@@ -139,7 +139,7 @@ TEST(other_values)
         {"--data-dir= a", "blank"},
         {"--data-dir=a ", "blank"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_refused(ARGS(cases[i].flag), NULL, cases[i].word);
     char text[CONFIG_TEXT_BYTES + 16];
     snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES - 1, 0);
@@ -160,7 +160,7 @@ TEST(addresses)
         {"localhost:80", "127.0.0.1", 80},
         {"[0:0:0:0:0:0:0:1]:7070", "0:0:0:0:0:0:0:1", 7070},
     };
-    for (size_t i = 0; i < COUNT(good); i++) {
+    for (size_t i = 0; i < COUNT_OF(good); i++) {
         struct service_config config;
         ck_load(&config, ARGS("--listen", good[i].text), NULL);
         ck_assert_str_eq(config.listen, good[i].text);
@@ -190,7 +190,7 @@ TEST(addresses)
                                 "[127.0.0.1]:80",
                                 "example.com:80",
                                 "nowhere"};
-    for (size_t i = 0; i < COUNT(bad); i++)
+    for (size_t i = 0; i < COUNT_OF(bad); i++)
         ck_refused(ARGS("--insecure", "--listen", bad[i]), NULL, "--listen");
 }
 
@@ -198,7 +198,7 @@ TEST(addresses_that_others_reach)
 {
     static char *const texts[] = {"0.0.0.0:80", "10.0.0.1:80", "128.0.0.1:80",
                                   "[::]:80",    "[::2]:80",    "[::ffff:10.0.0.1]:80"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct service_config config;
         ck_refused(ARGS("--listen", texts[i]), NULL, "insecure");
         ck_refused(ARGS("--listen", texts[i], "--insecure=false"), NULL, "insecure");
@@ -481,7 +481,7 @@ TEST(help)
                                         "--print-config",
                                         "--check-config",
                                         "--compaction-workers=1"};
-    for (size_t i = 0; i < COUNT(words); i++)
+    for (size_t i = 0; i < COUNT_OF(words); i++)
         ck_assert_msg(strstr((char *)out.data, words[i]) != NULL, "no %s", words[i]);
     buf_deinit(&out);
 }

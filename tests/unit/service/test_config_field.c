@@ -42,7 +42,7 @@ TEST(number_bounds)
         if (field->most == 0)
             continue;
         const uint64_t good[] = {field->least, field->most};
-        for (size_t g = 0; g < COUNT(good); g++) {
+        for (size_t g = 0; g < COUNT_OF(good); g++) {
             struct varve_error error = {0};
             config_init(&config);
             snprintf(text, sizeof text, "%llu", (unsigned long long)good[g]);
@@ -93,7 +93,7 @@ TEST(sizes_and_durations)
     char reason[CONFIG_REASON_BYTES];
     config_init(&config);
     const struct config_field *size = config_field_find("max_body_bytes");
-    for (size_t i = 0; i < COUNT(sizes); i++) {
+    for (size_t i = 0; i < COUNT_OF(sizes); i++) {
         ck_assert_msg(config_field_set(size, &config, sizes[i].text, reason), "%s", reason);
         ck_assert_uint_eq(config.max_body_bytes, sizes[i].value);
     }
@@ -114,7 +114,7 @@ TEST(sizes_and_durations)
                                             "18446744073709551616",
                                             "17179869184G",
                                             "18014398509481984K"};
-    for (size_t i = 0; i < COUNT(bad_sizes); i++)
+    for (size_t i = 0; i < COUNT_OF(bad_sizes); i++)
         ck_assert_msg(!config_field_set(size, &config, bad_sizes[i], reason), "%s", bad_sizes[i]);
 
     static const struct {
@@ -123,13 +123,13 @@ TEST(sizes_and_durations)
     } durations[] = {{"100", 100},   {"100ms", 100}, {"2s", 2000},
                      {"3m", 180000}, {"1500", 1500}, {"2h", 7200000}};
     const struct config_field *duration = config_field_find("idle_timeout_ms");
-    for (size_t i = 0; i < COUNT(durations); i++) {
+    for (size_t i = 0; i < COUNT_OF(durations); i++) {
         ck_assert_msg(config_field_set(duration, &config, durations[i].text, reason), "%s", reason);
         ck_assert_uint_eq(config.idle_timeout_ms, durations[i].value);
     }
     static const char *const bad_durations[] = {"",    "s",    "1d",  "1S", "1 s",
                                                 "-1s", "1.5s", "1sm", "99"};
-    for (size_t i = 0; i < COUNT(bad_durations); i++)
+    for (size_t i = 0; i < COUNT_OF(bad_durations); i++)
         ck_assert_msg(!config_field_set(duration, &config, bad_durations[i], reason), "%s",
                       bad_durations[i]);
 }

@@ -22,7 +22,7 @@ TEST(suggestions_for_typos)
         {"", NULL},
         {"a_name_that_is_longer_than_that_of_any_setting_could_ever_come_to_be", NULL},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         const char *near = config_name_resembling(cases[i].name);
         ck_assert_msg((near == NULL) == (cases[i].meant == NULL), "%s: %s", cases[i].name,
                       near != NULL ? near : "nothing");

@@ -79,7 +79,7 @@ TEST(everywhere)
         {"data\xe2\x80\x99", NULL},
         {"data\xc2\xa0", NULL},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         for (enum config_source source = CONFIG_FROM_FILE; source <= CONFIG_FROM_FLAG; source++)
             ck_read(cases[i].text, source, cases[i].value);
 }
@@ -102,7 +102,7 @@ TEST(comments)
         {"\"data\" #2", "data", NULL},
         {"\"data #2\" # x", "data #2", NULL},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         ck_read(cases[i].text, CONFIG_FROM_FILE, cases[i].in_file);
         ck_read(cases[i].text, CONFIG_FROM_ENVIRONMENT, NULL);
         if (cases[i].in_flag != NULL)

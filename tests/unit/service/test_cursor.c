@@ -62,7 +62,7 @@ TEST(longest_keys)
         {.last_key = L("a"), .ahead = varve_slice_of(key, sizeof key)},
         {.last_key = L("")},
     };
-    for (size_t i = 0; i < COUNT(bad); i++) {
+    for (size_t i = 0; i < COUNT_OF(bad); i++) {
         buf_clear(&text);
         ck_ok(cursor_encode(&bad[i], &text));
         ck_status(cursor_decode(buf_slice(&text), &storage, &back), VARVE_INVALID);
@@ -112,7 +112,7 @@ TEST(truncated_or_extended)
             ck_status(cursor_decode(varve_slice_of(text.data, length), &storage, &back),
                       VARVE_INVALID);
         static const char *const tails[] = {"A", "AA", "AAA", "AAAA", "=", "==", " ", "\n", "."};
-        for (size_t i = 0; i < COUNT(tails); i++) {
+        for (size_t i = 0; i < COUNT_OF(tails); i++) {
             size_t before = text.size;
             ck_ok(buf_append(&text, tails[i], strlen(tails[i])));
             ck_status(cursor_decode(buf_slice(&text), &storage, &back), VARVE_INVALID);

@@ -26,7 +26,7 @@ TEST(test_listed)
         {"\"42-json\"", false},  {"\"4\", \"2\"", false},      {"\"\"", false},
         {"\"\xc3\xa9\"", false},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         bool listed = !cases[i].listed;
         ck_assert_msg(entity_tag_is_listed(varve_slice_str(cases[i].list), "\"42\"", &listed), "%s",
                       cases[i].list);
@@ -41,7 +41,7 @@ TEST(test_malformed)
         "W/42",     "W/ \"42\"", "W/",        "\"42\" x", "\"4 2\"", "\"42\"*", "\"42\" \"43\"",
         "*, \"4\"", "\"42\", x", "\"4\x7f\"", "\"42\";a",
     };
-    for (size_t i = 0; i < COUNT(lists); i++) {
+    for (size_t i = 0; i < COUNT_OF(lists); i++) {
         bool listed = true;
         struct varve_slice copy = {0};
         uint8_t *bytes = exact_copy(varve_slice_str(lists[i]), &copy);
@@ -80,7 +80,7 @@ TEST(test_revisions)
     ck_tags("\"42-json\"", false, 1, revisions);
     ck_tags("\"42-gzip\", \"7-json-br\"", false, 2, revisions);
     ck_tags("\"42-utf8\", W/\"5\", \"x\", \"7\",, \"18446744073709551615\" ,", false, 3, revisions);
-    for (size_t i = 0; i < COUNT(none); i++)
+    for (size_t i = 0; i < COUNT_OF(none); i++)
         ck_tags(none[i], false, 0, NULL);
 }
 
@@ -108,7 +108,7 @@ TEST(test_several_lists)
         {"\"1\"", "\"2\"", true}, {"\"1\"", "*", false}, {"*", "\"1\"", false},
         {"*", "*", false},        {"\"1\"", "", false},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct entity_tags tags = {0};
         ck_ok(entity_tags_add(&tags, varve_slice_str(cases[i].first), true));
         enum varve_status status = entity_tags_add(&tags, varve_slice_str(cases[i].second), true);

@@ -39,7 +39,7 @@ TEST(repeated_fields)
         {"Authorization", true}, {"If-Match", false},
         {"Accept", false},       {"X", false},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct header headers[] = {{varve_slice_str(cases[i].name), L("x")},
                                    {L("Between"), L("y")},
                                    {varve_slice_str(cases[i].name), L("x")}};
@@ -82,7 +82,7 @@ TEST(decisions)
         {"Upgrade", "h2c", 0, PROBLEM_COUNT},
         {"Prefer", "return=minimal", 0, PROBLEM_COUNT},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         const struct header headers[] = {
             {L("Host"), L("a")}, {varve_slice_str(cases[i].name), varve_slice_str(cases[i].value)}};
         struct fields fields = read_fields(headers, 2);

@@ -25,8 +25,8 @@ TEST(test_any_limit)
 {
     static const size_t asked[] = {1, 16, 100, 4096, 1000000};
     for (size_t files = 96; files < 6000; files += 7) {
-        for (size_t c = 0; c < COUNT(asked); c++) {
-            for (size_t t = 1; t < COUNT(asked); t++) {
+        for (size_t c = 0; c < COUNT_OF(asked); c++) {
+            for (size_t t = 1; t < COUNT_OF(asked); t++) {
                 struct file_shares shares = file_shares_divide(files, LOOPS, asked[c], asked[t]);
                 size_t served = file_shares_served(shares.connections, asked[c]);
                 ck_assert_uint_ge(served, 1);

@@ -101,7 +101,7 @@ TEST(bad_framing)
         LINES("Content-Length: 4.0"),
         LINES("Content-Length: \xb2"),
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_framing_refused(cases[i], PROBLEM_BAD_FRAMING);
 }
 
@@ -129,7 +129,7 @@ TEST(lengths_beyond_64_bits)
         "Content-Length: 18446744073709551616",
         "Content-Length: 99999999999999999999999999999999",
     };
-    for (size_t i = 0; i < COUNT(lengths); i++)
+    for (size_t i = 0; i < COUNT_OF(lengths); i++)
         ck_framing(LINES(lengths[i]), false, true, UINT64_MAX);
 }
 
@@ -181,7 +181,7 @@ TEST(accept_json)
         "application/json, application/octet-stream",
         "application/octet-stream, application/json",
     };
-    for (size_t i = 0; i < COUNT(values); i++)
+    for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_JSON);
     ck_assert_int_eq(choose(LINES("Host: a")), REPRESENTATION_JSON);
 }
@@ -200,7 +200,7 @@ TEST(accept_raw)
         "application/*;q=0.5, application/json;q=0.4",
         ", ,application/octet-stream,",
     };
-    for (size_t i = 0; i < COUNT(values); i++)
+    for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_RAW);
     ck_assert_int_eq(choose(LINES("Accept: text/plain", "accept: application/octet-stream")),
                      REPRESENTATION_RAW);
@@ -232,7 +232,7 @@ TEST(accept_none)
         "\"application/json\"",
         "application/*;q=0, text/html",
     };
-    for (size_t i = 0; i < COUNT(values); i++)
+    for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], -1);
 }
 
@@ -270,7 +270,7 @@ TEST(content_types)
         "application/x-www-form-urlencoded",
         "application/x-www-form-urlencoded; charset=UTF-8",
     };
-    for (size_t i = 0; i < COUNT(json); i++) {
+    for (size_t i = 0; i < COUNT_OF(json); i++) {
         ck_type(json[i], true, REPRESENTATION_JSON);
         ck_type(json[i], false, REPRESENTATION_JSON);
     }
@@ -292,7 +292,7 @@ TEST(content_types)
                                         "application/json; a=b; Charset=\"utf-16\"",
                                         "application/x-www-form-urlencoded; charset=",
                                         "application/json; charset=utf-8x"};
-    for (size_t i = 0; i < COUNT(other); i++) {
+    for (size_t i = 0; i < COUNT_OF(other); i++) {
         ck_type(other[i], true, -1);
         ck_type(other[i], false, -1);
     }
@@ -315,7 +315,7 @@ TEST(request_ids_of_clients)
     memset(longest, '~', LIMIT_REQUEST_ID_BYTES);
     longest[LIMIT_REQUEST_ID_BYTES] = '\0';
     const char *const values[] = {"a", "0189-abc.DEF_~", "a b", "\"\\</script>", longest};
-    for (size_t i = 0; i < COUNT(values); i++) {
+    for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct header header = {L("x-request-id"), varve_slice_str(values[i])};
         struct fields fields = read_fields(&header, 1);
         struct request_id id = {0};
@@ -331,7 +331,7 @@ TEST(generated_request_ids)
     memset(too_long, 'x', sizeof too_long - 1);
     too_long[sizeof too_long - 1] = '\0';
     const char *const values[] = {"", "a\x01", "\x7f", "\x80", "\xc3\xa9", "a\tb", too_long};
-    for (size_t i = 0; i < COUNT(values); i++) {
+    for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct header header = {L("X-Request-Id"), varve_slice_str(values[i])};
         struct fields fields = read_fields(&header, 1);
         struct request_id id = {0};

@@ -115,7 +115,7 @@ TEST(put_bodies_with_malformed_json)
         B("[{\"value\":\"\"}]"),
 #undef B
     };
-    for (size_t i = 0; i < COUNT(bodies); i++)
+    for (size_t i = 0; i < COUNT_OF(bodies); i++)
         ck_put_refused(bodies[i], PROBLEM_INVALID_JSON, NULL);
 }
 
@@ -156,7 +156,7 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":\"\",\"ttl\":null}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":\"1\"}", "/ttl"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_put_refused(varve_slice_str(cases[i].body), PROBLEM_INVALID_BODY, cases[i].pointer);
 }
 
@@ -225,7 +225,7 @@ TEST(depth)
     ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
 
     static const char *const openings[] = {"[", "{\"a\":", "[{\"\\\"[\":"};
-    for (size_t i = 0; i < COUNT(openings); i++) {
+    for (size_t i = 0; i < COUNT_OF(openings); i++) {
         buf_clear(&body);
         repeat(&body, openings[i], 1000000);
         ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &ttl_s, &problem),

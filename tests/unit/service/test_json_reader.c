@@ -137,7 +137,7 @@ TEST(forms_of_values)
         T("{\"ttl\":1000000000000000000}"),
 #undef T
     };
-    for (size_t i = 0; i < COUNT(texts); i++)
+    for (size_t i = 0; i < COUNT_OF(texts); i++)
         (void)agrees(texts[i]);
 }
 

@@ -40,7 +40,7 @@ TEST(items)
          VALUE_UTF8,
          "{\"key\":\"k\",\"value\":\"\",\"encoding\":\"utf8\",\"revision\":42}"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct buf out = {0};
         ck_ok(json_response_item(&out, cases[i].key, cases[i].value, cases[i].encoding, AT(42)));
         ck_text(buf_slice(&out), cases[i].json);

@@ -48,7 +48,7 @@ TEST(texts)
         "\xef\xbf\xbf",
         "\x01\x02\x03long run without escapes and one at its end\n",
     };
-    for (size_t i = 0; i < COUNT(values); i++) {
+    for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct buf out = {0};
         struct json_writer w;
         json_writer_init(&w, &out);
@@ -62,7 +62,7 @@ TEST(texts)
 TEST(numbers)
 {
     static const uint64_t values[] = {0, 1, 9, 10, 99, 100, 4294967296, INT64_MAX};
-    for (size_t i = 0; i < COUNT(values); i++) {
+    for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct buf out = {0};
         struct json_writer w;
         json_writer_init(&w, &out);

@@ -93,7 +93,7 @@ TEST(statuses_of_the_store)
         VARVE_STATUS_MAP(STATUS_VALUE)
 #undef STATUS_VALUE
     };
-    for (size_t i = 0; i < COUNT(statuses); i++) {
+    for (size_t i = 0; i < COUNT_OF(statuses); i++) {
         struct problem problem = {0};
         if (statuses[i] == VARVE_OK || statuses[i] == VARVE_END)
             continue;

@@ -60,7 +60,7 @@ TEST(bad_escapes)
     static const char *const texts[] = {"%",    "%4",   "a%",    "a%4",  "%4G",
                                         "%G4",  "%%41", "%4%31", "% 1",  "%+1",
                                         "%0x1", "%u00", "%-1",   "%41%", "%41%2"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         for (int form = 0; form < 2; form++) {
             struct buf decoded = {0};
             struct varve_slice copy = {0}, result = {0};
@@ -124,14 +124,14 @@ TEST(unknown_parameters_are_named)
     query_deinit(&query);
     static const char *const texts[] = {"sync=1&colour=2", "colour", "%63olour=x",
                                         "limit=1&colour"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         ck_ok(query_parse(&query, varve_slice_str(texts[i]), &problem));
         ck_status(query_check_known(&query, known, &problem), VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "\"colour\" is unknown");
         query_deinit(&query);
     }
     static const char *const near[] = {"Limit=1", "limit%00=1", "limi=1", "limits=1", "=1"};
-    for (size_t i = 0; i < COUNT(near); i++) {
+    for (size_t i = 0; i < COUNT_OF(near); i++) {
         ck_ok(query_parse(&query, varve_slice_str(near[i]), &problem));
         ck_status(query_check_known(&query, known, &problem), VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "unknown");
@@ -153,7 +153,7 @@ TEST(bools)
     ck_ok(query_get_bool(&query, "yes", &value, &problem));
     ck_assert(value);
     static const char *const bad[] = {"empty", "bare", "one", "upper", "nul"};
-    for (size_t i = 0; i < COUNT(bad); i++) {
+    for (size_t i = 0; i < COUNT_OF(bad); i++) {
         ck_status(query_get_bool(&query, bad[i], &value, &problem), VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, bad[i]);
     }
@@ -194,7 +194,7 @@ TEST(numbers)
         "n=%D9%A1", "n=99999999999999999999999999",
     };
     value = 77;
-    for (size_t i = 0; i < COUNT(bad); i++)
+    for (size_t i = 0; i < COUNT_OF(bad); i++)
         ck_assert_msg(get_uint(bad[i], 1, 1000, &value) == VARVE_INVALID, "%s", bad[i]);
     ck_assert_uint_eq(value, 77);
 }
@@ -275,7 +275,7 @@ TEST(invalid_bytes_are_rejected)
         {"k64=a+b", "\"k64\""},     {"k64=YQ==YQ==", "\"k64\""}, {"k64=YQ=", "\"k64\""},
         {"k64=%00", "\"k64\""},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct query query = {0};
         struct problem problem = {0};
         struct varve_slice value = {0};

@@ -111,7 +111,7 @@ TEST(invalid_bounds_are_rejected)
         {"key=a", "\"key\""},
         {"sync=true", "\"sync\""},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_refused(cases[i].text, PROBLEM_INVALID_PARAMETER, cases[i].word);
 }
 
@@ -124,7 +124,7 @@ TEST(count)
     ck_assert_uint_eq(asked.range.limit, UINT64_MAX);
     asked_deinit(&asked);
     static const char *const refused[] = {"limit=5", "cursor=x", "cursor="};
-    for (size_t i = 0; i < COUNT(refused); i++) {
+    for (size_t i = 0; i < COUNT_OF(refused); i++) {
         ck_assert_int_eq(ask_as(&asked, varve_slice_str(refused[i]), RANGE_COUNT), VARVE_INVALID);
         ck_problem(&asked.problem, PROBLEM_INVALID_PARAMETER, "\"count_only\" cannot be combined");
         asked_deinit(&asked);
@@ -149,7 +149,7 @@ TEST(bound_lengths)
 {
     static const char *const names[] = {"start", "end", "prefix"};
     char text[VARVE_KEY_BYTES_MAX + 64];
-    for (size_t i = 0; i < COUNT(names); i++) {
+    for (size_t i = 0; i < COUNT_OF(names); i++) {
         struct asked asked;
         snprintf(text, sizeof text, "%s=%0*d", names[i], (int)VARVE_KEY_BYTES_MAX, 0);
         ck_ok(ask(&asked, varve_slice_str(text)));
@@ -248,7 +248,7 @@ TEST(cursors_of_another_query)
         {"prefix=k", "start=k"
                      "&end=m"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct asked asked;
         ck_assert_msg(resume(&asked, cases[i].first, L("k"), cases[i].more) == VARVE_INVALID,
                       "%s, %s", cases[i].first, cases[i].more);
@@ -261,7 +261,7 @@ TEST(invalid_cursors)
 {
     static const char *const texts[] = {"cursor=",       "cursor",      "cursor=x",  "cursor=AAAA",
                                         "cursor=%00%00", "cursor=null", "cursor=%20"};
-    for (size_t i = 0; i < COUNT(texts); i++)
+    for (size_t i = 0; i < COUNT_OF(texts); i++)
         ck_refused(texts[i], PROBLEM_INVALID_CURSOR, NULL);
 }
 

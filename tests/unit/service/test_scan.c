@@ -157,7 +157,7 @@ static uint8_t *make_value(size_t at)
     static const char *const texts[] = {"plain", "quo\"te", "\x01\x1f", "gr\xc3\xbc\xc3\x9f", "\\"};
     uint8_t *value = malloc(sizes[at] + 8);
     ck_assert_ptr_nonnull(value);
-    const char *text = texts[at % COUNT(texts)];
+    const char *text = texts[at % COUNT_OF(texts)];
     size_t size = 0;
     while (size + strlen(text) <= sizes[at]) {
         memcpy(value + size, text, strlen(text));
@@ -181,8 +181,8 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
 {
     struct buf expected = {0};
     size_t chunks = 0;
-    for (size_t i = 0; i < COUNT(sizes); i++) {
-        size_t at = reverse ? COUNT(sizes) - 1 - i : i;
+    for (size_t i = 0; i < COUNT_OF(sizes); i++) {
+        size_t at = reverse ? COUNT_OF(sizes) - 1 - i : i;
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(at);
         size_t key_size = make_key(at, key);
         struct json_stamp stamp = {.revision = at + 1};
@@ -192,7 +192,7 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
         free(value);
     }
     ck_ok(buf_append_format(&expected, "{\"count\":%zu,\"revision\":%zu,\"truncated\":false}\n",
-                            COUNT(sizes), COUNT(sizes)));
+                            COUNT_OF(sizes), COUNT_OF(sizes)));
     struct buf found = stream_all(f, query, &chunks);
     ck_assert_uint_gt(chunks, 20);
     ck_bytes(buf_slice(&found), buf_slice(&expected));
@@ -204,7 +204,7 @@ TEST(items_of_all_sizes)
 {
     struct fixture f;
     fixture_init(&f);
-    for (size_t i = 0; i < COUNT(sizes); i++) {
+    for (size_t i = 0; i < COUNT_OF(sizes); i++) {
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(i);
         size_t key_size = make_key(i, key);
         ck_ok(varve_put(f.db, varve_slice_of(key, key_size), varve_slice_of(value, sizes[i]),
@@ -242,7 +242,7 @@ TEST(empty_stream)
     fixture_init(&f);
     put_numbers(&f, 3);
     static const char *const queries[] = {"start=a", "start=0&end=0", "prefix=1"};
-    for (size_t i = 0; i < COUNT(queries); i++) {
+    for (size_t i = 0; i < COUNT_OF(queries); i++) {
         struct buf found = stream_all(&f, queries[i], &chunks);
         ck_text(buf_slice(&found), "{\"count\":0,\"revision\":1,\"truncated\":false}\n");
         buf_deinit(&found);
@@ -264,7 +264,7 @@ TEST(limited_stream)
     ck_bytes(varve_slice_of(found.data, sizeof start - 1), L(start));
     buf_deinit(&found);
     static const char *const all[] = {"limit=1500", "limit=1501", "limit=18446744073709551615"};
-    for (size_t i = 0; i < COUNT(all); i++) {
+    for (size_t i = 0; i < COUNT_OF(all); i++) {
         found = stream_all(&f, all[i], &chunks);
         ck_assert_uint_eq(f.scan->count, 1500);
         ck_assert_ptr_nonnull(memmem(found.data, found.size, "\"truncated\":false", 17));
@@ -359,7 +359,7 @@ TEST(pages_over_deleted_keys)
                "{\"items\":[],\"count\":0,\"truncated\":false,\"revision\":1}");
     check_page(&f, "start=5&end=5", 1,
                "{\"items\":[],\"count\":0,\"truncated\":false,\"revision\":1}");
-    for (size_t i = 0; i < COUNT(truncated); i++) {
+    for (size_t i = 0; i < COUNT_OF(truncated); i++) {
         struct buf page = page_all(&f, truncated[i], &steps);
         ck_assert_uint_eq(steps, HIDDEN_STEPS + 1);
         ck_assert_ptr_nonnull(memmem(page.data, page.size, "\"count\":1,\"truncated\":true", 26));
@@ -394,7 +394,7 @@ TEST(streams_over_deleted_keys)
     struct fixture f;
     fixture_init(&f);
     put_around_deleted(&f);
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct buf chunk = {0};
         static const char first[] = "{\"key\":\"000000\",\"size\":5,\"revision\":1}\n";
         size_t pauses = 0;

@@ -75,7 +75,7 @@ TEST(keys_are_bytes)
         {"HTTPS://h/kv/http://x", "http://x"},
         {"/kv/http://h/", "http://h/"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         ck_key(METHOD_GET, varve_slice_str(cases[i].raw), varve_slice_str(cases[i].key));
         ck_key(METHOD_PUT, varve_slice_str(cases[i].raw), varve_slice_str(cases[i].key));
     }
@@ -119,7 +119,7 @@ TEST(reserved_names)
 {
     static const char *const ranges[] = {"/kv/range", "/kv/%72ange", "/kv/%72%61%6E%67%65",
                                          "/kv/range?limit=1", "http://h/kv/range"};
-    for (size_t i = 0; i < COUNT(ranges); i++) {
+    for (size_t i = 0; i < COUNT_OF(ranges); i++) {
         ck_kind(METHOD_GET, ranges[i], TARGET_RANGE);
         ck_kind(METHOD_HEAD, ranges[i], TARGET_RANGE);
         ck_key(METHOD_PUT, varve_slice_str(ranges[i]), L("range"));
@@ -139,7 +139,7 @@ TEST(other_paths)
     static const char *const paths[] = {
         "/", "/health", "/kvx", "/KV/a",   "/kv.", "//kv/a",      "*",
         "",  "/kv%2Fa", "x",    "/%6bv/a", "/k",   "/admin/flush"};
-    for (size_t i = 0; i < COUNT(paths); i++)
+    for (size_t i = 0; i < COUNT_OF(paths); i++)
         ck_kind(METHOD_OTHER, paths[i], TARGET_OTHER);
     struct target target = {0};
     struct problem problem = {0};
@@ -164,10 +164,10 @@ TEST(invalid_targets_are_rejected)
     static const char *const parameters[] = {"/kv?key=%",   "/kv?key=a&key64=YQ", "/kv?key=a&key=b",
                                              "/kv?key64=Y", "/kv?key64=YR",       "/kv/a?%",
                                              "/kv/a?b&b",   "/kv?key64=a/b+"};
-    for (size_t m = 0; m < COUNT(methods); m++) {
-        for (size_t i = 0; i < COUNT(keys); i++)
+    for (size_t m = 0; m < COUNT_OF(methods); m++) {
+        for (size_t i = 0; i < COUNT_OF(keys); i++)
             ck_refused(methods[m], varve_slice_str(keys[i]), PROBLEM_INVALID_KEY, NULL);
-        for (size_t i = 0; i < COUNT(parameters); i++)
+        for (size_t i = 0; i < COUNT_OF(parameters); i++)
             ck_refused(methods[m], varve_slice_str(parameters[i]), PROBLEM_INVALID_PARAMETER, NULL);
     }
 }
@@ -184,7 +184,7 @@ TEST(methods)
         {"/kv/range", "GET, HEAD, PUT, DELETE", METHOD_OTHER},
         {"/kv/batch", "GET, HEAD, PUT, DELETE, POST", METHOD_OTHER},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct target target = {0};
         struct problem problem = {0};
         ck_status(target_parse(&target, cases[i].method, varve_slice_str(cases[i].raw), &problem),
@@ -199,7 +199,7 @@ TEST(methods)
     ck_assert_int_eq(request_method_parse("DELETE"), METHOD_DELETE);
     ck_assert_int_eq(request_method_parse("POST"), METHOD_POST);
     static const char *const others[] = {"get", "Get", "PATCH", "OPTIONS", "", "GETS", "PUT "};
-    for (size_t i = 0; i < COUNT(others); i++)
+    for (size_t i = 0; i < COUNT_OF(others); i++)
         ck_assert_int_eq(request_method_parse(others[i]), METHOD_OTHER);
 }
 
@@ -239,7 +239,7 @@ TEST(known_parameters)
         {"/kv?key=a&x", VARVE_INVALID},
         {"/health?key=a", VARVE_INVALID},
     };
-    for (size_t i = 0; i < COUNT(cases); i++) {
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct target target = {0};
         struct problem problem = {0};
         ck_ok(target_parse(&target, METHOD_GET, varve_slice_str(cases[i].raw), &problem));

@@ -64,7 +64,7 @@ TEST(tokens_are_found_by_their_text)
         {(const uint8_t *)"on", 2},
         {(const uint8_t *)ONE, DIGEST_TEXT_BYTES},
     };
-    for (size_t i = 0; i < COUNT(unknown); i++)
+    for (size_t i = 0; i < COUNT_OF(unknown); i++)
         ck_assert_ptr_null(token_list_find(list, unknown[i]));
     token_list_free(list);
 }
@@ -117,7 +117,7 @@ TEST(bad_lines_are_named)
         {"a read " ONE "\nb write " ONE, "line 2: an earlier token has the same digest"},
         {"a read " ONE "\rb read " TWO, "line 1:"},
     };
-    for (size_t i = 0; i < COUNT(cases); i++)
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_refused(varve_slice_str(cases[i].text), cases[i].word);
     ck_refused(L("a\0 read " ONE), "a name must");
     ck_refused(L("a re\0ad " ONE), "scopes");
@@ -207,7 +207,7 @@ TEST(files)
     ck_status(load(path, &error), VARVE_NOT_FOUND);
     ck_assert_str_eq(error.path, path);
     write_file(path, L("a read " ONE "\n"));
-    for (size_t i = 0; i < COUNT(modes); i++) {
+    for (size_t i = 0; i < COUNT_OF(modes); i++) {
         ck_assert_int_eq(chmod(path, modes[i].mode), 0);
         ck_status(load(path, &error), modes[i].is_good ? VARVE_OK : VARVE_INVALID);
         ck_assert(modes[i].is_good || strstr(error.text, "0600") != NULL);
@@ -269,20 +269,20 @@ TEST(authorization)
     static const char *const invalid[] = {"Bearer One", "Bearer one ", "Bearer one two",
                                           "Bearer \"one\"", ("Bearer\x20" ONE)};
     struct problem problem = {0};
-    for (size_t i = 0; i < COUNT(good); i++) {
+    for (size_t i = 0; i < COUNT_OF(good); i++) {
         struct access access = {0};
         ck_ok(identify(list, good[i], &access, &problem));
         ck_assert_str_eq(access.name, "a");
         ck_assert_uint_eq(access.scopes, TOKEN_READ);
     }
-    for (size_t i = 0; i < COUNT(missing); i++) {
+    for (size_t i = 0; i < COUNT_OF(missing); i++) {
         struct access access = {0};
         ck_status(identify(list, missing[i], &access, &problem), VARVE_INVALID);
         ck_assert_str_eq(problem.challenge, "Bearer realm=\"varve\"");
         ck_assert_uint_eq(access.scopes, 0);
         ck_problem(&problem, PROBLEM_UNAUTHORIZED, "Bearer");
     }
-    for (size_t i = 0; i < COUNT(invalid); i++) {
+    for (size_t i = 0; i < COUNT_OF(invalid); i++) {
         struct access access = {0};
         ck_status(identify(list, invalid[i], &access, &problem), VARVE_INVALID);
         ck_assert_str_eq(problem.challenge, "Bearer realm=\"varve\", error=\"invalid_token\"");

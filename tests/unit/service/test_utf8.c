@@ -42,10 +42,10 @@ TEST(every_code_point_in_every_length)
 TEST(truncated_and_stray_bytes)
 {
     static const uint8_t bad[][4] = {{0x80}, {0xbf}, {0xc0}, {0xc1}, {0xf5}, {0xff}};
-    for (size_t i = 0; i < COUNT(bad); i++)
+    for (size_t i = 0; i < COUNT_OF(bad); i++)
         ck_assert(!utf8_is_valid(varve_slice_of(bad[i], 1)));
     static const char *const texts[] = {"\xc3\xa9", "\xe2\x82\xac", "\xf0\x9f\x98\x80"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         for (size_t size = 1; size < strlen(texts[i]); size++) {
             struct varve_slice cut = {0};
             uint8_t *memory = exact_copy(varve_slice_of(texts[i], size), &cut);

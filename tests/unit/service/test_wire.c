@@ -76,7 +76,7 @@ TEST(test_well_formed)
                                         "GET / HTTP/1.0\r\n\r\n",
                                         "M-SEARCH * HTTP/1.1\r\n"
                                         "Host: \r\n\r\n"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct parsed parsed;
         struct problem problem = {0};
         parse(&parsed, texts[i]);
@@ -89,7 +89,7 @@ TEST(test_invalid_method)
     static const char *const texts[] = {"G@T / HTTP/1.1\r\nHost: a\r\n\r\n",
                                         "G\x01T / HTTP/1.1\r\nHost: a\r\n\r\n",
                                         " / HTTP/1.1\r\nHost: a\r\n\r\n"};
-    for (size_t i = 0; i < COUNT(texts); i++) {
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct parsed parsed;
         parse(&parsed, texts[i]);
         ck_refused(&parsed);
