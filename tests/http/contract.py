@@ -37,6 +37,11 @@ class Result(unittest.TextTestResult):
         self._log()
 
 
+def test_ids(results):
+    """All subtests of a test count as that one test."""
+    return {getattr(test, "test_case", test).id() for test, _ in results}
+
+
 def main(names):
     loader = unittest.TestLoader()
     modules = ["case_" + name for name in names or MODULES]
@@ -50,11 +55,8 @@ def main(names):
             problems.append(str(error))
             print(error)
         Case.daemon.remove()
-    broken = {test.id() for test, _ in result.failures + result.errors
-              if not isinstance(test, unittest.case._SubTest)}
-    broken |= {test.test_case.id() for test, _ in result.failures + result.errors
-               if isinstance(test, unittest.case._SubTest)}
-    failed, skipped = len(broken) + len(problems), len(result.skipped)
+    broken = test_ids(result.failures + result.errors)
+    failed, skipped = len(broken) + len(problems), len(test_ids(result.skipped) - broken)
     passed = result.testsRun - len(broken) - skipped
     print("%d passed, %d failed, %d skipped" % (passed, failed, skipped))
     if failed:
