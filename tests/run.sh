@@ -62,9 +62,9 @@ packages_of() {
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
         ;;
-    install) echo check python3 bash-completion zsh fish ;;
+    install) echo check clang python3 bash-completion zsh fish ;;
     readme) echo python3 curl openssl ;;
-    systemd) echo check python3 systemd ;;
+    systemd) echo check python3 systemd procps ;;
     esac
     # varve-bench is tested with LevelDB and RocksDB, and resp_listen with clients of Redis.
     if [ "$suite" != quick ]; then
@@ -269,8 +269,12 @@ part_tsan() {
         run_tests tsan build-tsan $suites
 }
 
-# A missing tool is a failure here, so that no test is skipped.
+# A missing tool is a failure here, so that no test is skipped. A user needs a namespace to mount
+# the small file system that gets full.
 part_api() {
+    if [ "$(id -u)" -ne 0 ] && unshare --mount --map-root-user true 2>/dev/null; then
+        launcher="unshare --mount --map-root-user"
+    fi
     step api-build build_release &&
         step api-tools find_programs node spectral redocly newman prometheus promtool &&
         run_tests api build-gcc --suite api

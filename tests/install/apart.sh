@@ -5,10 +5,17 @@
 #   tests/install/apart.sh COMMAND...
 set -eu
 if [ -z "${APART:-}" ]; then
+    as=--map-root-user
+    [ "$(id -u)" -ne 0 ] || as=--fork
+    unshare --mount $as true || {
+        echo "This test needs a mount namespace: run it as root, in a container with" \
+            "CAP_SYS_ADMIN, or where users may create namespaces (not in a chroot)." >&2
+        exit 1
+    }
     APART=$(mktemp -d)
     export APART
     trap 'rm -rf --one-file-system "$APART"' EXIT
-    unshare --mount "$([ "$(id -u)" -eq 0 ] && echo --fork || echo --map-root-user)" sh "$0" "$@"
+    unshare --mount $as sh "$0" "$@"
     exit
 fi
 mkdir "$APART/local"

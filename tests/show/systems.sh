@@ -36,18 +36,19 @@ start_system() {
         mount -t devpts -o newinstance,ptmxmode=0666 devpts "$system/dev/pts" &&
         mount -t tmpfs tmpfs "$system/dev/shm" &&
         mount --bind "$roots/archives" "$system/var/cache/apt/archives" || fail "cannot mount"
-    cp /etc/resolv.conf "$system/etc/resolv.conf"
+    cp /etc/resolv.conf /etc/hosts "$system/etc"
     # The system uses the host's network, so npm has to trust the same authorities.
     [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"
     git clone -q "$root" "$system$varve" || fail "git clone"
 }
 
-# as USER [NAME=VALUE...] COMMAND...: runs COMMAND in $system, with a new environment.
+# as USER [NAME=VALUE...] COMMAND...: runs COMMAND in $system, with a new environment. Uses
+# pivot_root, because in a chroot users cannot create namespaces, which they can on a real system.
 as() {
     who=$1
     shift
-    chroot --userspec="$who:$who" "$system" \
-        env -i HOME=/tmp PATH=/usr/sbin:/usr/bin:/sbin:/bin \
+    unshare --mount sh -ec 'cd "$0"; pivot_root . mnt; umount -l /mnt; exec "$@"' "$system" \
+        chroot --userspec="$who:$who" / env -i HOME=/tmp PATH=/usr/sbin:/usr/bin:/sbin:/bin \
         ${NODE_EXTRA_CA_CERTS:+NODE_EXTRA_CA_CERTS=/etc/host-ca.pem} "$@"
 }
 
