@@ -44,8 +44,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_bat
  * not hold, nothing is written and the write returns VARVE_CONFLICT.
  */
 enum varve_check_kind {
-    VARVE_CHECK_IS,     /* the key's revision is one of these; 0 stands for an absent key */
-    VARVE_CHECK_IS_NOT, /* the key's revision is none of these */
+    VARVE_CHECK_IS,     /* the key's revision is in `revisions`; 0 stands for an absent key */
+    VARVE_CHECK_IS_NOT, /* the key's revision is not in `revisions` */
 };
 struct varve_check {
     struct varve_slice key;
@@ -63,10 +63,10 @@ VARVE_API size_t varve_batch_check_count(const struct varve_batch *batch);
 VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t index,
                                       uint64_t *ret_revision);
 
-/* Lets the caller cancel a write whose conditions need many reads. Called before each of these
- * reads with the bytes read so far; false cancels the write, which then returns VARVE_CLOSED. It
- * may run on any thread, must be quick and must not call the store. NULL, and varve_batch_clear,
- * remove it. */
+/* Lets the caller cancel a write whose conditions need many reads. The callback runs before each
+ * read and receives the bytes read so far. If it returns false, the write fails with VARVE_CLOSED.
+ * It may run on any thread, must be quick and must not call the store. To remove the callback, pass
+ * NULL or call varve_batch_clear. */
 typedef bool (*varve_check_fn)(void *context, size_t bytes);
 VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on,
                                         void *context);

@@ -2,9 +2,9 @@
  * varve/client.h: a client of varved, the server. It speaks HTTP or HTTPS and needs no store.
  *
  * A client is one connection, and belongs to one thread at a time; different clients are
- * independent. The results of a call are borrowed until the next call on the same client. Keys are
- * 1 to 4,096 bytes, values up to what the server allows, both of any bytes; a revision is the
- * number of the commit that wrote a key, and 0 stands for no key.
+ * independent. The results of a call are borrowed until the next call on the same client. Keys have
+ * 1 to 4,096 bytes, and the server limits the size of values. Both may contain any bytes. A
+ * revision is the number of the commit that wrote a key; 0 stands for an absent key.
  *
  *     struct varve_client *client;
  *     struct varve_error error;
@@ -116,7 +116,8 @@ struct varve_client_op {
     struct varve_slice key;
     struct varve_slice value; /* input of a put, result of a get */
     uint64_t ttl_s;           /* for a put: seconds to live; an alternative to expires_at */
-    uint64_t expires_at;      /* unix seconds; both 0: no expiry. Also set by a get. */
+    /* Unix seconds. The key never expires if this and ttl_s are 0. A get also sets it. */
+    uint64_t expires_at;
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */
     uint64_t revision;
@@ -145,8 +146,9 @@ struct varve_client_range {
      * reads nothing for half a minute. True: reads pages, each from its own snapshot, so the caller
      * may take any time. */
     bool paged;
-    /* NULL: damage in the store fails the range. Otherwise it is skipped, and on success this
-     * receives the number of unreadable keys, blocks and files. Not with `paged`. */
+    /* If NULL, damage in the store fails the scan. Otherwise the scan skips damaged data, and on
+     * success stores the number of unreadable keys, blocks and files here. Cannot be combined with
+     * `paged`. */
     uint64_t *ret_damaged;
 };
 /* Called for each item, which is borrowed until the callback returns. The callback must not use the
@@ -166,7 +168,7 @@ varve_client_count(struct varve_client *client, const struct varve_client_range 
 
 /* Status and administration of the server. */
 enum varve_client_document {
-    VARVE_CLIENT_HEALTH, /* VARVE_BUSY if it is not ready: the document says why */
+    VARVE_CLIENT_HEALTH, /* VARVE_BUSY if the server is not ready; the document says why */
     VARVE_CLIENT_STATS,
     VARVE_CLIENT_VERSION,
 };

@@ -4,9 +4,9 @@
  *
  * All functions are thread safe, except that varve_close must be the last call for a store.
  *
- * Each commit has a revision, which its keys keep: a number that grows over the whole store and is
- * never used twice. A batch has one revision; 0 means no commit. Revisions are below 2^53. A crash,
- * and the first open of a copy, leave a gap.
+ * Each commit gets a revision, which is stored with the keys that it writes. Revisions increase
+ * across the whole store and are never reused. A batch has one revision; 0 means no commit.
+ * Revisions are below 2^53. A crash, and the first open of a copy, leave a gap in the revisions.
  *
  * A store belongs to the process that opened it. In a forked child all calls for this store,
  * including varve_close, return VARVE_CLOSED and free nothing. The parent is not affected, and the
@@ -111,8 +111,8 @@ struct varve_write_request {
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_write_async(struct varve_db *db,
                                                                struct varve_write_request *request);
 
-/* Queues requests, linked by `next`, in this order: all that an event loop has collected in one
- * iteration. Never waits for the disk. Each request is delivered, with a failure if
+/* Queues a list of requests, linked by `next`, in order. An event loop uses it to submit all writes
+ * of one iteration. Never waits for the disk. Each request is delivered, with a failure if
  * varve_write_async would have refused it. VARVE_WOULD_BLOCK: nothing was written, because the keys
  * of its conditions must be read from disk; call varve_write_async on another thread. */
 VARVE_API void varve_write_async_list(struct varve_db *db, struct varve_write_request *list);
@@ -139,11 +139,11 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_get_cached(struct varve_db *d
                                                               struct varve_value *ret_value);
 VARVE_API void varve_value_release(struct varve_value *value); /* accepts a zeroed one */
 /* How much memory the value pins: its block, or all memtables that existed when it was read. If
- * that is much more than its size, copy a value that is needed for long. */
+ * that is much more than the value's size and you need the value for long, copy and release it. */
 VARVE_API size_t varve_value_pinned_bytes(const struct varve_value *value);
 
-/* The state of the store at this moment. While a snapshot exists, compactions keep what it shows.
- * Caller frees with varve_snapshot_release. VARVE_NO_MEMORY. */
+/* Takes a snapshot of the current state. Compactions keep the entries that are visible to a
+ * snapshot until it is released. Caller frees with varve_snapshot_release. VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_snapshot_acquire(struct varve_db *db, const struct varve_snapshot **ret_snapshot);
 VARVE_API void varve_snapshot_release(struct varve_db *db, const struct varve_snapshot *snapshot);
@@ -153,9 +153,9 @@ VARVE_API uint64_t varve_snapshot_revision(const struct varve_snapshot *snapshot
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_flush(struct varve_db *db, bool wait);
 
 /* Compacts the whole store into the last level; with `wait`, returns when that is done.
- * VARVE_CLOSED: another thread closes the store; what is compacted already stays so. VARVE_BUSY:
- * too many manual compactions are queued. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_NO_MEMORY,
- * VARVE_NO_FILES, VARVE_IO, VARVE_CORRUPT. */
+ * VARVE_CLOSED: another thread is closing the store; completed work is kept. VARVE_BUSY: too many
+ * manual compactions are queued. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES,
+ * VARVE_IO, VARVE_CORRUPT. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact(struct varve_db *db, bool wait);
 /* The same for the tables that overlap the keys from `start` (inclusive) to `end` (exclusive);
  * empty: no bound. VARVE_INVALID: `start` is not below `end`, or one is longer than
@@ -164,9 +164,9 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db
                                                                  struct varve_slice start,
                                                                  struct varve_slice end, bool wait);
 
-/* For a program that is about to close the store. Running and later calls that wait for flushes or
- * compactions, or that copy the store, return VARVE_CLOSED soon, and so do stalled writes.
- * Background work continues, and all other calls work as before. */
+/* Interrupts long calls before the store is closed. Calls that wait for a flush or compaction,
+ * calls that copy the store, and stalled writes return VARVE_CLOSED soon. This applies to both
+ * running and future calls. Background work continues, and all other calls work as before. */
 VARVE_API void varve_interrupt(struct varve_db *db);
 
 /* Which writes the store accepts now. */
@@ -185,7 +185,7 @@ enum varve_stall {
 enum varve_stall_cause {
     VARVE_STALL_BY_NOTHING,
     VARVE_STALL_BY_LEVEL0,    /* level 0 has too many runs */
-    VARVE_STALL_BY_MEMTABLES, /* memtables_max are waiting for their flush */
+    VARVE_STALL_BY_MEMTABLES, /* memtables_max is reached; writes wait for a flush */
     VARVE_STALL_BY_TIERS,     /* the tiers above the last level are too large */
     VARVE_STALL_BY_MEMORY,    /* the memory budget is used up until a memtable is flushed */
 };
@@ -220,24 +220,25 @@ struct varve_amplification {
 struct varve_stats {
     enum varve_state state;
     char state_reason[256]; /* empty when OK */
-    /* Now: the status with which writes fail (VARVE_OK: they succeed), and how long the oldest
-     * unfinished write has been waiting, at least. */
+    /* Now: the status with which writes fail (VARVE_OK if they succeed), and a lower bound on how
+     * long the oldest unfinished write has been waiting. */
     enum varve_status writes_failure;
     uint64_t writes_wait_ms;
 
     uint64_t revision; /* the newest visible revision */
-    /* A random id of this sequence of revisions. New stores get one, and so do copies from a backup
-     * or checkpoint, whose revisions differ from the original's from then on. */
+    /* A random id of this store's revision history. Each new store gets its own. So does a copy
+     * from a backup or checkpoint, because its revisions diverge from the original's. */
     uint64_t history;
     uint64_t puts, deletes, gets, gets_found, seeks, batches;
     uint64_t user_write_bytes; /* keys and values, uncompressed */
 
     uint64_t memtable_bytes, memtable_entries, memtables; /* now, immutable ones included */
 
-    uint64_t wal_bytes, wal_groups, wal_syncs, wal_segment; /* written, groups, syncs, active id */
+    /* WAL bytes and commit groups written, syncs, and the id of the active segment. */
+    uint64_t wal_bytes, wal_groups, wal_syncs, wal_segment;
     uint64_t wal_group_sizes[VARVE_GROUP_SIZES];
     uint64_t wal_live_bytes; /* now, in live segments */
-    /* Now, preallocated or kept for reuse; released when the disk is full. */
+    /* Now: WAL space that is preallocated or kept for reuse. It is freed when the disk is full. */
     uint64_t wal_spare_bytes;
     uint64_t reserve_bytes; /* now, for deletes and compactions on a full disk */
     uint64_t wal_segments_recycled;
@@ -257,7 +258,7 @@ struct varve_stats {
     struct varve_compaction_stats compactions_by_level[VARVE_LEVELS_MAX][VARVE_COMPACTION_REASONS];
 
     uint64_t stalls, stall_us;       /* commit groups that waited for flushes or compactions */
-    uint64_t slowdowns, slowdown_us; /* commit groups that were delayed because of the debt */
+    uint64_t slowdowns, slowdown_us; /* commit groups delayed because of compaction debt */
     enum varve_stall stall;
     enum varve_stall_cause stall_cause;
     uint64_t debt_percent; /* compaction debt, now; at 100 writes wait */
@@ -291,7 +292,7 @@ struct varve_stats {
 
     struct varve_amplification amplification;
 
-    /* The last open: its duration, and the parts for replaying the log and for writing tables. */
+    /* The duration of the last open: in total, replaying the WAL, and writing tables. */
     uint64_t recovery_us, recovery_replay_us, recovery_rewrite_us;
     uint64_t recovery_frames, recovery_entries, recovery_segments;
     uint64_t recovery_truncated_frames; /* valid frames after the damage in a truncated tail */
@@ -358,17 +359,17 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_create(struct varve_db
                                                                  struct varve_error *ret_error);
 
 /* Like varve_backup_create, for a store with damaged tables (`tables_damaged` in its statistics):
- * copies these as far as they can be read, and verifies all others. A store that is restored from
- * it is damaged to the same extent. VARVE_CORRUPT: there is damage that was not known before; try
- * again when the statistics show it. */
+ * copies those tables as they are, omits any whose file cannot be read, and verifies all other
+ * tables. A store restored from this backup is damaged to the same extent. VARVE_CORRUPT: there is
+ * damage that was not known before; try again when the statistics show it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_backup_salvage(struct varve_db *db, const char *path, struct varve_backup_info *ret_info,
                      struct varve_error *ret_error);
 
-/* Compares all files with the list, then verifies the store like varve_verify. Changes nothing.
- * VARVE_CORRUPT: not a backup, or an incomplete or damaged one; `ret_error` names the file.
- * VARVE_NOT_FOUND: no such directory. VARVE_LOCKED: it is open as a store. VARVE_UNSUPPORTED: a
- * newer format. VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
+/* Compares all files with the backup's checksum list, then verifies the store like varve_verify.
+ * Changes nothing. VARVE_CORRUPT: not a backup, or an incomplete or damaged one; `ret_error` names
+ * the file. VARVE_NOT_FOUND: no such directory. VARVE_LOCKED: it is open as a store.
+ * VARVE_UNSUPPORTED: a newer format. VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_verify(const char *path,
                                                                  struct varve_backup_info *ret_info,
                                                                  struct varve_error *ret_error);
@@ -384,10 +385,10 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_read(const char *path,
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_remove(const char *path,
                                                                  struct varve_error *ret_error);
 
-/* Copies a backup to a new store and compares each file with the list. `store_path` must not exist
- * or be an empty directory, such as a mount point. An interrupted restore leaves a directory that
- * varve_open refuses; restore into it again. Fails like varve_backup_verify, and with VARVE_EXISTS,
- * VARVE_NO_SPACE or VARVE_LOCKED for `store_path`. */
+/* Copies a backup to a new store and compares each file with the backup's checksum list.
+ * `store_path` must not exist or be an empty directory, such as a mount point. An interrupted
+ * restore leaves a directory that varve_open refuses; restore into it again. Fails like
+ * varve_backup_verify, and with VARVE_EXISTS, VARVE_NO_SPACE or VARVE_LOCKED for `store_path`. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_backup_restore(const char *backup_path, const char *store_path,
                      struct varve_backup_info *ret_info, struct varve_error *ret_error);

@@ -2,9 +2,9 @@
  * varve/iterator.h: ordered scans over a consistent state of the store.
  *
  * An iterator shows the store as it was when the iterator was created, or at its snapshot; later
- * writes do not change what it returns. It keeps overwritten and deleted entries on disk, so free
- * it soon; until it moves or is paused, it also keeps memory and files. Only one thread may use an
- * iterator at a time. Free all iterators before closing the store.
+ * writes do not change what it returns. It keeps compactions from dropping overwritten and deleted
+ * entries, so free it soon. It also pins memory and files until it moves or is paused. Only one
+ * thread may use an iterator at a time. Free all iterators before closing the store.
  */
 #ifndef VARVE_ITERATOR_H
 #define VARVE_ITERATOR_H
@@ -28,12 +28,13 @@ struct varve_iterator_options {
     struct varve_slice end;                /* exclusive; empty: no bound. Copied. */
     const struct varve_snapshot *snapshot; /* NULL: now. Borrowed until the iterator is freed. */
     bool fill_cache;                       /* keep the blocks that it reads in the block cache */
-    /* Bounds the time of a move over many deleted, expired or overwritten entries: after skipping
-     * about this many, in one move or several, a move pauses with VARVE_BUSY (see
+    /* Bounds the time that a move spends on deleted, expired or overwritten entries. After skipping
+     * about this many, counted across moves, the iterator pauses with VARVE_BUSY (see
      * varve_iterator_resume). 0: no bound. */
     uint64_t hidden_max;
-    /* To save what is left in a damaged store: passes over keys whose newest value cannot be read,
-     * instead of failing. Never shows an older value in their place. See varve_iterator_skipped. */
+    /* For salvaging a damaged store. The iterator skips keys whose newest value cannot be read,
+     * instead of failing. It never returns an older value in their place. See
+     * varve_iterator_skipped. */
     bool skip_damaged;
 };
 
@@ -65,12 +66,13 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_prev(struct varve_it
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_resume(struct varve_iterator *it);
 
 /* Call this before you leave an iterator idle, for example while you wait for a slow receiver. The
- * store can then free the memory and files that the iterator uses. The iterator is on no key until
- * varve_iterator_resume returns it to the same one, or continues the move that had paused. Does
- * nothing if the iterator is neither on a key nor paused. */
+ * store can then free the memory and files that the iterator uses. The iterator has no current key
+ * until varve_iterator_resume restores its position or continues the paused move. Does nothing if
+ * the iterator is neither on a key nor paused. */
 VARVE_API void varve_iterator_pause(struct varve_iterator *it);
 
-/* The current entry, borrowed until the iterator moves or is freed. It must be on a key. */
+/* The current entry, borrowed until the iterator moves or is freed. The iterator must be on a
+ * key. */
 VARVE_API struct varve_slice varve_iterator_key(const struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_value(const struct varve_iterator *it);
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);

@@ -24,13 +24,13 @@ extern "C" {
 enum varve_recovery_mode {
     VARVE_RECOVERY_TAIL,   /* truncate a torn tail unless it is known to be synced (default) */
     VARVE_RECOVERY_STRICT, /* refuse any anomaly */
-    /* Like TAIL, and also opens a store with missing or unreadable tables. Reads of keys that these
-     * may contain fail with VARVE_CORRUPT; nothing is removed. Needed once, since the store
-     * remembers these tables. When their files are back, varve_compact finds them.
+    /* Like TAIL, and also opens a store with missing or unreadable tables. Reads of keys that those
+     * tables may contain fail with VARVE_CORRUPT; nothing is removed. This mode is needed only
+     * once, because the store remembers the damaged tables. If their files are restored,
+     * varve_compact detects that.
      *
-     * If the log is damaged, the store is read-only and shows what is left without the damaged
-     * parts, which a report in lost/ lists. With accept_data_loss it is writable. The damaged parts
-     * are copied to lost/. */
+     * If the WAL is damaged, recovery skips the damaged parts, copies them to lost/ and lists them
+     * in a report there. The store is then read-only, unless accept_data_loss is set. */
     VARVE_RECOVERY_SALVAGE,
     /* Also opens a store with a damaged log, but drops everything after the first damage. The
      * result is the store's state at an earlier time. Tables must not be missing. */
@@ -78,10 +78,11 @@ struct varve_options {
     size_t bloom_bits_per_key;     /* a minimum; 0 (no filters) to 32; default 10 */
     size_t table_bytes;            /* output table target, 64 KiB to 4 GiB; default 64 MiB */
     /* For data blocks and the indexes and filters of open tables; default 256 MiB. Indexes and
-     * filters may use up to 64 MiB beyond it, if memory_budget_bytes has room for that beside full
-     * memtables and a full write queue. An eighth always remains for data blocks. Indexes and
-     * filters take about 2 bytes per key with values of 100 bytes, 6 with values of 1,000. Those
-     * that do not fit are read and cached in partitions of a few KiB, like data blocks. */
+     * filters may use up to 64 MiB beyond this size, if memory_budget_bytes leaves room after full
+     * memtables and a full write queue. An eighth of the cache is always reserved for data blocks.
+     * Indexes and filters take about 2 bytes per key with 100-byte values, and 6 with 1,000-byte
+     * values. Any that do not fit are read and cached in partitions of a few KiB, like data
+     * blocks. */
     size_t block_cache_bytes;
     /* All memory of the store: 4 MiB to 1 TiB, at least block_cache_bytes plus 2 * memtable_bytes.
      * At 90 % the block cache shrinks and memtables are flushed early; at 100 % writes wait for a

@@ -15,7 +15,7 @@ extern "C" {
 #define VARVE_API __attribute__((visibility("default")))
 #define VARVE_MUST_CHECK __attribute__((warn_unused_result))
 
-/* name, number, text for people, HTTP status that the service answers with */
+/* Columns: name, number, human-readable text, HTTP status of the service's response. */
 #define VARVE_STATUS_MAP(X)                                                                        \
     X(OK, 0, "ok", 200)                                                                            \
     X(NOT_FOUND, 1, "not found", 404)                                                              \

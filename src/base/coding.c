@@ -25,7 +25,7 @@ enum varve_status buf_append_varint(struct buf *buf, uint64_t v)
     return buf_append(buf, bytes, (size_t)(varint64_encode(bytes, v) - bytes));
 }
 
-/* Reserves for both first, so that a failure leaves the buf as it was. */
+/* Reserves room for the length and the bytes first, so that a failure leaves the buf unchanged. */
 enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s)
 {
     if (s.size > SIZE_MAX - VARINT64_BYTES_MAX)

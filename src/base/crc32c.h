@@ -12,8 +12,8 @@
 /* Continues `crc` (0 to begin) over `data`. Thread safe. */
 uint32_t crc32c_extend(uint32_t crc, const void *data, size_t size);
 
-/* Two messages of `size` bytes differ only in their first four, and their crcs by `difference`
- * (exclusive or). Returns by what these four differ, as a little-endian number. */
+/* Given the XOR of the CRCs (`difference`) of two messages of `size` bytes that differ only in
+ * their first four bytes, returns the XOR of those four bytes as a little-endian number. */
 uint32_t crc32c_trace_back(uint32_t difference, size_t size);
 
 /* The portable implementation on any processor, for tests and benchmarks. */

@@ -1,8 +1,8 @@
 /*
  * The escaped invisible characters are those of Unicode category Cf that change how their
- * neighbours are displayed, and the two separators. In JSON an escape stands for the character
- * itself, so a JSON parser gets the text back unchanged. Only a byte that is not UTF-8 changes: it
- * becomes the character with the same number.
+ * neighbours are displayed, and the line and paragraph separators. In JSON an escape stands for the
+ * character itself, so a JSON parser gets the text back unchanged. Only a byte that is not UTF-8
+ * changes: it becomes the character with the same number.
  */
 #include "base/escape.h"
 
@@ -13,7 +13,7 @@
 
 #include "base/utf8.h"
 
-#define ESCAPED_BYTES_MAX 16u /* of a character: four times \xNN */
+#define ESCAPED_BYTES_MAX 16u /* the longest escaped character: four times \xNN */
 #define BEYOND_16_BITS 0x10000u
 
 static const struct {
@@ -31,7 +31,7 @@ static const struct {
     {0xe0000, 0xe0fff}, /* tags */
 };
 
-/* `text` is one valid character of that size. */
+/* `text` begins with a valid character of `size` bytes. */
 static uint32_t code_point(struct varve_slice text, size_t size)
 {
     static const uint8_t first_bits[] = {0, 0x7f, 0x1f, 0x0f, 0x07};

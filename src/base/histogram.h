@@ -1,6 +1,6 @@
 /*
  * base/histogram.h: a histogram with log-linear buckets, like Gil Tene's HdrHistogram: 32 per power
- * of two, so values are exact to 3.2 %. Recording is wait-free with relaxed atomics, from any
+ * of two, so values are exact to 3.2 %. Recording is lock-free with relaxed atomics, from any
  * thread; readers may miss values that are being recorded.
  */
 #ifndef BASE_HISTOGRAM_H

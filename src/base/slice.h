@@ -1,5 +1,5 @@
 /*
- * base/slice.h: what varve/slice.h does not offer for slices. Pure.
+ * base/slice.h: internal slice helpers that complement varve/slice.h. Pure functions.
  */
 #ifndef BASE_SLICE_H
 #define BASE_SLICE_H
@@ -14,7 +14,7 @@ static inline bool slice_is(struct varve_slice slice, const char *text)
     return varve_slice_compare(slice, varve_slice_str(text)) == 0;
 }
 
-/* The slice without its first `size` bytes, which it must have. */
+/* Returns the slice without its first `size` bytes. `size` must not exceed the slice's size. */
 static inline struct varve_slice slice_skip(struct varve_slice slice, size_t size)
 {
     return varve_slice_of(slice.data + size, slice.size - size);

@@ -1,5 +1,5 @@
 /* Operations are sent one per line, so that the server can parse them one by one. A put with an
- * absolute expiry time is sent as an item of an export. */
+ * absolute expiry time is sent in the format of an exported item, without "op". */
 #include <string.h>
 
 #include "client/item.h"

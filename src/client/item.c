@@ -32,7 +32,7 @@ bool item_read_number(json_t *object, const char *name, uint64_t *ret_number)
     return true;
 }
 
-/* Returns the text of the member "value" of an object; NULL if there is none. */
+/* Returns the raw JSON text of the object's member "value", or an empty slice if it has none. */
 static struct varve_slice document_of(struct varve_slice object)
 {
     struct json_cursor cursor = json_cursor_of(object);

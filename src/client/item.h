@@ -21,13 +21,14 @@ struct item_end {
     bool truncated;
 };
 
-/* Flags for jansson to parse a line. As reals, integers in documents may have any size. */
+/* jansson flags for parsing a line. Integers are parsed as reals, so that a huge integer in a JSON
+ * value is not an error. */
 #define ITEM_JSON_FLAGS (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
 
 /* Reads `{"key":…}` or `{"key64":…}` with any members of a struct varve_client_item. `line` is the
- * text of `object`, for values that are JSON documents: they are stored byte by byte. Decoded bytes
- * are stored in `bytes`; the item borrows from `bytes` and `object`. VARVE_INVALID: it is not an
- * item. VARVE_NO_MEMORY. */
+ * source text of `object`; a value that is a JSON document is copied from it verbatim. Decoded
+ * bytes are stored in `bytes`; the item borrows from `bytes` and `object`. VARVE_INVALID: it is not
+ * an item. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
                                        struct varve_client_item *ret_item);
 

@@ -1,13 +1,14 @@
 /*
- * A job that is scheduled while it runs may have missed the change that it is scheduled for. So it
- * is marked to run again, under the lock under which it ends: no request is lost.
+ * A job that is scheduled while it is running may have missed the triggering change, so it is
+ * marked to run again. The mark is set under the lock that the job takes when it finishes, so no
+ * request is lost.
  *
- * A compaction job searches for a compaction and executes it. Whatever may make another one due (a
- * flush, the end of a compaction, a call) requests two searches: one for due work and one for
- * manual compactions. A request is only cleared when a search of its kind begins, so a search for a
- * manual compaction never replaces one for due work. While a search is requested, a slot is queued
- * or busy, and a slot that ends queues the next one. A search that failed would fail again, so the
- * next one for due work is delayed.
+ * A compaction job searches for a compaction and executes it. Any event that may make a compaction
+ * due (a flush, a finished compaction, an API call) requests two searches: one for due work and one
+ * for manual compactions. A request is only cleared when a search of its kind begins, so a search
+ * for a manual compaction never replaces one for due work. While a search is requested, a slot is
+ * queued or busy, and a slot that finishes queues the next search. A search that failed would fail
+ * again, so the next one for due work is delayed.
  */
 #include "engine/background.h"
 
@@ -144,7 +145,7 @@ bool background_is_compacting_locked(const struct background *background)
     return false;
 }
 
-/* True if nothing has to be in progress: the store closes, or no job will run any more. */
+/* True if no background work is expected, because the store is closing or read-only. */
 static bool nothing_can_progress_locked(const struct background *background)
 {
     return background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
@@ -184,8 +185,8 @@ bool background_retry_due(struct background *background)
     bool waits = background->mu.retry_at_us != 0;
     bool due = waits && env_mono_us(background->core->env) >= background->mu.retry_at_us;
     if (due) {
-        /* The time is cleared and the jobs are queued in one step, because stalled writers rely on
-         * one of them. */
+        /* Clear the retry time and queue the jobs atomically: a stalled writer must always find
+         * either a pending retry or a queued job. */
         background->mu.retry_at_us = 0;
         flush = background->mu.flush_failure != VARVE_OK && !background->mu.flush.queued &&
                 !background->mu.closing;

@@ -1,8 +1,8 @@
 /*
- * engine/background.h: when flushes and compactions run on the worker pool: one flush at a time,
- * one job for the log after a rotation, and as many compactions as there are workers for them. What
- * fails for lack of space, memory or file descriptors is retried after a while. "Write stalls" in
- * DESIGN.md says what stalled writers rely on. background_jobs.h knows what the jobs do.
+ * engine/background.h: schedules jobs on the worker pool: one flush at a time, one WAL maintenance
+ * job after a rotation, and one compaction per compaction worker. A job that fails for lack of
+ * space, memory or file descriptors is retried after a delay. "Write stalls" in DESIGN.md says what
+ * stalled writers rely on. For the jobs themselves, see background_jobs.h.
  */
 #ifndef ENGINE_BACKGROUND_H
 #define ENGINE_BACKGROUND_H
@@ -32,7 +32,7 @@ struct manual_compaction {
     struct manual_compaction *next;
     unsigned references;
     struct buf start, end; /* user keys, the end excluded; empty: no bound */
-    /* Later writes are left out, because otherwise it might never end. */
+    /* The compaction excludes writes after this point; otherwise it might never finish. */
     uint64_t sequence, time_ms;
     uint64_t segment_id; /* the log must be flushed up to this segment first */
     bool for_reads;      /* not requested by a caller, but by housekeeping */
@@ -70,7 +70,7 @@ struct background {
         enum varve_status compaction_failure;
         uint64_t retry_at_us;             /* monotonic; 0: nothing has to be retried */
         struct manual_compaction *manual; /* a queue, oldest first */
-        bool manual_passed;    /* the last search was for due work, ahead of the manual one */
+        bool manual_passed;    /* the last search gave due work priority over the manual queue */
         unsigned waiters;      /* threads in manual_compact */
         bool idle_compactions; /* searches for due work include idle compactions */
     } mu;
@@ -80,39 +80,41 @@ struct background {
 };
 void background_deinit(struct background *background);
 
-/* The options of a pool with the given numbers of workers for flushes and short jobs, and for
- * compactions. */
+/* Returns options for a pool with `flushes` workers for flushes and short jobs, and `compactions`
+ * workers for compactions. */
 struct thread_pool_options background_workers(size_t flushes, size_t compactions);
 
 /* For any thread; wal.lock may be held. */
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */
 void background_schedule_compaction(struct background *background);
-/* The same, and from now on idle compactions are included, until there are none left or the store
- * is busy again. */
+/* Like background_schedule_compaction, but also enables idle compactions until none are left or the
+ * store is busy again. */
 void background_request_idle_compactions(struct background *background);
 
 /* Retries failed jobs whose delay has passed. True if a retry is still pending. wal.lock may be
  * held. */
 bool background_retry_due(struct background *background);
 
-/* Asserts that what a stalled writer waits for is in progress. Hold wal.lock: between a rotation
- * and the request for its flush the assertion would fail. */
+/* Asserts that the work that a stalled writer waits for is in progress. The caller must hold
+ * wal.lock, because the assertion does not hold between a rotation and the scheduling of its
+ * flush. */
 void background_assert_progress(struct background *background);
 
-/* Waits, for at most `timeout_ms`, until something has progressed since `*seen`, which the previous
- * call has set, or 0. So no progress is missed between a check of the store and the wait. In a
- * stepped store, runs one job instead, and returns false if there is none. Hold no lock. */
+/* Waits up to `timeout_ms` for the progress counter to differ from `*seen`, then updates `*seen`
+ * (start with 0). This way the caller misses no progress between checking the store and waiting. In
+ * a stepped store, runs one job instead, and returns false if there is none. The caller must hold
+ * no lock. */
 bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms);
 
-/* Why the last flush failed, or, with `level0`, the compactions that level 0 waits for; OK once one
- * has succeeded. */
+/* Returns the error of the last flush. If there is none and `level0` is set, returns the error of
+ * the compactions that level 0 waits for. A later success resets each to VARVE_OK. */
 enum varve_status background_failure(struct background *background, bool level0);
 
 /* True if a manual compaction is running or queued. */
 bool background_has_manual(struct background *background);
 
-/* True if such a job is running or queued. */
+/* True if a compaction or a flush, respectively, is running or queued. */
 bool background_is_compacting(struct background *background);
 bool background_is_flushing(struct background *background);
 
@@ -122,18 +124,19 @@ void background_signal_locked(struct background *background);
 
 /* The following are for background_jobs.c. */
 
-/* Requests a search of each kind, because something has changed that any of them may depend on; or
- * only queues a slot if a search is requested. The caller submits the returned slot without the
- * lock; NULL: none is needed, or all are busy, and the first that ends continues. */
+/* background_request_search_locked requests both kinds of search (due and manual) after a change
+ * that may affect either. background_queue_search_locked only queues a slot for an existing
+ * request. The caller submits the returned slot after unlocking. NULL means that no slot is needed,
+ * or that all are busy and the first to finish will queue the search. */
 struct compaction_slot *background_request_search_locked(struct background *background);
 struct compaction_slot *background_queue_search_locked(struct background *background);
 void background_submit_search(struct background *background, struct compaction_slot *slot);
 
-/* True if everything that the first manual compaction includes has been flushed; false if there is
- * none. */
+/* True if a manual compaction is queued and all writes that the first one covers have been
+ * flushed. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
-/* Asserts that a writer that waits for level 0 does not wait in vain. */
+/* Asserts that a flush, compaction or retry is pending whenever level 0 stalls writes. */
 void background_assert_level0_locked(const struct background *background);
 /* Schedules a retry of failed jobs, after a short or a long delay. */
 void background_retry_later_locked(struct background *background, bool soon);

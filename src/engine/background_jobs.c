@@ -1,7 +1,6 @@
 /*
- * What flush, log and compaction jobs do, and how their results decide about the next ones. Each
- * job records its result and queues its successor under one lock, so that a stalled writer never
- * finds nothing in progress.
+ * The flush, WAL and compaction jobs. Each job records its result and queues its successor in one
+ * critical section, so that a stalled writer always finds work in progress.
  */
 #include "engine/background_jobs.h"
 
@@ -149,9 +148,9 @@ static struct compaction_task task_begin_locked(struct background *background,
 /* A search for a compaction, and its result. */
 struct search {
     struct compaction_task task;
-    struct manual_compaction *manual; /* the request served, referenced; NULL: due work */
+    struct manual_compaction *manual; /* a reference to the request; NULL for due work */
     bool found;
-    bool alone;  /* no running compaction may be part of the task */
+    bool alone;  /* no running compaction can be doing part of the task */
     bool level0; /* the compaction includes tables of level 0 */
     enum varve_status status;
 };
@@ -174,7 +173,7 @@ static void manual_account_locked(struct background *background, const struct se
 {
     enum varve_status status = search->status;
     if (nothing_left && core_state(background->core) == VARVE_STATE_READ_ONLY)
-        status = VARVE_READ_ONLY; /* there was no search */
+        status = VARVE_READ_ONLY; /* a read-only store skips the search */
     if (nothing_left || status != VARVE_OK) {
         manual_end_locked(background, search->manual, status);
         background->mu.manual_pending = true; /* search again for the next request */
@@ -198,7 +197,7 @@ static void search_account_locked(struct background *background, const struct se
     if (search->task.mode == COMPACTION_WHEN_IDLE &&
         (search->status != VARVE_OK || nothing_left || !core_is_quiet(background->core)))
         background->mu.idle_compactions = false;
-    if (search->found) { /* others may have waited for it */
+    if (search->found) { /* this compaction may have blocked others */
         background->mu.manual_pending = true;
         background->mu.due_pending = background->mu.due_pending || !due_failed;
     }
@@ -287,7 +286,8 @@ void background_stop(struct background *background)
     atomic_store_explicit(&background->core->closing, true, memory_order_relaxed);
     mutex_unlock(&background->mu.lock);
     for (;;) {
-        /* Queued jobs would have to wait for the compactions of other stores. */
+        /* On a shared pool, run our queued jobs here, so that they do not wait behind the
+         * compactions of other stores. */
         if (background->core->options.shared != NULL && thread_pool_step(background->core->pool))
             continue;
         mutex_lock(&background->mu.lock);

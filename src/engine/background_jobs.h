@@ -13,7 +13,8 @@ struct write_room;
 
 void background_init(struct background *background, struct write_room *room, struct sweep *sweep);
 
-/* Waits until no job is queued or running and nobody waits for one; none is started any more. */
+/* Stops scheduling jobs, then waits until no job is queued or running and no thread waits for a
+ * manual compaction. */
 void background_stop(struct background *background);
 
 #endif

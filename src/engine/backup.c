@@ -41,7 +41,7 @@ static int file_compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Adds a file of `dir` to the list; `bytes` 0: the whole file. */
+/* Adds the first `bytes` of a file in `dir` to the list, or the whole file if `bytes` is 0. */
 static enum varve_status list_add(struct env *env, const char *dir, struct backup_list *list,
                                   const struct file_watch *watch, enum file_kind kind, uint64_t id,
                                   uint64_t bytes)
@@ -209,8 +209,8 @@ static enum varve_status list_read(struct env *env, const char *dir, struct back
     return status;
 }
 
-/* Compares a file with its entry in the list. If `to_dir` is not NULL, also copies it there,
- * CURRENT under its temporary name. */
+/* Compares a file with its entry in the list. If `to_dir` is not NULL, also copies the file there.
+ * CURRENT is copied under its temporary name. */
 static enum varve_status file_check(struct env *env, const char *dir, const char *to_dir,
                                     const struct backup_file *file, struct varve_error *ret_error)
 {
@@ -248,7 +248,7 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     return VARVE_OK;
 }
 
-/* The list also contains the revision, which must be that of the files. */
+/* Checks that the files hold the revision recorded in the list, and have no torn tail. */
 static enum varve_status revision_check(const char *path, const struct backup_list *list,
                                         const struct varve_verify_report *report,
                                         struct varve_error *ret_error)

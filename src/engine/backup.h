@@ -1,6 +1,6 @@
 /*
- * engine/backup.h: the backup functions of varve/db.h, for a part of an open store, or with an
- * environment as an argument. It leaves copying an open store to checkpoint.h.
+ * engine/backup.h: internal forms of the backup functions of varve/db.h. They take an open store's
+ * write_room, or an explicit env. checkpoint.h does the copying of an open store.
  */
 #ifndef ENGINE_BACKUP_H
 #define ENGINE_BACKUP_H

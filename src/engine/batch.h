@@ -1,6 +1,6 @@
 /*
  * engine/batch.h: the content of a public batch, and how it is sealed for a commit (batch_seal.c).
- * It knows no store.
+ * It does not depend on a store.
  */
 #ifndef ENGINE_BATCH_H
 #define ENGINE_BATCH_H

@@ -1,7 +1,7 @@
 /*
- * To find repeated keys, builds an open-addressing table of the operations, but only for batches
- * with more than one. If a key occurs again, its earlier operation is marked. If any are marked,
- * the remaining bytes are moved together.
+ * Sealing removes duplicate keys. The operations of a batch with more than one go into an
+ * open-addressing hash table. When a key repeats, its earlier operation is marked as dropped. The
+ * remaining operations are then moved to close the gaps.
  */
 #include <assert.h>
 

@@ -1,7 +1,7 @@
 /*
  * Blocks are distributed over shards by a hash of (table, offset). Each shard is a hash table with
  * its own lock and its share of the budget. The slots are one array with linear probing, at most
- * half full, and contain all that is needed to find a block. So a hit waits for memory once, and
+ * half full, and contain all that is needed to find a block. So a hit costs one CPU cache miss, and
  * prefetches the block's header and the end of its data, where readers begin.
  *
  * Blocks are reference counted: the hash table has one reference, and each pin another. References
@@ -40,11 +40,11 @@
 /* Approximate overhead of the two allocations of a block. */
 #define BLOCK_PIECES_BYTES 48u
 
-/* The fraction of the budget that the cache keeps whatever others use. */
+/* Under memory pressure, the cache still keeps 1/FLOOR_FRACTION of its budget. */
 #define FLOOR_FRACTION 4u
 
-/* The fraction of the budget that open tables leave for blocks. It is small because a byte of index
- * or filter is used far more often than a byte of data. */
+/* Open tables must leave 1/BLOCKS_FRACTION of the budget for blocks. The share is small because a
+ * byte of index or filter is used far more often than a byte of data. */
 #define BLOCKS_FRACTION 8u
 
 struct cached_block {
@@ -110,7 +110,8 @@ static size_t room_now(const struct block_cache *cache, size_t more_bytes)
     return memory_budget_cache_room(cache->memory, more_bytes);
 }
 
-/* The cache's budget, or the available memory if that is less. */
+/* The cache's budget, capped by the available memory (`room`), but at least 1/FLOOR_FRACTION of the
+ * budget. */
 static size_t own_bytes_max(const struct block_cache *cache, size_t room)
 {
     return max_u64(min_u64(room, cache->budget_bytes), cache->budget_bytes / FLOOR_FRACTION);
@@ -335,15 +336,16 @@ static struct cached_block *look_up(struct block_cache *cache, uint64_t hash, ui
     return block;
 }
 
-/* Decides whether a block is admitted. Above `bytes_max`, this evicts others. */
+/* Admits every block while the shard holds at most `bytes_max`. Beyond that, admission requires an
+ * eviction, so only one block in ADMISSION_PERIOD is admitted. */
 static bool is_admitted_locked(struct block_shard *shard, size_t bytes_max)
 {
     return shard->bytes <= bytes_max || shard->newcomers++ % ADMISSION_PERIOD == 0;
 }
 
-/* Inserts a block that was just read, on which the caller has the only reference, if it is admitted
- * and there is memory. Returns the block to use, pinned, which is another thread's if that was
- * faster. */
+/* Inserts a newly read block, if it is admitted and there is memory. The caller must hold the only
+ * reference. Returns the pinned block to use: `block`, or the copy that another thread inserted
+ * first. */
 static struct cached_block *insert(struct block_cache *cache, uint64_t hash,
                                    struct cached_block *block, bool keep)
 {
@@ -377,7 +379,7 @@ static struct cached_block *insert(struct block_cache *cache, uint64_t hash,
             kind = MEMORY_CACHE;
         }
     } else {
-        trim_locked(cache, shard, share); /* other users of memory may have reduced it */
+        trim_locked(cache, shard, share); /* memory pressure may have reduced the share */
     }
     block_charge(cache, block, kind);
     mutex_unlock(&shard->lock);

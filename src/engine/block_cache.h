@@ -1,8 +1,8 @@
 /*
  * engine/block_cache.h: verified data blocks in memory, in shards. Blocks share one budget with the
- * index and filter blocks of open tables. These may exceed it by an amount given to
- * block_cache_new, and then leave an eighth of it for blocks. Pinned blocks are never evicted.
- * Thread safe.
+ * index and filter blocks of open tables. Indexes and filters may push the total beyond the budget,
+ * up to `together_bytes` (see block_cache_new). Data blocks then keep an eighth of the budget.
+ * Pinned blocks are never evicted. Thread safe.
  */
 #ifndef ENGINE_BLOCK_CACHE_H
 #define ENGINE_BLOCK_CACHE_H
@@ -14,7 +14,7 @@ struct block_cache;
 
 struct block_cache_stats {
     uint64_t lookups, hits, evictions;
-    uint64_t bytes, charged_bytes;          /* current size: blocks, charges */
+    uint64_t bytes, charged_bytes;          /* current size of blocks, and of open tables */
     uint64_t bytes_max;                     /* current limit for the sum of both */
     uint64_t block_reads, block_read_bytes; /* blocks read from files */
 };
@@ -38,7 +38,7 @@ struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */
 void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offset);
 
-/* Evicts blocks that exceed the budget, or that exceed what is available if others need
+/* Evicts blocks until the cache fits its budget and the memory that remains once other users take
  * `more_bytes`. */
 void block_cache_trim(struct block_cache *cache, size_t more_bytes);
 
@@ -49,8 +49,8 @@ bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_by
  * too much. What is reserved for partitions is not available to them. */
 int64_t block_cache_resident_room(const struct block_cache *cache, size_t more_bytes);
 
-/* Moves `bytes` from the room of resident tables to that of blocks, where the partitions of the
- * other tables are cached; a negative number moves them back. */
+/* Reserves `bytes` for caching the index and filter partitions of non-resident tables, at the
+ * expense of resident tables. A negative number releases the reservation. */
 void block_cache_reserve(struct block_cache *cache, int64_t bytes);
 
 /* Charges memory of open tables to the budget; a negative number gives it back. */

@@ -1,7 +1,7 @@
 /*
- * Two parts. Under the locks: a WAL rotation, a copy of the state, and a hard link or a pin for
- * each live segment. Without locks: links or copies of all other files, and a manifest with that
- * state.
+ * A checkpoint has two phases. Under the locks, it rotates the WAL, copies the manifest state, and
+ * hard-links or pins each live segment. Then, without locks, it links or copies the remaining files
+ * and writes a manifest with that state.
  */
 #include "engine/checkpoint.h"
 
@@ -80,8 +80,8 @@ static enum varve_status segments_keep(struct core *core, const char *dir,
     return status;
 }
 
-/* Takes the consistent cut, without the segment that has just begun. If files have to be copied,
- * the segments are only pinned, because the other disk may take any time. */
+/* Takes the consistent cut, which excludes the newly started segment. Segments that cannot be
+ * linked are only pinned here, because copying to another disk may take arbitrarily long. */
 static enum varve_status cut_take_locked(struct write_room *room, const char *dir,
                                          struct checkpoint *checkpoint, struct wal_pin *pin)
 {

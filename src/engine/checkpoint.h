@@ -1,7 +1,7 @@
 /*
  * engine/checkpoint.h: copies a store's files as of one sequence to another directory, while writes
- * continue. It does not know the list of files that a backup has. Read "Checkpoints and backups" in
- * DESIGN.md first.
+ * continue. A backup's file list is added by backup.h. Read "Checkpoints and backups" in DESIGN.md
+ * first.
  */
 #ifndef ENGINE_CHECKPOINT_H
 #define ENGINE_CHECKPOINT_H
@@ -13,8 +13,8 @@ struct core;
 struct staged_dir;
 struct write_room;
 
-/* Counts the bytes that copies of the store read or write, and cancels them if the store is
- * interrupted. */
+/* Returns a watch that counts the bytes that a checkpoint or backup reads or writes, and cancels it
+ * if the store is interrupted. */
 struct file_watch checkpoint_watch(struct core *core);
 
 /* The content of a checkpoint. Zeroed: empty. */
@@ -30,11 +30,10 @@ void checkpoint_deinit(struct checkpoint *checkpoint); /* may remove files: hold
 /* Removes what interrupted copies left beside `path`, and logs it. */
 void checkpoint_clear_beside(struct core *core, const char *path);
 
-/* Fills `staged`, which has no store files yet, with a complete copy of the current store. Set
- * `salvages` before; all else of `checkpoint` is overwritten. All of
- * it is durable, except for the directory's own name. On failure the caller removes the files. Hold
- * no lock. The caller frees it with checkpoint_deinit in any case. Errors as of varve_checkpoint.
- */
+/* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
+ * is durable, except for the directory's own name. The caller sets `checkpoint->salvages` first
+ * (the other fields are overwritten), holds no lock, and always calls checkpoint_deinit afterwards.
+ * On failure the caller removes the files. Fails like varve_checkpoint. */
 MUST_CHECK enum varve_status checkpoint_fill(struct write_room *room,
                                              const struct staged_dir *staged,
                                              struct checkpoint *checkpoint,

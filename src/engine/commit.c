@@ -136,8 +136,8 @@ static bool lead_pass(struct commit *commit, bool is_thread, bool idle_due, size
     return keep;
 }
 
-/* Queues a request. One that is queued again is never refused, and goes to the front: it has waited
- * longest, and every write before it may invalidate the read of its keys again. */
+/* Queues a request. A retried request is never refused and goes to the front: it has waited
+ * longest, and any write ahead of it may make the read of its condition keys stale again. */
 static enum varve_status queue_put_locked(struct commit *commit,
                                           struct varve_write_request *request)
 {
@@ -159,7 +159,7 @@ static enum varve_status queue_put_locked(struct commit *commit,
     return VARVE_OK;
 }
 
-/* Makes sure that the queue has a leader. True if it is the caller. */
+/* Makes sure that the queue has a leader. True if the caller becomes the leader. */
 static bool queue_lead_locked(struct commit *commit, bool blocking)
 {
     bool lead = !commit->queue.led && (blocking || commit->env->core->stepped);
@@ -171,8 +171,8 @@ static bool queue_lead_locked(struct commit *commit, bool blocking)
     return lead;
 }
 
-/* Reads the keys of a request's conditions again and queues it, or returns it with the failure.
- * True if the caller is the leader. */
+/* Rereads a request's condition keys and requeues the request. If the read fails, completes the
+ * request with that error. True if the caller becomes the leader. */
 static bool request_reread(struct commit *commit, struct varve_write_request *request)
 {
     struct request_list failed = {0};
@@ -212,8 +212,9 @@ static void reread_job_run(struct thread_job *job)
     } while (request != NULL);
 }
 
-/* Has a worker read the keys of requests again, so that no other write waits for the disk. In a
- * stepped store this happens at once; then true if the caller is the leader. */
+/* Hands requests to a worker that rereads their condition keys, so that other writes do not wait
+ * for the disk. A stepped store rereads inline, and returns true if the caller becomes the
+ * leader. */
 static bool requests_reread(struct commit *commit, struct request_list *again)
 {
     struct varve_write_request *request = NULL;
@@ -236,7 +237,8 @@ static bool requests_reread(struct commit *commit, struct request_list *again)
     return false;
 }
 
-/* Commits one group and returns its members. True if the caller remains the leader. */
+/* Commits one group and hands its requests back to their submitters. True if the caller remains the
+ * leader. */
 static bool lead_once(struct commit *commit, bool is_thread)
 {
     struct commit_env *env = commit->env;
@@ -256,7 +258,7 @@ static bool lead_once(struct commit *commit, bool is_thread)
     return requests_reread(commit, &again) || lead;
 }
 
-/* Commits one group on the thread of a caller; in a stepped store, all that is queued. */
+/* Commits one group on the calling thread. In a stepped store, commits the whole queue. */
 static void lead_as_caller(struct commit *commit)
 {
     while (lead_once(commit, false))
@@ -289,7 +291,7 @@ static enum varve_status queue_push(struct commit *commit, struct varve_write_re
     return status;
 }
 
-/* Reads the keys of its conditions, if there are any, and queues it. */
+/* Reads the request's condition keys, if any, and queues the request. */
 static enum varve_status request_queue(struct commit *commit, struct varve_write_request *request,
                                        bool *ret_lead)
 {
@@ -299,7 +301,8 @@ static enum varve_status request_queue(struct commit *commit, struct varve_write
     return status == VARVE_OK ? queue_push(commit, request, ret_lead) : status;
 }
 
-/* Blocks until the request is done. Commits a group whenever it is the leader. */
+/* Blocks until the request is done. The calling thread commits a group whenever it becomes the
+ * leader. */
 static void request_wait(struct commit *commit, struct commit_waiter *waiter, bool lead)
 {
     do {
@@ -363,8 +366,8 @@ enum varve_status commit_submit(struct commit *commit, struct varve_write_reques
     return status;
 }
 
-/* The same for an event loop. Reads the keys of its conditions, unless that may block on the disk.
- */
+/* request_prepare for an event loop. Also reads the request's condition keys, unless that may block
+ * on the disk. */
 static enum varve_status request_prepare_non_blocking(struct commit *commit,
                                                       struct varve_write_request *request)
 {
@@ -475,7 +478,8 @@ static void busy_housekeep(struct commit *commit)
     (void)housekeep(commit);
 }
 
-/* Releases the lock meanwhile. Decides whether the thread may sleep afterwards. */
+/* Runs idle work and housekeeping with the queue lock released, then decides whether the commit
+ * thread may sleep. */
 static void idle_work_locked(struct commit *commit)
 {
     commit->queue.nudged = false;
@@ -512,8 +516,8 @@ static void *commit_thread_main(void *context)
     return NULL;
 }
 
-/* One round of the commit thread. It commits a single group and passes leadership on like a caller,
- * possibly to itself, so that stores take turns. */
+/* The scheduler task that replaces the commit thread. Each run commits at most one group and then
+ * passes leadership on, possibly to itself, so that stores sharing the scheduler take turns. */
 static unsigned task_run(struct scheduler_task *task)
 {
     struct commit *commit = (struct commit *)(void *)((char *)task - offsetof(struct commit, task));

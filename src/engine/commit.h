@@ -1,7 +1,7 @@
 /*
  * engine/commit.h: the write queue and group commit. It touches neither log nor memtable. Read
- * "Write path" in DESIGN.md first. One leader commits for all who wait, as in LevelDB; event loops
- * get their requests back in lists.
+ * "Write path" in DESIGN.md first. One leader commits for all waiting writers, as in LevelDB; event
+ * loops get their requests back in lists.
  */
 #ifndef ENGINE_COMMIT_H
 #define ENGINE_COMMIT_H
@@ -22,8 +22,8 @@ struct commit_env;
 
 struct commit {
     struct commit_env *env;
-    /* Called by the commit thread, regularly while it commits and when the queue is idle. True if
-     * it has to be called again although nothing is written. NULL: there is nothing to do. */
+    /* Called by the commit thread, regularly while it commits and when the queue is idle. Returns
+     * true if it must be called again even without new writes. May be NULL. */
     bool (*housekeeping)(struct commit *commit);
     size_t queue_bytes_max;
     unsigned sleep_ms_max; /* longest sleep of the idle commit thread */
@@ -33,11 +33,11 @@ struct commit {
         struct request_list requests;
         struct request_list unread;  /* taken out of a group; a worker reads their keys again */
         size_t rereads;              /* requests in `unread`, plus the one being read */
-        bool reread_queued;          /* the job for that is queued or running */
+        bool reread_queued;          /* reread_job is queued or running */
         size_t bytes, leading_bytes; /* size of the queue; size of the group being committed */
         _Atomic size_t held_bytes;   /* their sum, for the memory budget */
         uint64_t pushed, taken;      /* requests so far */
-        uint64_t watched;            /* `pushed` at stall.queued_since_us, while that is set */
+        uint64_t watched;            /* the value of `pushed` when stall.queued_since_us was set */
         bool led;                    /* there is a leader; always true while requests are queued */
         bool thread_turn;            /* the commit thread is the leader */
         bool thread_sleeps;          /* the thread sleeps and must be woken for idle work */
@@ -63,7 +63,7 @@ MUST_CHECK enum varve_status commit_start(struct commit *commit);
 /* Refuses new requests, waits until all accepted ones are done, and ends the thread. */
 void commit_stop(struct commit *commit);
 
-/* Queues a request and, if `request->receiver` is NULL, blocks until it is done. Errors as of
+/* Queues a request and, if `request->receiver` is NULL, blocks until it is done. Fails like
  * varve_write_async. In a stepped store the caller is always the leader. */
 MUST_CHECK enum varve_status commit_submit(struct commit *commit,
                                            struct varve_write_request *request);

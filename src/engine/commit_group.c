@@ -10,8 +10,8 @@
 #include "engine/core.h"
 #include "engine/stall.h"
 
-/* How often the keys of a batch are read without the lock. If a flush overtakes every read, they
- * are then read under it. */
+/* The maximum number of attempts to read a batch's condition keys without the lock. If a flush
+ * makes every attempt stale, the keys are read under the lock. */
 #define CONDITION_READS_MAX 4u
 
 void commit_group_count(struct commit_group *group, struct varve_write_request *request,

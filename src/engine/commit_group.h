@@ -1,6 +1,6 @@
 /*
- * engine/commit_group.h: commits a list of write requests as one frame of the log. What that needs
- * of a store is in struct commit_env, which a test can provide without a store.
+ * engine/commit_group.h: commits a list of write requests as one frame of the log. It reaches the
+ * store only through struct commit_env, which a test can provide without a store.
  */
 #ifndef ENGINE_COMMIT_GROUP_H
 #define ENGINE_COMMIT_GROUP_H
@@ -35,10 +35,11 @@ struct commit_env {
     /* Makes room for a group, as write_room_find_locked. */
     enum varve_status (*find_room)(struct commit_env *env, const struct write_size *size);
     /* Writes the accepted members to the log as one frame, and makes it durable if
-     * `group->size.sync`. VARVE_OUTCOME_UNKNOWN: a crash decides whether they are committed. After
-     * any other failure they are not. */
+     * `group->size.sync`. VARVE_OUTCOME_UNKNOWN: the members may or may not be committed after
+     * recovery. After any other failure they are not committed. */
     enum varve_status (*write)(struct commit_env *env, const struct commit_group *group);
-    /* Then sets their revisions, inserts them into the memtable and makes them visible. */
+    /* After `write`: assigns the members' revisions, inserts them into the memtable and makes them
+     * visible. */
     void (*publish)(struct commit_env *env, const struct commit_group *group);
     /* The first returns whether there is work to do once writes pause; the second does that
      * work. */

@@ -1,6 +1,6 @@
 /*
- * A frame that was not written completely damages its segment. Then the segment is sealed behind
- * the last complete frame, so that the outcome is known, and the log continues in the next one.
+ * A frame that was not written completely damages its segment. Then the segment is sealed after the
+ * last complete frame, so that the outcome is known, and the log continues in the next one.
  */
 #include "engine/commit_write.h"
 
@@ -135,7 +135,7 @@ static void batch_insert(struct memtable *memtable, struct counters *counters,
     leader_count(&counters->user_write_bytes, user_bytes);
 }
 
-/* The first i with count <= 1 << i, or the last one. */
+/* The smallest size class i with count <= 1 << i, capped at the last class. */
 static size_t group_size_class(size_t count)
 {
     size_t i = 0;
@@ -161,7 +161,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
 }
 
-/* True if more has been synced than the last frame says. */
+/* True if the WAL is synced beyond the offset recorded in its last frame. */
 static bool sync_marker_is_due(const struct wal_set *wal)
 {
     return wal->marked_offset < wal->writer.synced_offset;

@@ -1,6 +1,6 @@
 /*
  * engine/commit_write.h: writes commit groups to the log and the memtable of a store, and publishes
- * them. It does not know the write queue.
+ * them. It does not depend on the write queue.
  */
 #ifndef ENGINE_COMMIT_WRITE_H
 #define ENGINE_COMMIT_WRITE_H

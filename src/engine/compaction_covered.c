@@ -15,9 +15,9 @@
 #include "engine/compaction_parts.h"
 #include "engine/compaction_rewrite.h"
 
-/* The newer tables above one table. */
+/* The newer tables that overlap one older table. */
 struct cover {
-    double share;            /* their entries, in proportion to the table's own */
+    double share;            /* their entry count, relative to the older table's */
     const struct table *top; /* the newest of them */
 };
 
@@ -25,7 +25,7 @@ struct covers {
     const struct version *version;
     const struct compaction_policy *policy;
     struct cover *tables;    /* in the order of levels, runs and keys */
-    const struct table *due; /* the newest table above the first one that is covered enough */
+    const struct table *due; /* `top` of the first table that reaches the coverage threshold */
     size_t last, deepest;    /* the last level of the policy; the deepest level with tables */
 };
 
@@ -89,7 +89,7 @@ static void covers_add(struct covers *covers, const struct table *table)
         table_is_garbage(table, covers->policy))
         covers->due = table; /* it hides nothing, so its tombstones can be dropped */
     if (entries == 0 || table->meta.sequence_max > covers->policy->keep.sequence)
-        return; /* a snapshot needs what it hides */
+        return; /* it hides nothing, or a snapshot still needs the hidden entries */
     covering.share = (double)table->meta.entry_count / (double)entries;
     older_walk(covers, table, cover_add, &covering);
 }
@@ -111,8 +111,8 @@ enum varve_status covered_find(const struct version *version,
     covers.tables = calloc(count, sizeof *covers.tables);
     if (covers.tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    /* From the top, so that small tables are compacted with each other before the last level is
-     * rewritten for them. */
+    /* Scan from level 0 down, so that small tables are compacted with each other before the last
+     * level is rewritten for them. */
     for (size_t l = 0; l < covers.last; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             for (size_t t = 0; t < version->levels[l].runs[r].table_count && covers.due == NULL;

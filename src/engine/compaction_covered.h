@@ -1,6 +1,7 @@
 /*
- * engine/compaction_covered.h: finds tables of which newer ones may hide many entries. In an idle
- * store no write triggers the compaction that drops these. Independent of the style. Pure.
+ * engine/compaction_covered.h: finds tables in which many entries may be hidden by newer tables. An
+ * idle store has no writes to trigger the compaction that would drop those entries. Independent of
+ * the style. Pure.
  */
 #ifndef ENGINE_COMPACTION_COVERED_H
 #define ENGINE_COMPACTION_COVERED_H
@@ -11,8 +12,9 @@
  * percentage of its own. */
 #define COMPACTION_COVERED_PERCENT 20u
 
-/* Returns the newest table above such a table, which has to be compacted further down; NULL if
- * there is none. VARVE_NO_MEMORY. */
+/* Finds a table that reaches COMPACTION_COVERED_PERCENT and returns the newest table above it,
+ * which should be compacted down. May instead return a table with much garbage that overlaps no
+ * older table. NULL if there is neither. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status covered_find(const struct version *version,
                                           const struct compaction_policy *policy,
                                           const struct table **ret_table);

@@ -7,10 +7,10 @@
 
 #include "engine/compactions.h"
 
-/* Call it after reading the plan's tables failed with `failure`, while the plan is still
- * registered, which keeps other compactions away from them. VARVE_OK: at least one table is durably
- * in quarantine now, so the next plan is a different one. Otherwise `failure`, which may be
- * temporary, or the reason why the manifest could not be changed. */
+/* Quarantines the plan's damaged inputs after reading them failed with `failure`. The plan must
+ * still be registered, so that no other compaction takes its tables. VARVE_OK: at least one table
+ * is durably in quarantine now, so the next plan is a different one. Otherwise `failure`, which may
+ * be temporary, or the reason why the manifest could not be changed. */
 MUST_CHECK enum varve_status compaction_damage_find(struct compactions *compactions,
                                                     const struct compaction_plan *plan,
                                                     enum varve_status failure);
@@ -19,7 +19,7 @@ MUST_CHECK enum varve_status compaction_damage_find(struct compactions *compacti
 void compaction_damage_rescue(struct compactions *compactions);
 
 /* Verifies the plan's quarantined tables again, and takes undamaged ones out of quarantine.
- * VARVE_CORRUPT: there is none. */
+ * VARVE_CORRUPT: all are still damaged. */
 MUST_CHECK enum varve_status compaction_damage_recheck(struct compactions *compactions,
                                                        const struct compaction_plan *plan);
 
@@ -28,7 +28,7 @@ MUST_CHECK enum varve_status compaction_damage_recheck(struct compactions *compa
 bool compaction_damage_in(struct version_set *versions, struct varve_slice start,
                           struct varve_slice end);
 
-/* Adds to `edit` that the table is in quarantine. VARVE_NO_MEMORY. */
+/* Records in `edit` that the table is quarantined. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_damage_edit(struct manifest_edit *edit,
                                                     const struct table *table);
 

@@ -1,6 +1,7 @@
 /*
- * The level that exceeds its target most moves one table down: the one after the end of the last
- * compaction out of that level, so that all keys take turns.
+ * Picks the level that exceeds its target size the most, and compacts one of its tables into the
+ * next level. Tables are picked round-robin by key, starting where the level's last compaction
+ * ended.
  */
 #include "engine/compaction_leveled.h"
 
@@ -99,7 +100,8 @@ static double level_score(const struct version *version, const struct compaction
            (double)compaction_level_target(policy, level);
 }
 
-/* For manual compactions: moves everything down until only the deepest level has any of it. */
+/* For manual compactions: chooses the topmost untried level with wanted tables, until only the
+ * deepest level holds any. Returns max_levels if there is none. */
 static size_t level_choose_manual(const struct version *version,
                                   const struct compaction_policy *policy, const bool *passed)
 {

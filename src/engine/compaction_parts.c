@@ -77,10 +77,10 @@ struct key_range level0_range(const struct version *version, const struct compac
     return range;
 }
 
-/* What is left of a run. */
+/* The tables of a run that have not been visited yet. */
 struct cursor {
     struct table_list left;
-    struct varve_slice smallest; /* the first one's user key */
+    struct varve_slice smallest; /* the smallest user key of the next table */
     bool upper;
     bool takes_part; /* the run has tables in the current unit */
 };
@@ -265,8 +265,8 @@ bool run_shares_keys(const struct run *run, const struct table *table)
     return false;
 }
 
-/* True if the plan would move newer entries below the table. Entries that would pass above the
- * table are handled during the compaction. */
+/* True if the plan would move newer entries below the table. Older entries that would end up above
+ * the table are handled during the compaction. */
 static bool plan_passes_below(const struct compaction_plan *plan, const struct table *table)
 {
     if (plan->output_level <= table->meta.level)
@@ -339,6 +339,6 @@ uint64_t level_run_to_join(const struct version *version, const struct compactio
     const struct level *to = &version->levels[level];
     uint64_t newest = level_newest_run(version, policy, level);
     if (to->run_count == 0 || to->runs[0].id != newest)
-        return newest; /* does not exist yet; plans with one output level have disjoint ranges */
+        return newest; /* a planned run; plans into the same level have disjoint ranges */
     return key_range_tables(range, &to->runs[0]).count > 0 ? 0 : newest;
 }

@@ -46,8 +46,8 @@ MUST_CHECK enum varve_status plan_add_level(struct compaction_plan *plan,
                                             const struct version *version, size_t level,
                                             const struct key_range *range);
 /* Sets output boundaries at the ends of tables in `level`, which is one run. The plan must have its
- * sources. Outputs end at a boundary once they have `bytes`, and always at some that all
- * compactions share. VARVE_NO_MEMORY. */
+ * sources. An output ends at a boundary once it has `bytes`. At the boundaries shared by all
+ * compactions, it ends regardless of size. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status plan_end_at_level(struct compaction_plan *plan,
                                                const struct version *version, size_t level,
                                                uint64_t bytes);
@@ -58,14 +58,14 @@ uint64_t plan_bytes(const struct compaction_plan *plan);
 bool plan_is_disjoint(const struct compaction_plan *plan);
 
 /* Completes a plan. False, with an empty plan, if there is nothing to do, if it may not run beside
- * the running compactions, or if it would pass a quarantined table. */
+ * the running compactions, or if it would move newer entries below a quarantined table. */
 bool plan_complete(const struct compaction_policy *policy, struct compaction_plan *plan);
 
 /* The newest run of a level, including one that a running compaction is about to create; 0 if there
  * is none. */
 uint64_t level_newest_run(const struct version *version, const struct compaction_policy *policy,
                           size_t level);
-/* The same run if it has no table in `range`, else 0 (start a new one). */
+/* Returns level_newest_run if that run has no table in `range`, else 0 (start a new run). */
 uint64_t level_run_to_join(const struct version *version, const struct compaction_policy *policy,
                            size_t level, const struct key_range *range);
 

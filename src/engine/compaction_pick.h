@@ -7,9 +7,9 @@
 
 #include "engine/compaction_plan.h"
 
-/* Tables in quarantine are moved, never merged. A plan may lift sources above one of these in its
- * output level (quarantine.h). Caller frees with compaction_plan_deinit; the version must outlive
- * it. VARVE_NO_MEMORY. */
+/* Tables in quarantine are moved, never merged. A plan may lift older entries above a quarantined
+ * table in its output level (quarantine.h). Caller frees with compaction_plan_deinit; the version
+ * must outlive the plan. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);

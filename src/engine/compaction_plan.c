@@ -178,7 +178,8 @@ struct compaction_debt compaction_debt_of(const struct version *version,
     if (policy->style == VARVE_COMPACTION_LEVELED)
         return debt;
 
-    /* The tiers' share of the last level, plus what level-0 compactions may add meanwhile. */
+    /* The size allowed for the tiers: their share of the last level's size, plus slack for the
+     * output of level-0 compactions. */
     size_t last = policy->max_levels - 1;
     uint64_t tiers_bytes = 0;
     uint64_t due = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +

@@ -23,8 +23,9 @@
 
 enum compaction_mode {
     COMPACTION_DUE, /* a level exceeds its trigger */
-    /* There are few writes: compacts more than is due, so that reads search fewer runs and at most
-     * COMPACTION_IDLE_GARBAGE_PERCENT is garbage, but rewrites no large level for a few keys. */
+    /* For a store with few writes. Compacts more than is due, so that reads search fewer runs and
+     * at most COMPACTION_IDLE_GARBAGE_PERCENT is garbage. Never rewrites a large level for a few
+     * keys. */
     COMPACTION_WHEN_IDLE,
     /* A manual compaction: moves everything in the policy's range to the deepest level. */
     COMPACTION_ON_REQUEST,
@@ -55,7 +56,7 @@ struct compaction_policy {
     uint64_t table_bytes;
     struct snapshots_keep keep; /* the GC horizon */
     enum compaction_mode mode;
-    enum compression compression, compression_bottom; /* above, and in the last level */
+    enum compression compression, compression_bottom; /* upper levels; the last level */
     /* Leveled: the user key at which the last compaction out of each level ended, or empty. */
     struct varve_slice cursors[VARVE_LEVELS_MAX];
     /* The running compactions. A new plan must be able to run beside them (compaction_plans_agree).
@@ -65,8 +66,9 @@ struct compaction_policy {
     /* COMPACTION_ON_REQUEST: only tables with user keys from `start` (inclusive) to `end`
      * (exclusive), and what has to be compacted with them. Empty: no bound. */
     struct varve_slice start, end;
-    /* Also only tables with entries up to `manual_sequence`, and only garbage that had expired at
-     * `manual_time_ms`, so that a manual compaction ends although writers continue. 0: no bound. */
+    /* Further limits a manual compaction to tables with entries up to `manual_sequence`, and to
+     * garbage that had expired by `manual_time_ms`, so that it finishes even if writes continue. 0:
+     * no bound. */
     uint64_t manual_sequence, manual_time_ms;
     const struct table *only; /* this table, and what has to be compacted with it; NULL: any */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
@@ -140,9 +142,9 @@ bool compaction_older_readable_may_hold(const struct version *version,
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
                       const struct table *table);
 
-/* The number of level-0 runs that a compaction can remove, without those that only have quarantined
- * tables. If there are `level0_trigger` of them and no compaction runs, one is due. So writers can
- * wait for it. */
+/* The number of level-0 runs that a compaction can remove, excluding runs with only quarantined
+ * tables. At `level0_trigger` such runs a compaction is always running or due, so writers can
+ * safely wait for this number to fall. */
 size_t compaction_level0_runs(const struct version *version);
 
 /* How far compactions are behind: from 0 (none is due) to 100 (writes have to wait). */

@@ -1,8 +1,8 @@
 /*
- * Plans compactions around damaged tables. The styles plan on a version without them. A plan that
- * would move newer entries below a damaged table is dropped, and that table moves one level down
- * instead. First, older entries in its level are compacted one level down, and then the table is
- * moved there, as the newest run. See "Damaged tables" in DESIGN.md.
+ * Plans compactions around damaged tables. The leveled and tiered planners see a version without
+ * those tables. A plan that would move newer entries below a damaged table is dropped, and that
+ * table moves one level down instead. First, older entries in its level are compacted one level
+ * down, and then the table is moved there, as the newest run. See "Damaged tables" in DESIGN.md.
  */
 #include "engine/compaction_quarantine.h"
 
@@ -123,7 +123,7 @@ static enum varve_status plan_clear(const struct version *older,
     return status;
 }
 
-/* Adds one table, older than those before it, as a source of its own. */
+/* Appends a table to the plan as a separate source. It must be older than the existing sources. */
 static enum varve_status plan_add_table(struct compaction_plan *plan, const struct table *table)
 {
     struct compaction_source *sources =
@@ -249,7 +249,7 @@ enum varve_status compaction_plan_around(const struct version *version,
     if (status == VARVE_OK)
         status = compaction_plan_styled(&readable, &around, plan);
     part_deinit(&readable);
-    /* A table that prevents another one from moving is older, so this ends. */
+    /* The loop terminates because a table can only be blocked by an older one. */
     while (status == VARVE_OK && plan->source_count == 0 && quarantine.in_the_way != NULL) {
         const struct table *table = quarantine.in_the_way;
         quarantine.in_the_way = NULL;

@@ -1,6 +1,7 @@
 /*
- * engine/compaction_quarantine.h: plans compactions for versions with damaged tables. Respects the
- * order of age around them, and leaves the rest to compaction_style.h. Pure.
+ * engine/compaction_quarantine.h: plans compactions for versions with damaged tables. Keeps newer
+ * entries above those tables and older entries below them, and leaves the rest to
+ * compaction_style.h. Pure.
  */
 #ifndef ENGINE_COMPACTION_QUARANTINE_H
 #define ENGINE_COMPACTION_QUARANTINE_H
@@ -12,14 +13,15 @@ MUST_CHECK enum varve_status compaction_plan_around(const struct version *versio
                                                     const struct compaction_policy *policy,
                                                     struct compaction_plan *plan);
 
-/* Plans to verify all quarantined tables that a manual compaction wants, once it has nothing else
- * left to do. Like compaction_plan_make. */
+/* Plans to verify all quarantined tables that a manual compaction wants, as that compaction's last
+ * step. Ownership and errors are as for compaction_plan_make. */
 MUST_CHECK enum varve_status compaction_plan_recheck(const struct version *version,
                                                      const struct compaction_policy *policy,
                                                      struct compaction_plan *ret_plan);
 
 /* Plans to verify table `file_id`, in which a read found damage. The plan is empty if the version
- * does not have the table, or has it in quarantine. As compaction_plan_make. */
+ * does not have the table, or has it in quarantine. Ownership and errors are as for
+ * compaction_plan_make. */
 MUST_CHECK enum varve_status compaction_plan_inspect(const struct version *version,
                                                      const struct compaction_policy *policy,
                                                      uint64_t file_id,

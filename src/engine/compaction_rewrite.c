@@ -9,8 +9,8 @@
 /* The delay before a table is compacted, once enough of its entries have expired. */
 #define GARBAGE_WAIT_S 20u
 
-/* How many of `count` values, spread evenly from `min` to `max`, are at or below `now`; at least
- * one if `min` is. */
+/* Estimates how many of `count` values, spread evenly from `min` to `max`, are at most `now`. If
+ * there are any values and `min` <= `now`, the result is at least 1. */
 static uint64_t count_passed(uint64_t count, uint64_t min, uint64_t max, uint64_t now)
 {
     if (count == 0 || min > now)
@@ -22,8 +22,8 @@ static uint64_t count_passed(uint64_t count, uint64_t min, uint64_t max, uint64_
     return passed > 0 ? passed : 1;
 }
 
-/* Estimates how many entries a compaction of only this table drops now. The result is only positive
- * if there is at least one, so each compaction for garbage removes some. */
+/* Estimates how many entries a compaction of only this table drops now. The estimate is positive
+ * only if at least one entry can be dropped, so every garbage compaction makes progress. */
 static uint64_t table_garbage(const struct table *table, const struct compaction_policy *policy)
 {
     const struct manifest_table *meta = &table->meta;
@@ -62,8 +62,8 @@ bool table_is_garbage(const struct table *table, const struct compaction_policy 
     return table_garbage(table, policy) >= garbage_least(&table->meta, policy->mode);
 }
 
-/* The time at which table_is_garbage becomes true in an idle store because entries expire, or a
- * little later, because many may expire at about the same time; 0: never. */
+/* The time at which enough entries have expired for table_is_garbage to be true in an idle store;
+ * 0: never. Includes a short delay, because many entries may expire at about the same time. */
 static uint64_t table_due_s(const struct manifest_table *meta)
 {
     uint64_t least = garbage_least(meta, COMPACTION_WHEN_IDLE);
@@ -100,7 +100,7 @@ static enum varve_status plan_rewrite(const struct version *version,
     key_range_widen(&range, version, level);
     plan->output_level = (uint32_t)level;
     plan->output_run_id = version->levels[level].runs[0].id;
-    plan->output_bytes = policy->table_bytes * 2; /* it shrinks, so it should not be split */
+    plan->output_bytes = policy->table_bytes * 2; /* the table only shrinks; avoid splitting it */
     enum varve_status status = plan_add_level(plan, version, level, &range);
     if (status == VARVE_OK)
         (void)plan_complete(policy, plan);

@@ -12,20 +12,21 @@
 /* The same with COMPACTION_WHEN_IDLE. */
 #define COMPACTION_IDLE_GARBAGE_PERCENT 20u
 
-/* The next store time after `after_s`, in seconds, at which an idle compaction of a table pays
- * because enough of it has expired; 0: never. */
+/* The next store time after `after_s`, in seconds, at which an idle compaction of a table is
+ * worthwhile because enough of its entries have expired; 0: never. */
 uint64_t compaction_garbage_due_s(const struct version *version, uint64_t after_s);
 
 /* True if enough of the table can be dropped now. */
 bool table_is_garbage(const struct table *table, const struct compaction_policy *policy);
 
-/* Plans to rewrite one table of the deepest level of which enough can be dropped. */
+/* Plans to rewrite one table of the deepest level that has enough garbage. */
 MUST_CHECK enum varve_status plan_garbage(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan);
 
-/* Plans to rewrite one table of the last level with the compression of that level: a table that was
- * moved there, or for a manual compaction any wanted one. */
+/* Plans to recompress one table of the last level with compression_bottom. Picks a table that
+ * arrived by a trivial move or, for a manual compaction, any wanted table with another
+ * compression. */
 MUST_CHECK enum varve_status plan_moved(const struct version *version,
                                         const struct compaction_policy *policy,
                                         struct compaction_plan *plan);

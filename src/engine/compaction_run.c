@@ -106,9 +106,10 @@ static int boundary_compare(const void *a, const void *b)
     return varve_slice_compare(*(const struct varve_slice *)a, *(const struct varve_slice *)b);
 }
 
-/* Returns the largest keys of all tables of which some entries have to stay, in key order. `source`
- * (or NULL) limits this to one source. Outputs end there too. Otherwise they would overlap several
- * of these tables, and units of the level would grow together. The caller frees the array. */
+/* Returns the sorted largest keys of the input tables that must leave entries below a quarantined
+ * table. If `source` is not NULL, only its tables count. Outputs end at these keys; otherwise an
+ * output could overlap several such tables and join their compaction units into one. The caller
+ * frees the array. */
 static enum varve_status boundaries_gather(const struct compaction *compaction,
                                            const struct compaction_source *source,
                                            struct varve_slice **ret_boundaries, size_t *ret_count)
@@ -133,7 +134,7 @@ static enum varve_status boundaries_gather(const struct compaction *compaction,
     return VARVE_OK;
 }
 
-/* Merges with a table boundary at each of these keys. */
+/* Merges the input, and ends an output table at each key from boundaries_gather. */
 static enum varve_status input_merge_bounded(struct compaction *compaction, struct merge_job *job,
                                              const struct compaction_source *source)
 {
@@ -159,8 +160,8 @@ static bool any_source_splits(const struct compaction *compaction)
     return any;
 }
 
-/* Writes the entries of a source that have to stay to its own run, those of each table to a
- * separate table, because outputs of others may be between them. */
+/* Writes the entries that must stay below a quarantined table back to the source's own run. Each
+ * input table gets a separate output, because other outputs may lie between them. */
 static enum varve_status source_keep_rest(struct compaction *compaction, struct merge_job *job,
                                           const struct compaction_source *source)
 {
@@ -325,8 +326,8 @@ enum varve_status compaction_execute(struct compaction *compaction)
     return status;
 }
 
-/* If only reading failed, nothing that was written is in doubt: the inputs stay, and the outputs
- * are removed. */
+/* An I/O error in a write makes the store read-only. A read error (`was_read`) is only logged,
+ * because no written data is in doubt: the inputs stay, and the outputs are removed. */
 static void failure_report(struct core *core, enum varve_status status, bool was_read)
 {
     if (status == VARVE_IO && !was_read)
@@ -336,8 +337,9 @@ static void failure_report(struct core *core, enum varve_status status, bool was
                   status_reason(status));
 }
 
-/* Plans to verify the table in which a read found damage, if there is one. While a running
- * compaction has the table, it has to wait, because that compaction may only move it. */
+/* Plans to verify the table in which a read found damage, if there is one. If a running compaction
+ * holds the table, the check is postponed rather than dropped, because that compaction may move the
+ * table without reading it. */
 static enum varve_status plan_suspected(struct compaction *compaction,
                                         const struct compaction_policy *policy)
 {
@@ -451,7 +453,7 @@ bool compaction_takes_level0(const struct compaction *compaction)
     return compaction->plan.sources[0].level == 0;
 }
 
-/* The next compaction out of the same level begins behind this one. */
+/* The next compaction out of the same level begins after this one's last key. */
 static enum varve_status cursor_advance_locked(struct compactions *compactions,
                                                const struct compaction_plan *plan)
 {
@@ -476,7 +478,7 @@ enum varve_status compaction_finish(struct compaction *compaction, enum varve_st
         status = cursor_advance_locked(all, plan);
     compactions_remove_locked(all, plan);
     mutex_unlock(&all->lock);
-    if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT)) /* that is reported */
+    if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT)) /* already logged */
         failure_report(all->core, status, compaction->unreadable || compaction->unverified);
     compaction_free(compaction);
     return status;

@@ -15,13 +15,13 @@ struct compaction_task {
     enum compaction_mode mode;
     struct varve_slice start, end;
     uint64_t manual_sequence, manual_time_ms;
-    bool for_reads; /* iterators or a sample found much garbage there */
+    bool for_reads; /* iterators or sampling found much garbage in the range */
 };
 
 /* Plans a compaction of the current version that may run beside the running ones, and registers it.
  * *ret_compaction is NULL if there is none. *ret_alone then says whether no other compaction was
- * running; for a manual compaction, whether none was running that affects it. The caller ends it
- * with compaction_finish. VARVE_NO_MEMORY. */
+ * running; for a manual compaction, whether none was running that affects it. The caller ends the
+ * returned compaction with compaction_finish. VARVE_NO_MEMORY. */
 struct compaction;
 MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               const struct compaction_task *task,

@@ -1,9 +1,8 @@
 /*
  * Level 0 collects flushed runs. When there are `level0_trigger` of them, they become one run of
- * level 1. If a tier has as many runs over some keys, these are compacted into the next tier. When
- * the tiers exceed their share of the last level, the deepest tier, which is the oldest, is
- * compacted into the last level, beginning with the unit that has the highest proportion of new
- * data.
+ * level 1. When that many runs of a tier overlap, they are compacted into the next tier. When the
+ * tiers exceed their share of the last level, the deepest tier, which is the oldest, is compacted
+ * into the last level, beginning with the unit that has the highest proportion of new data.
  *
  * Order of age: a plan contains all overlapping runs of level 0, and for a unit, all tables in its
  * range from the tier and the level below. So for every key the inputs are consecutive in age, and
@@ -23,7 +22,7 @@ struct unit_choice {
     const struct version *version;
     const struct compaction_policy *policy;
     size_t tier, output;
-    const struct key_range *under; /* NULL, or a unit that waits for older entries */
+    const struct key_range *under; /* range that must be cleared of older entries first, or NULL */
     size_t depth_least;
     bool found;
     struct unit unit;
@@ -46,8 +45,8 @@ static bool unit_is_wanted(const struct unit_choice *choice, const struct unit *
     return false;
 }
 
-/* A unit that overlaps a running compaction is only allowed above or below it. Call it for wanted
- * units only. */
+/* True if no running compaction conflicts with the unit. Their keys may overlap only if one works
+ * entirely above the other's levels. Call it only for wanted units, since it sets `blocked`. */
 static bool unit_is_free(const struct unit_choice *choice, const struct unit *unit)
 {
     for (size_t i = 0; i < choice->policy->running_count; i++) {
@@ -119,15 +118,15 @@ static enum varve_status plan_level0(const struct version *version,
     }
     plan->output_level = 1;
     plan->output_run_id = level_run_to_join(version, policy, 1, &range);
-    plan->output_bytes = policy->table_bytes * 4; /* usually the boundaries come first */
+    plan->output_bytes = policy->table_bytes * 4; /* outputs usually end earlier, at a boundary */
     status = plan_end_at_level(plan, version, last, policy->table_bytes / 8);
     (void)plan_complete(policy, plan);
     return status;
 }
 
 /* Plans to compact a unit of `tier` into the last level with what it overlaps there. For a manual
- * compaction of a range, a deeper tier may still contain some of its keys; that is compacted first.
- */
+ * compaction of a range, a deeper tier may still contain some of the unit's keys; that tier is
+ * compacted first. */
 static enum varve_status plan_into_last(const struct version *version,
                                         const struct compaction_policy *policy, size_t tier,
                                         size_t last, size_t depth_least,
@@ -211,7 +210,7 @@ static enum varve_status plan_runs(const struct version *version,
     return VARVE_OK;
 }
 
-/* For manual compactions: moves everything down until only the last level has any of it. */
+/* For manual compactions: plans the next step in moving all wanted tables to the last level. */
 static enum varve_status plan_manual(const struct version *version,
                                      const struct compaction_policy *policy, size_t last,
                                      struct compaction_plan *plan)

@@ -1,7 +1,6 @@
-/*
- * engine/compactions.h: the running compactions, so that others can be planned beside them, and the
- * parts of the store that they use. It neither plans nor executes them.
- */
+/* engine/compactions.h: tracks the running compactions, so that new ones can be planned without
+ * conflicts, and points to the parts of the store that compactions use. It neither plans nor
+ * executes compactions. */
 #ifndef ENGINE_COMPACTIONS_H
 #define ENGINE_COMPACTIONS_H
 
@@ -13,8 +12,8 @@ struct compactions {
     struct core *core;
     struct version_set *versions;
     struct table_cache *tables; /* set before there are tables */
-    /* Held while a compaction is planned. It is registered under the same lock, until its edit is
-     * installed. So each plan is based on a version with the results of all that have ended. */
+    /* Held while a compaction is planned and registered. A plan stays registered until its edit is
+     * installed, so each new plan sees the results of all finished compactions. */
     struct mutex lock;
     size_t running_count;
     const struct compaction_plan

@@ -102,7 +102,7 @@ static enum varve_status may_read_on(const struct varve_batch *batch, size_t byt
     return VARVE_OK;
 }
 
-/* `seen` contains the keys that were read, each once, if there is more than one condition. */
+/* If there are several conditions, `seen` caches the key states, so that each key is read once. */
 static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
                                      struct read_state *read_state, bool must_not_wait,
                                      struct key_index *seen)

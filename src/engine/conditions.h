@@ -28,15 +28,16 @@ struct condition {
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
                                                 struct varve_batch *batch, bool must_not_wait);
 
-/* Validates the conditions only against what was read, at time `now_ms`. */
+/* Validates the conditions at time `now_ms`, using only the states that conditions_observe read. */
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
 
 /* True if the memtables of `read_state` contain every write since the batch's keys were read. */
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence);
 
-/* Validates a covered batch. The writes in `pending` take precedence, then the memtables, then what
- * was read. Hold the lock under which it will be committed. */
+/* Validates a batch for which conditions_are_covered is true. A key's state comes from `pending`,
+ * else from the memtables, else from conditions_observe. The caller holds the lock under which the
+ * batch will be committed. */
 MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch,
                                                  const struct read_state *read_state,
                                                  const struct key_index *pending, uint64_t now_ms,

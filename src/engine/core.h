@@ -63,12 +63,12 @@ struct counters {
     struct compaction_counters {
         _Atomic uint64_t count, bytes_read, bytes_written, us;
     } compactions[VARVE_LEVELS_MAX][COMPACTION_REASONS]; /* by output level */
-    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES]; /* away from what readers count */
+    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES]; /* kept apart from the read counters */
 };
 #define COUNT(counter, n) atomic_fetch_add_explicit(&(counter), (n), memory_order_relaxed)
 
-/* Published by the parts, so that others need neither the parts nor their locks, under which files
- * are synced. */
+/* Values that each part publishes atomically. Other parts can read them without depending on that
+ * part or taking its lock, which may be held during a file sync. */
 struct figures {
     /* Figures of the current read state. */
     _Atomic size_t waiting_memtables, level0_runs;
@@ -106,7 +106,7 @@ struct core {
     struct thread_pool *pool; /* made and freed by db.c */
     struct memory_budget memory;
     bool stepped; /* there are no threads: the caller runs background jobs */
-    /* Has the commit thread check for due work. Set before there is a thread. */
+    /* Wakes the commit thread to check for due work. Set before any thread starts. */
     void (*nudge)(struct core *core);
 
     atomic_bool interrupted; /* see varve_interrupt */
@@ -124,7 +124,7 @@ struct core {
     struct recovery_stats recovery;
     struct live_files live;
 };
-/* Opens and locks the store's directory; `core` is zeroed. Errors as of store_dir_open. */
+/* Opens and locks the store's directory. `core` must be zeroed. Fails like store_dir_open. */
 MUST_CHECK enum varve_status core_init(struct core *core, const char *path,
                                        const struct varve_options *options, struct env *env,
                                        bool stepped, struct varve_error *ret_error);
@@ -156,7 +156,7 @@ enum core_no_space_cause {
     CORE_NO_SPACE_RESERVE = 1 << 2, /* puts are refused (reserve.h) */
 };
 
-/* Adds or removes a cause. `what` is for the log: what failed. */
+/* Adds or removes a cause. `what` names the failed operation in the log message. */
 void core_no_space(struct core *core, enum core_no_space_cause cause, const char *what);
 void core_space_back(struct core *core, enum core_no_space_cause cause);
 
@@ -169,18 +169,18 @@ bool core_is_idle(const struct core *core);
 /* Idle, or with only a trickle of commits, so that idle compactions may run. */
 bool core_is_quiet(const struct core *core);
 
-/* True if the disk has space. A write that failed then has met another limit, such as one on file
- * sizes. */
+/* True if the disk has free space. A write that still failed for lack of space has hit another
+ * limit, such as the maximum file size. */
 bool core_disk_has_space(const struct core *core);
 
 /* Removes a file of the store, and returns true if it did. Logs a failure, unless the file does not
  * exist. */
 bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id);
 
-/* VARVE_CLOSED after varve_interrupt. For everything that a caller waits for. */
+/* Returns VARVE_CLOSED after varve_interrupt. Operations that keep a caller waiting check it. */
 MUST_CHECK enum varve_status core_check_interrupted(struct core *core);
 
-/* The time that decides about expiry; see store_clock.h. Hold no leaf lock. */
+/* The time used for expiry; see store_clock.h. The caller must not hold a leaf lock. */
 uint64_t core_store_time_ms(struct core *core);
 /* How many seconds store time is ahead of the wall clock now. */
 int64_t core_time_lead_s(struct core *core);

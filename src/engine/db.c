@@ -17,8 +17,8 @@
 #include "engine/shared.h"
 #include "engine/version_set.h"
 
-/* For a flush, for work on the log, and for short jobs: removing tables, preallocating memory,
- * reading the keys of conditions again. */
+/* One worker each for a flush, for work on the log, and for short jobs (removing tables,
+ * preallocating memory, rereading the keys of conditions). */
 #define HIGH_PRIORITY_WORKERS 3u
 #define MEMTABLE_FILTER_FRACTION 64u /* two bytes per entry of 128 bytes */
 
@@ -44,7 +44,7 @@ static bool commit_thread_housekeeping(struct commit *commit)
     return housekeeping_run(&db->housekeeping);
 }
 
-/* Connects the embedded parts to each other. parts_new creates those on the heap later. */
+/* Connects the embedded parts to each other. parts_new creates the heap-allocated parts later. */
 static void parts_connect(struct varve_db *db)
 {
     db->sweep = (struct sweep){.core = &db->core,
@@ -94,8 +94,8 @@ static enum varve_status resources_new(struct varve_db *db)
     return status;
 }
 
-/* Takes these resources from a shared environment. Free chunks are not kept, since other stores
- * need the memory. */
+/* Like resources_new, but uses the workers and caches of `shared`. Free memtable chunks are not
+ * kept, since other stores need the memory. */
 static enum varve_status resources_share(struct varve_db *db, struct varve_shared *shared)
 {
     const struct varve_options *options = &db->core.options;
@@ -255,7 +255,7 @@ enum varve_status varve_close(struct varve_db *db)
     db->housekeeping.home_watch.checked_us = 0; /* force a final check */
     home_watch_check(&db->housekeeping.home_watch);
     atomic_store_explicit(&db->core.interrupted, false,
-                          memory_order_relaxed); /* not for this wait */
+                          memory_order_relaxed); /* lets the final flush complete */
     enum varve_status status = manual_flush(&db->room, true);
     background_stop(&db->background);
     if (core_state(&db->core) != VARVE_STATE_READ_ONLY)

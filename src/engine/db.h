@@ -7,8 +7,8 @@
 
 #include "engine/store.h"
 
-/* varve_open with another environment; with `stepped` there are no threads: work that would wait
- * for background jobs runs them on the calling thread, and db_step runs them by hand. */
+/* Like varve_open, with another environment. With `stepped` the store has no threads: a call that
+ * would wait for background jobs runs them itself, and db_step runs one job at a time. */
 MUST_CHECK enum varve_status db_open(const char *path, const struct varve_options *options,
                                      struct env *env, bool stepped, struct varve_db **ret_db,
                                      struct varve_error *ret_error);

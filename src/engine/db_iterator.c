@@ -1,12 +1,11 @@
-/*
- * The merged iterator returns entries in internal-key order: the newest entry of a user key first.
+/* The merged iterator returns entries in internal-key order: the newest entry of a user key first.
  * Entries above the visible sequence may be among them, because the memtable continues to grow, or
  * because a snapshot is older.
  *
- * Forward, the merged iterator stays on the entry that is shown, and key and value are borrowed
- * from it. Backward, the oldest entry of a key comes first and the newest visible one last, and the
- * merged iterator has to leave that one to find out. So key and value are copied, and the merged
- * iterator is positioned before all entries of the key. A change of direction seeks.
+ * Moving forward, the merged iterator stays on the entry that is shown, and key and value are
+ * borrowed from it. Moving backward, a key's oldest entry comes first, and the newest visible one
+ * is only known after stepping past it. So key and value are copied, and the merged iterator is
+ * positioned before all entries of the key. A change of direction seeks.
  *
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
@@ -20,11 +19,10 @@
  * with each key that is shown. So it becomes large in a range that is mostly garbage, and the store
  * is told to compact that range.
  *
- * The entries may be renewed between two moves, and freed while the caller pauses the iterator. All
- * that is visible is also among the new ones; others may be missing, and newer ones added. So the
- * position is an internal key to seek: forward the first entry at or after it, backward the last
- * one before it.
- */
+ * The merged iterator may be replaced between two moves, or freed during a pause. The new one has
+ * all visible entries, but may lack hidden ones and have newer ones. So the position is saved as an
+ * internal key: a forward scan resumes at the first entry at or after it, a backward scan at the
+ * last entry before it. */
 #include "engine/db_iterator.h"
 
 #include <assert.h>
@@ -52,12 +50,12 @@ struct varve_iterator {
     int64_t lead_seconds;
     uint64_t hidden_max; /* 0: none */
     struct buf start, end;
-    unsigned process; /* where it was created; see db_is_forked */
+    unsigned process; /* the creating process; see core_is_forked */
     bool skips_damage;
 
     bool on_key;
     bool paused;
-    bool parked;              /* the entries are paused, and `target` is the position */
+    bool parked;              /* the source is paused; `target` holds the position */
     bool is_copied;           /* paused on a key whose copy is in `current` and `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
@@ -144,7 +142,8 @@ static inline void set_direction(struct varve_iterator *it, bool backward)
     it->backward = backward;
 }
 
-/* A move has hidden `count` entries of `current`. `sequence` is that of its newest visible one. */
+/* Counts `count` skipped entries of `current` as garbage, unless a snapshot may need them.
+ * `sequence` is that of the key's newest visible entry. */
 static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uint64_t count)
 {
     if (count == 0 || sequence > it->horizon)
@@ -154,7 +153,8 @@ static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uin
     it->garbage += count;
 }
 
-/* A move ends. `current` is the last key that was hidden or, backwards, shown. */
+/* At the end of a move, reports the scanned range if it has enough garbage. The range extends to
+ * `current`: the last key that was skipped or, when moving backward, shown. */
 static inline void garbage_report(struct varve_iterator *it)
 {
     if (it->garbage < GARBAGE_MIN)
@@ -267,7 +267,7 @@ static enum varve_status merged_seek_before(struct varve_iterator *it, struct va
     return status;
 }
 
-/* Ends a pause of the entries. `ret_renewed`: they are new ones, without a position. */
+/* Resumes the source. Sets *ret_renewed if the merged iterator is new and needs a seek. */
 static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_renewed)
 {
     if (it->parked)
@@ -409,7 +409,7 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
     for (size_t steps = 0; !newest && merged_is_at_current(it) && !merged_is_newer(it); steps++) {
         if (steps == HIDDEN_STEPS_MAX) {
             newest = true;
-            /* Not merged_seek: new entries may lack the key if it is deleted. */
+            /* Avoid merged_seek: a newer read state may lack the key if it is deleted. */
             status =
                 target_set(it, buf_slice(&it->current), entry_tag(it->sequence, ENTRY_KIND_SEEK));
             if (status != VARVE_OK)
@@ -579,14 +579,14 @@ static void merged_return(struct varve_iterator *it)
 
 void varve_iterator_pause(struct varve_iterator *it)
 {
-    const bool is_held = !it->parked && it->merged != NULL; /* NULL: it could not be resumed */
+    const bool is_held = !it->parked && it->merged != NULL; /* NULL after a failed resume */
     if (it->process != process_generation() || !is_held || !(it->on_key || it->paused))
         return;
     it->is_copied = it->backward && (it->on_key || it->is_copied);
     it->on_key = false;
     it->paused = true;
     if (position_save(it) != VARVE_OK)
-        return; /* the entries stay, and the merged iterator with its position */
+        return; /* keep the merged iterator, which still has the position */
     it->parked = true;
     it->entries->ops->pause(it->entries);
 }

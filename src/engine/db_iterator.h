@@ -14,8 +14,8 @@
 
 #include "format/entry.h"
 
-/* The entries that an iterator reads. Several sets of entries may serve it one after the other, as
- * long as each has the newest entry of every key at or below the iterator's sequence. */
+/* The entries that an iterator reads. They may be replaced during the iterator's life, provided
+ * that the new set has the newest entry of every key at or below the iterator's sequence. */
 struct entry_source {
     struct entry_iterator *merged; /* NULL: was freed during a pause */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
@@ -26,16 +26,16 @@ struct entry_source_ops {
     /* Replaces `merged` by a new one, which is not positioned yet. After a failure the old one, if
      * any, is still usable. */
     enum varve_status (*renew)(struct entry_source *source);
-    /* Between these two, another thread may free `merged` and set it to NULL. */
+    /* Between `pause` and `resume`, another thread may free `merged` and set it to NULL. */
     void (*pause)(struct entry_source *source);
     void (*resume)(struct entry_source *source);
     void (*free)(struct entry_source *source); /* not while it is paused */
-    /* Reads the key as of `sequence` by itself. VARVE_CORRUPT, VARVE_IO: a newer entry than those
-     * of `merged` may be damaged. Used with `skips_damage`. */
+    /* Does a point lookup of the key as of `sequence`, for `skips_damage`. VARVE_CORRUPT or
+     * VARVE_IO means that damage may hide an entry newer than those in `merged`. */
     enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
                                uint64_t sequence);
-    /* Moves have passed `count` entries that a compaction can drop, with keys from `first` to
-     * `last`, both included. */
+    /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
+     * range from `first` to `last` inclusive. */
     void (*found_garbage)(struct entry_source *source, struct varve_slice first,
                           struct varve_slice last, uint64_t count);
 };
@@ -45,7 +45,7 @@ struct db_iterator_source {
     uint64_t sequence;             /* the highest visible sequence */
     uint64_t horizon;              /* entries hidden by one at or below it are garbage */
     uint64_t now_seconds;          /* entries that expire at or before it are hidden */
-    int64_t lead_seconds;          /* store time minus the unix seconds that are shown */
+    int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t hidden_max;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */

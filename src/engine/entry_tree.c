@@ -125,7 +125,8 @@ static void node_prefetch(const struct tree_node *node)
         __builtin_prefetch((const uint8_t *)node + at);
 }
 
-/* The same among slots from `rank` on, of which the first has the probe's prefix. */
+/* Finishes node_rank when the slot at `rank` has the probe's prefix: searches from that slot on,
+ * and compares whole keys where the prefixes are equal. */
 static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *node, size_t rank,
                                                      size_t count, const struct probe *probe)
 {

@@ -47,8 +47,8 @@ struct entry_tree {
     bool has_gaps;           /* some entries are in no leaf, because memory ran out */
 };
 
-/* The arena is borrowed, and freeing it frees the tree. `expected`: what most user keys will begin
- * with, as far as that is known; it only makes comparisons cheaper. Copied. VARVE_NO_MEMORY. */
+/* The arena is borrowed, and freeing it frees the tree. `expected` is the likely common prefix of
+ * the user keys, if known. It is copied, and only speeds up comparisons. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
                                              struct varve_slice expected);
 

@@ -58,9 +58,9 @@ static enum varve_status newer_open(const struct read_state *read_state,
     return status;
 }
 
-/* On a full disk: removes the entries from `input` that newer memtables hide. The log of these is
- * synced first, because after a power failure a delete must not be missing while the entry that it
- * hides is gone. */
+/* On a full disk, filters out the entries of `input` that newer memtables hide. The log of those
+ * memtables is synced first. Otherwise a power failure could lose both a delete and the entry that
+ * it hides. */
 static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memtable *memtable,
                                           struct snapshots_keep keep, struct entry_iterator **input)
 {
@@ -73,7 +73,7 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
         return status;
     status = wal_sync_active(wal);
     if (status == VARVE_OK)
-        status = wal_seal(wal); /* after it, because the active memtable may have been rotated */
+        status = wal_seal(wal); /* after the sync, in case the memtable was rotated */
     if (status != VARVE_OK) {
         entry_iterator_free(newer);
         return status;
@@ -122,8 +122,8 @@ out:
     return status;
 }
 
-/* Also true if it is unknown whether the manifest contains the edit: the next attempt resolves that
- * first. */
+/* True if a flush ran out of space. Also true if it is unknown whether the manifest contains the
+ * flush's edit: the next attempt resolves that first. */
 static bool lacks_space(const struct core *core, enum varve_status status)
 {
     return status == VARVE_NO_SPACE ||

@@ -10,7 +10,7 @@
 #include "engine/table_cache.h"
 #include "format/index_cursor.h"
 
-/* The standard error is then four percentage points at 20 % garbage. */
+/* With this many points, the standard error is four percentage points at 20 % garbage. */
 #define POINTS 100u
 
 #define TABLE_BYTES_MIN ((uint64_t)4 << 20)
@@ -143,7 +143,7 @@ enum varve_status garbage_sample_take(const struct lookup_env *env,
     enum varve_status status = VARVE_OK;
 
     for (unsigned i = 0; status == VARVE_OK && step > 0 && i < POINTS; i++) {
-        /* Anywhere within its step, so that a regular pattern in the data cannot hide garbage. */
+        /* Pick a random offset within the step, so that periodic data cannot hide garbage. */
         const uint64_t point = i * step + hash_mix(keep->time_ms + i) % step;
         for (; point - table_begin >= (*table)->meta.file_bytes; table++)
             table_begin += (*table)->meta.file_bytes;

@@ -1,7 +1,6 @@
-/*
- * engine/garbage_sample.h: estimates how much of the tables' size is garbage, from the entries at
- * evenly spaced bytes. It only reads; housekeeping.h decides when, and requests the compaction.
- */
+/* engine/garbage_sample.h: estimates the share of garbage in the tables by sampling entries at
+ * evenly spaced offsets. It only reads; housekeeping.h schedules the sample and requests the
+ * compaction. */
 #ifndef ENGINE_GARBAGE_SAMPLE_H
 #define ENGINE_GARBAGE_SAMPLE_H
 
@@ -19,8 +18,8 @@ void garbage_sample_deinit(struct garbage_sample *sample); /* leaves it zeroed *
 bool garbage_sample_pays(const struct version *version, const struct snapshots_keep *before,
                          const struct snapshots_keep *keep);
 
-/* Fills a zeroed sample, which the caller frees in any case. Blocks on the disk. VARVE_BUSY: the
- * store is closing or no longer quiet. Errors as of lookup_find. */
+/* Fills a zeroed sample, which the caller frees even on failure. Blocks on the disk. Returns
+ * VARVE_BUSY if the store is closing or no longer quiet, or an error of lookup_find. */
 MUST_CHECK enum varve_status garbage_sample_take(const struct lookup_env *env,
                                                  const struct snapshots_keep *keep,
                                                  struct garbage_sample *sample);

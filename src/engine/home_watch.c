@@ -19,7 +19,8 @@ static bool is_lost(enum varve_status status)
     return status == VARVE_NOT_FOUND || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED;
 }
 
-/* False if the next open would not find this manifest whole; true if that cannot be found out. */
+/* False if the next open would not find this manifest complete. True if the check is
+ * inconclusive. */
 static bool manifest_is_in_place_locked(const struct core *core, const struct manifest *manifest)
 {
     const struct manifest_writer *writer = &manifest->mu.writer;
@@ -74,7 +75,7 @@ static void manifest_check(struct home_watch *watch)
     struct core *core = watch->core;
     struct manifest *manifest = watch->manifest;
     enum varve_status status = VARVE_OK;
-    if (!mutex_try_lock(&manifest->mu.lock)) /* an edit may wait for the disk */
+    if (!mutex_try_lock(&manifest->mu.lock)) /* the holder may be blocked on the disk */
         return;
     bool in_place = manifest_is_in_place_locked(core, manifest);
     if (in_place)

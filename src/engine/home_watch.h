@@ -22,9 +22,9 @@ struct home_watch {
 };
 
 /* Call it often; it checks about once a second. Logs once if the directory was moved or LOCK was
- * removed. Writes CURRENT and the manifest again if they are gone, and has a background job do so
- * with tables. If the log's file is gone, acknowledged writes would be lost, so the store becomes
- * read-only. */
+ * removed. Rewrites CURRENT and the manifest if they are gone, and leaves missing tables to a
+ * background job to rewrite. If the active WAL segment is gone, acknowledged writes would be lost,
+ * so the store becomes read-only. */
 void home_watch_check(struct home_watch *watch);
 
 #endif

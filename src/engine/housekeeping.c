@@ -17,7 +17,7 @@
 #include "engine/wal.h"
 #include "engine/write_room.h"
 
-/* Commits that write fewer bytes per second, over a while, are a trickle. */
+/* A write rate up to this value, averaged over TRICKLE_WINDOW_US, is a trickle. */
 #define TRICKLE_BYTES_PER_S ((uint64_t)16384)
 #define TRICKLE_WINDOW_US CORE_IDLE_US
 
@@ -26,19 +26,20 @@
 
 /* An iterator skips about this many entries per microsecond. */
 #define ENTRIES_PER_US 10u
-/* The longest duration that is assumed for a compaction for reads. */
+/* The cap on the measured duration of a read-triggered compaction. */
 #define TOOK_US_MAX ((uint64_t)10000000)
 
-/* The memtable is flushed after the store has been quiet for this time, if that pays. */
+/* A memtable with deletions or a long log is flushed after the store has been quiet this long. */
 #define MEMTABLE_FLUSH_US ((uint64_t)15000000)
 
-/* The pause before a sample of garbage: this time, plus a multiple of what the last one took. */
+/* The pause between garbage samples: this time plus a multiple of the last sample's duration. */
 #define SAMPLE_PAUSE_US ((uint64_t)25000000)
 #define SAMPLE_PAUSE_FACTOR 50u
-/* It doubles while one sample after the other finds garbage, up to this number of samples. */
+/* The pause doubles with each consecutive sample that finds garbage, up to this many samples. */
 #define SAMPLE_FINDS_MAX 8u
 
-/* The free space at which the log is no longer short of space; on a small disk, this fraction. */
+/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or this fraction of the disk,
+ * whichever is less. */
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
 
@@ -62,8 +63,8 @@ static void trickle_measure(struct housekeeping *own)
     own->measured_bytes = bytes;
 }
 
-/* Requests idle compactions: once when the store becomes idle, and regularly during a trickle. True
- * if that is still to come. */
+/* Requests idle compactions: once when the store becomes idle, and regularly during a trickle.
+ * Returns true if the request is postponed. */
 static bool idle_compactions_request(struct housekeeping *own)
 {
     if (!atomic_load(&own->core->figures.idle_compaction_pays))
@@ -86,8 +87,8 @@ static bool idle_compactions_request(struct housekeeping *own)
     return false;
 }
 
-/* The segment of the active memtable, or 0 if the log is short and the memtable has no deletions
- * or, with `for_puts`, no entries at all. */
+/* Returns the active memtable's segment id if a flush is worthwhile, otherwise 0. It is worthwhile
+ * if the log is long, or the memtable has deletions or, with `for_puts`, any entries. */
 static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
 {
     uint64_t sequence = 0;
@@ -100,7 +101,7 @@ static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
     return segment_id;
 }
 
-/* Flushes the active memtable, if that is still the one of this segment. */
+/* Starts a flush of the active memtable, if it still belongs to this segment. */
 static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
 {
     enum varve_status status = VARVE_OK;
@@ -115,9 +116,9 @@ static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
                   status_reason(status));
 }
 
-/* Deletions in the active memtable hide entries in tables, which only a compaction removes, and a
- * long log takes space. Without a flush both would last until other writes fill the memtable. True
- * if that flush is still to come. */
+/* Flushes the active memtable of a quiet store if it has deletions or the log is long. Otherwise
+ * the deleted entries and the log would occupy disk space until other writes fill the memtable.
+ * Returns true while the flush is pending. */
 static bool memtable_flush_when_quiet(struct housekeeping *own)
 {
     uint64_t segment_id = segment_to_flush(own, false), now_us = env_mono_us(own->core->env);
@@ -130,9 +131,9 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
     uint64_t since_us = own->deletes_us > own->busy_us ? own->deletes_us : own->busy_us;
     if (!core_is_quiet(own->core) || now_us < since_us + MEMTABLE_FLUSH_US)
         return true;
-    own->deletes_us = now_us; /* the next attempt, if this one fails */
+    own->deletes_us = now_us; /* delays the retry if this attempt fails */
     if (!core_disk_has_space(own->core))
-        return true; /* the active segment continues; see "Disk space" */
+        return true; /* keep using the active segment; see "Disk space" */
     memtable_flush(own, segment_id);
     return true;
 }
@@ -144,7 +145,7 @@ static void range_compact(struct housekeeping *own, uint64_t segment_id, struct 
 {
     if (segment_id != 0)
         memtable_flush(own, segment_id);
-    /* The end is excluded: the first key after `last`. */
+    /* The end bound is exclusive, so use the first key after `last`. */
     enum varve_status status = buf_append_byte(last, 0);
     if (status == VARVE_OK)
         status = manual_compact_for_reads(own->room, first, buf_slice(last), segment_id);
@@ -153,9 +154,9 @@ static void range_compact(struct housekeeping *own, uint64_t segment_id, struct 
                   status_reason(status));
 }
 
-/* Requests compactions, one at a time, of ranges in which iterators skip much garbage. Each begins
- * when reads have lost as much time to garbage as the last one took. So these compactions never
- * cost more than they are worth. True if one is running or still to come. */
+/* Requests compactions, one at a time, of ranges in which iterators skip much garbage. The next one
+ * starts when reads have spent as long skipping garbage as the previous compaction took, so its
+ * cost stays in line with its benefit. Returns true if one is running or pending. */
 static bool compact_for_reads(struct housekeeping *own)
 {
     struct core *core = own->core;
@@ -164,7 +165,7 @@ static bool compact_for_reads(struct housekeeping *own)
     if (own->for_reads_us != 0) {
         if (background_has_manual(own->room->background))
             return true;
-        uint64_t took_us = now_us - own->for_reads_us; /* others may have come first */
+        uint64_t took_us = now_us - own->for_reads_us; /* includes time in the queue */
         atomic_store(&own->iterators->garbage_tolerated,
                      (took_us < TOOK_US_MAX ? took_us : TOOK_US_MAX) * ENTRIES_PER_US);
         own->for_reads_us = 0;
@@ -246,8 +247,8 @@ void housekeeping_deinit(struct housekeeping *own)
     garbage_sample_deinit(&own->sample.result);
 }
 
-/* Returns memory that writes needed at their peak to the system, except for one memtable's worth.
- * True if that is still to come. */
+/* When the store is idle, returns unused memtable memory to the system, except for one memtable's
+ * worth. Returns true if the trim is postponed. */
 static bool memtables_trim(struct housekeeping *own)
 {
     if (memtable_pool_is_trimmed(own->room->memtables))
@@ -258,7 +259,8 @@ static bool memtables_trim(struct housekeeping *own)
     return false;
 }
 
-/* Frees the space that the log keeps for later writes. True if that is still to come. */
+/* Frees the disk space that the log keeps for later writes. Returns true if the trim is
+ * postponed. */
 static bool log_trim(struct housekeeping *own)
 {
     if (!wal_can_trim(own->room->wal))
@@ -281,7 +283,7 @@ static void expired_collect(struct housekeeping *own)
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
     uint64_t next_s = compaction_garbage_due_s(read_state->version, now_ms / 1000);
     read_state_unref(read_state);
-    /* A new read state may have set it meanwhile. */
+    /* A new read state may have changed garbage_due_s meanwhile. */
     if (!atomic_compare_exchange_strong(&own->core->figures.garbage_due_s, &due_s, next_s))
         return;
     atomic_store(&own->core->figures.garbage_changed, true);

@@ -1,8 +1,6 @@
-/*
- * engine/housekeeping.h: what becomes due as time passes, checked by the commit thread: idle
- * compactions, compactions that help reads, flushes of deletions, freeing memory and disk space,
- * and the end of a write stall or of a full disk. It writes no tables itself.
- */
+/* engine/housekeeping.h: periodic work that the commit thread checks for: idle compactions,
+ * read-triggered compactions, flushes of deletions, freeing memory and disk space, and noticing
+ * that a write stall has ended or the disk has space again. It writes no tables itself. */
 #ifndef ENGINE_HOUSEKEEPING_H
 #define ENGINE_HOUSEKEEPING_H
 
@@ -27,7 +25,7 @@ struct housekeeping {
     struct write_room *room;
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
     uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
-    uint64_t deletes_segment, deletes_us; /* a memtable with deletions, and since when */
+    uint64_t deletes_segment, deletes_us; /* segment of the memtable to flush; start of its delay */
     /* The state for which idle compactions were last requested, and when that was. */
     struct {
         uint64_t commit_us, flushes, us;
@@ -46,8 +44,8 @@ struct housekeeping {
 };
 void housekeeping_deinit(struct housekeeping *own); /* after the workers have ended */
 
-/* Does what is due, or has a background job do it, and retries failures (background.h). Call it
- * regularly. True if something remains to be done later. */
+/* Runs or schedules the work that is due, and retries failed jobs (background.h). Call it
+ * regularly. Returns true if work remains for a later call. */
 bool housekeeping_run(struct housekeeping *own);
 
 #endif

@@ -25,7 +25,7 @@ struct state_source {
     bool is_registered;
     bool fill;
     bool skips_damage;
-    struct buf start, end; /* internal keys before all entries of the bounds; empty: none */
+    struct buf start, end; /* the bounds as internal seek keys; empty: unbounded */
     bool is_paused;        /* in the list; this and the links are under iterators.lock */
     struct state_source *before, *next;
 };
@@ -99,7 +99,7 @@ static enum varve_status children_open(struct state_source *source,
 {
     size_t count = 0;
     enum varve_status status = VARVE_OK;
-    /* What is added from now on is newer than the iterator's snapshot. */
+    /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
     if (memtable_entries(read_state->active) > 0) {
         status = memtable_iterator_new(read_state->active, &children[count]);
         if (status == VARVE_OK)
@@ -154,7 +154,7 @@ static enum varve_status read_state_merged(struct state_source *source,
     return status;
 }
 
-/* The flag of the memtable that is flushed first. */
+/* Returns the "flushed" flag of the read state's oldest memtable. */
 static const _Atomic bool *read_state_outdated(const struct read_state *read_state)
 {
     const size_t waiting = read_state->waiting_count;
@@ -265,8 +265,8 @@ static void source_found_garbage(struct entry_source *base, struct varve_slice f
         buf_assign(&iterators->mu.garbage_last, last) == VARVE_OK)
         before = atomic_fetch_add(&iterators->garbage, count);
     mutex_unlock(&iterators->mu.lock);
-    /* Loaded last, so that either this thread sees a change of it or the commit thread sees
-     * `garbage`. */
+    /* Load the threshold after updating `garbage`. Then either this thread sees a new threshold, or
+     * the commit thread sees the new `garbage`. */
     const uint64_t tolerated = atomic_load(&iterators->garbage_tolerated);
     if (before <= tolerated && before + count > tolerated)
         core->nudge(core);
@@ -295,7 +295,7 @@ static const struct entry_source_ops source_ops = {
     .found_garbage = source_found_garbage,
 };
 
-/* Takes the entries of one paused iterator. NULL: no other holds any that are wanted. */
+/* Detaches the merged iterator and read state from one paused iterator. NULL if none qualifies. */
 static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
                                           struct read_state **ret_read_state)
 {
@@ -325,8 +325,8 @@ void iterators_reclaim(struct iterators *iterators, bool all)
     }
 }
 
-/* True if idle iterators and values hold so much memory that another iterator could exceed the
- * budget for good. */
+/* True if idle iterators and pinned values hold so much memory that another iterator could keep the
+ * store over its budget indefinitely. */
 static bool readers_hold_too_much(const struct iterators *iterators)
 {
     const struct memory_budget *memory = &iterators->versions->core->memory;

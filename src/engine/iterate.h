@@ -41,14 +41,14 @@ MUST_CHECK enum varve_status iterators_open(struct iterators *iterators,
                                             const struct varve_iterator_options *options,
                                             struct varve_iterator **ret_iterator);
 
-/* Gives the last range of user keys, both ends included, in which an iterator has passed many
- * entries that a compaction can drop, and sets `garbage` to 0. False: there is none. */
+/* Returns the most recently reported range of user keys (inclusive) in which an iterator skipped
+ * much garbage, and resets `garbage`. False if there is no such range. */
 bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,
                             struct buf *ret_last);
 
-/* Frees what paused iterators hold; they acquire it again when they continue. Without `all`, it
- * only affects iterators that keep a flushed memtable in memory. Any thread may call it, even under
- * a lock. */
+/* Releases the read states of paused iterators, which acquire new ones when they resume. Without
+ * `all`, it only affects iterators that keep a flushed memtable in memory. Any thread may call it,
+ * even under a lock. */
 void iterators_reclaim(struct iterators *iterators, bool all);
 
 #endif

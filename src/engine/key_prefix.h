@@ -28,10 +28,9 @@ static inline uint64_t key_prefix(struct varve_slice user_key)
     return __builtin_bswap64(bytes);
 }
 
-/* The same for keys that mostly begin with `common`: the 8 bytes after it. Keys that sort before
- * all keys with this beginning get the lowest number, and those after them the highest. So here,
- * too, the smaller key never has the greater number. Equal numbers decide nothing: compare the
- * whole keys. */
+/* Like key_prefix, for keys that mostly begin with `common`: uses the 8 bytes after it. Any other
+ * key maps to 0 if it sorts before `common`, and to UINT64_MAX if after. So a smaller key never has
+ * a greater number. If the numbers are equal, compare the whole keys. */
 static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve_slice user_key)
 {
     size_t shorter = common.size < user_key.size ? common.size : user_key.size;
@@ -43,9 +42,8 @@ static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve
     return key_prefix(varve_slice_of(user_key.data + shorter, user_key.size - shorter));
 }
 
-/* Chooses `common` for keys that begin with the same bytes: shortened so that the shortest key
- * still fills a whole number. The shorter `common` distinguishes keys equally well and matches more
- * of them. */
+/* Shortens the keys' common prefix so that the shortest key still has 8 bytes after it. With the
+ * shorter prefix, key_prefix_behind distinguishes keys equally well, and more keys match it. */
 static inline struct varve_slice key_prefix_expect(struct varve_slice common, size_t shortest_bytes)
 {
     size_t most = shortest_bytes > KEY_PREFIX_BYTES ? shortest_bytes - KEY_PREFIX_BYTES : 0;

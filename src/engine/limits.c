@@ -10,7 +10,7 @@
 /* The fraction of the memory budget that batches in the queue may use. */
 #define QUEUE_FRACTION 4u
 
-/* What index and filter of open tables may use in addition to the cache's budget. */
+/* The memory that indexes and filters of open tables may use on top of the cache's budget. */
 #define TABLES_BEYOND_BYTES ((size_t)64 << 20)
 
 /* A quarter of the process's descriptors is left for other purposes. */

@@ -9,7 +9,7 @@
 
 #include "engine/memory_budget.h"
 
-/* Open tables: as many as the process's limit on file descriptors allows. */
+/* The limit on open tables: `wanted`, capped to fit the process's limit on file descriptors. */
 size_t limits_open_tables(size_t wanted);
 
 /* Reduces the size of a store's memtables, and then their number, until they fit into half of the

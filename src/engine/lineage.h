@@ -13,8 +13,8 @@
 
 /* Both take the last known sequence and 64 random bits, and return the new last sequence. */
 
-/* After an unclean end, when readers may have seen commits that were never synced and are lost now.
- * Skips more sequences than the log can have lost. */
+/* For use after a crash, when readers may have seen unsynced commits that are now lost. Skips more
+ * sequences than the log can have lost. */
 uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random);
 
 /* For a copy of a store, when the original and other copies may still be in use. */

@@ -1,8 +1,6 @@
-/*
- * LIVE must list every table below its next file id that is or may become part of the store. An id
- * is assigned and becomes pending in one step. It moves into the version under manifest.lock, under
- * which both are read.
- */
+/* LIVE must list every table below its next file id that is or may become part of the store. So an
+ * id is assigned and marked pending atomically. It moves from the pending list to the version under
+ * manifest.lock, and list_encode reads both under that lock. */
 #include "engine/live_files.h"
 
 #include "format/filename.h"

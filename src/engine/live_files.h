@@ -1,7 +1,5 @@
-/*
- * engine/live_files.h: writes the file LIVE, and knows the tables that are being written, which it
- * has to list too. It removes no table. See "Repair" in DESIGN.md. Thread safe.
- */
+/* engine/live_files.h: writes the LIVE file, and tracks the tables that are still being written,
+ * because LIVE must list them too. It removes no table. See "Repair" in DESIGN.md. Thread safe. */
 #ifndef ENGINE_LIVE_FILES_H
 #define ENGINE_LIVE_FILES_H
 
@@ -25,8 +23,8 @@ MUST_CHECK enum varve_status live_files_new_table(struct live_files *live,
                                                   struct manifest *manifest, uint64_t *ret_id);
 void live_files_forget(struct live_files *live, uint64_t file_id); /* any id is allowed */
 
-/* Takes note of a durable edit of the version `before`. manifest.lock is held, unless there is no
- * other thread yet. */
+/* Records a durable edit that was applied to the version `before`. The caller holds manifest.lock,
+ * unless there is no other thread yet. */
 void live_files_follow(struct live_files *live, const struct version *before,
                        const struct manifest_edit *edit);
 

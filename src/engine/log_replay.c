@@ -1,8 +1,6 @@
-/*
- * Sequences must have no gaps, except after a sealed segment, which is complete. The segment after
- * the manifest's last one was begun before that one was sealed. So it only counts if it continues
- * exactly where the last one ends, and it cannot have been synced.
- */
+/* Sequences must have no gaps, except after a sealed segment, which is complete. A segment that the
+ * manifest does not list yet was started before its predecessor was sealed. So it cannot have been
+ * synced, and it is only replayed if it continues exactly where its predecessor ends. */
 #include "engine/log_replay.h"
 
 #include "format/batch_codec.h"
@@ -50,7 +48,8 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     if (!replay->has_gap && replay->next_sequence != 0 &&
         !wal_sequence_follows(frame, replay->next_sequence, behind_unsealed))
         return status_raise(VARVE_CORRUPT);
-    /* If the replay continues after damage, no part of a damaged frame may count. */
+    /* If the replay skips damage, validate the whole frame first, so that none is applied in
+     * part. */
     if (replay->damaged != NULL || replay->each == NULL)
         status = batches_pass(replay, frame, NULL, &next_sequence);
     if (status == VARVE_OK && replay->each != NULL)
@@ -94,7 +93,7 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
                      status_reason(status));
 }
 
-/* Decides what the end of an unsealed segment means. */
+/* Classifies the end of an unsealed segment as clean, torn or damaged. */
 static enum varve_status end_classify(const struct log_replay *replay, struct wal_reader *reader,
                                       bool continues, struct log_end *ret_end,
                                       struct varve_error *ret_error)
@@ -144,7 +143,8 @@ static enum varve_status segment_read(struct log_replay *replay, struct wal_read
     return status;
 }
 
-/* Reports damage and moves to the next valid frame. *ret_more: there is one, and it counts. */
+/* Reports damage and moves to the next valid frame. Sets *ret_more if the replay continues
+ * there. */
 static enum varve_status damage_skip(struct log_replay *replay, struct wal_reader *reader,
                                      uint64_t id, const struct varve_error *what, bool *ret_more)
 {

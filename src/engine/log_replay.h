@@ -17,10 +17,11 @@ typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame 
 struct log_damage {
     const struct varve_error *what; /* describes it */
     uint64_t segment_id, offset, end_offset;
-    /* Sequences in [first_sequence, next_sequence) are missing. 0: unknown, or none follows. */
+    /* Sequences in [first_sequence, next_sequence) are missing. A bound is 0 if it is unknown;
+     * next_sequence is also 0 if no frame follows. */
     uint64_t first_sequence, next_sequence;
 };
-/* VARVE_OK: the replay continues with the next valid frame. Else it ends with that status. */
+/* Returns VARVE_OK to continue at the next valid frame. Any other status ends the replay. */
 typedef enum varve_status (*log_damage_fn)(void *context, const struct log_damage *damage);
 
 struct log_replay {
@@ -38,22 +39,22 @@ struct log_replay {
     uint64_t segments, frames;
 };
 
-/* Where the frames of a segment end. The bytes up to `end_offset` are a torn tail if `torn` says
- * why they are not part of the log; NULL: there is none. */
+/* The frames of a segment end at `offset`. If `torn` is not NULL, the bytes from there to
+ * `end_offset` are a torn tail, and `torn` says why they are not part of the log. */
 struct log_end {
     uint64_t offset, end_offset;
     const char *torn;
     uint64_t frames_dropped; /* valid frames in the torn tail */
 };
 
-/* Reads a segment of the log. Call it in the order of their ids. Returns VARVE_CORRUPT, and what
- * `each` and `damaged` return. */
+/* Replays one segment. Call it in ascending order of segment ids. Returns VARVE_CORRUPT on damage,
+ * and passes on the errors of `each` and `damaged`. */
 MUST_CHECK enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
                                                 struct log_end *ret_end,
                                                 struct varve_error *ret_error);
 
-/* Does this for all segments, and reports those that are missing or should not be there. `ended`
- * (may be NULL) receives the end of each one. */
+/* Replays all segments, and reports missing or unexpected ones. `ended` (may be NULL) receives the
+ * end of each segment. */
 MUST_CHECK enum varve_status
 log_replay_all(struct log_replay *replay, const struct store_files *files,
                void (*ended)(void *context, uint64_t id, const struct log_end *end),

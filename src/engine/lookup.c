@@ -129,7 +129,7 @@ static enum varve_status lookup_tables(struct lookup *lookup)
             if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
                 continue;
             enum varve_status status =
-                lookup_gathered(lookup); /* they are newer than the failed one */
+                lookup_gathered(lookup); /* newer than any table that failed */
             if (status != VARVE_NOT_FOUND)
                 return status;
             if (failure != VARVE_OK)

@@ -21,7 +21,7 @@ struct table_handle;
 /* The filters of this many tables are prefetched at the same time. */
 #define LOOKUP_TABLES_AHEAD 8u
 
-/* What reads of single keys use. */
+/* The parts of the store that point lookups use. */
 struct lookup_env {
     struct core *core;
     struct read_state_slot *read_state;
@@ -58,8 +58,8 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
     return varve_slice_of(bytes, key.size + ENTRY_TAG_BYTES);
 }
 
-/* Sets the entry that was found, and `ref`, which pins it and which the caller releases in any
- * case. VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES;
+/* Finds the entry and stores it in `lookup`. `ref` pins the entry; the caller releases it even on
+ * failure. VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES;
  * VARVE_WOULD_BLOCK with `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 

@@ -1,4 +1,4 @@
-/* The copy in lost/ is complete or removed, because half a copy would only waste space. */
+/* If the disk fills up, the partial copy in lost/ is removed, because it would only waste space. */
 #include "engine/lost_tail.h"
 
 #include <stdio.h>

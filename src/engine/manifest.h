@@ -23,7 +23,7 @@ struct manifest_state {
     struct manifest_sealed *sealed; /* live segments, in order of id */
     size_t sealed_count;
     bool clean_shutdown;
-    uint64_t history; /* see lineage.h; 0: the store is from a version without it */
+    uint64_t history; /* see lineage.h; 0: the store predates this field */
     bool copy;        /* a checkpoint that has never been opened */
 };
 MUST_CHECK enum varve_status manifest_state_init(struct manifest_state *state);
@@ -45,7 +45,7 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 MUST_CHECK enum varve_status manifest_state_copy(const struct manifest_state *state,
                                                  struct manifest_state *ret_copy);
 
-/* Adds the whole state to an empty edit, which a manifest file begins with. VARVE_NO_MEMORY. */
+/* Encodes the whole state in an empty edit, for a manifest's first record. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_state_to_edit(const struct manifest_state *state,
                                                     uint64_t next_file_id,
                                                     struct manifest_edit *edit);
@@ -85,10 +85,10 @@ MUST_CHECK enum varve_status manifest_create(struct env *env, const char *dir, u
  * current. */
 MUST_CHECK enum varve_status manifest_rotate_locked(struct manifest *manifest);
 
-/* Makes a prepared edit durable, then applies it, and marks the tables that it removes as obsolete,
- * except those that it moves. Takes over `version` only on OK. On failure the state is unchanged.
- * `ret_begun`, which is always set, is then true if the edit may be on disk, which stays unknown
- * until the next edit succeeds. */
+/* Makes a prepared edit durable and applies it. Tables that the edit removes (not moves) are marked
+ * obsolete. Takes ownership of `version` only on OK. On failure the state is unchanged, and
+ * *ret_begun (always set) is true if the edit may be on disk anyway. That stays uncertain until the
+ * next edit succeeds. */
 MUST_CHECK enum varve_status manifest_log_locked(struct manifest *manifest,
                                                  const struct manifest_edit *edit,
                                                  struct version *version, bool *ret_begun);

@@ -77,7 +77,7 @@ static int step_compare(const void *a, const void *b)
     return (x->number > y->number) - (x->number < y->number);
 }
 
-/* Processes the sorted steps; `left` has room for every table. */
+/* Applies the sorted steps and collects the remaining tables in `left`, which has room for all. */
 static enum varve_status steps_apply(const struct manifest_replay *replay,
                                      struct manifest_edit *left, struct varve_error *ret_error)
 {

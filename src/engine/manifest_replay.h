@@ -13,7 +13,7 @@ struct replay_step;
 struct manifest_replay {
     struct manifest_state *state; /* borrowed; without tables */
     struct table_owner *owner;
-    uint64_t next_file_id, born_ns; /* the latest ones in an edit */
+    uint64_t next_file_id, born_ns; /* from the last edits that set them */
     struct manifest_edit tables;    /* every table that was ever added */
     struct replay_step *steps;
     size_t step_count, step_capacity;

@@ -1,8 +1,6 @@
-/*
- * A request is in the queue until a search for a compaction finds nothing left to do for it, or
- * fails. The queue owns one reference to it, and each waiting caller another, so a caller may stop
- * waiting at any time.
- */
+/* A request stays queued until the planner finds nothing left to compact for it, or fails. The
+ * queue and each waiting caller hold a reference to the request, so a caller may stop waiting at
+ * any time. */
 #include "engine/manual.h"
 
 #include <stdlib.h>
@@ -45,11 +43,11 @@ static enum varve_status manual_new(struct varve_slice start, struct varve_slice
     if (status == VARVE_OK)
         *ret_merge = merge;
     else
-        manual_drop_locked(merge); /* nobody else knows it */
+        manual_drop_locked(merge); /* not shared yet, so no lock is needed */
     return status;
 }
 
-/* Extends a queued request to what has been written since. */
+/* Extends a queued request to cover the writes that the newer request `merge` covers. */
 static void manual_widen(struct manual_compaction *queued, const struct manual_compaction *merge)
 {
     if (queued->sequence < merge->sequence)
@@ -248,7 +246,7 @@ enum varve_status manual_compact(struct write_room *room, struct varve_slice sta
     enum varve_status status = manual_request(room, start, end, wait);
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
-    background_signal_locked(background); /* once it is unlocked the store may be gone */
+    background_signal_locked(background); /* under the lock: the store may be freed after it */
     mutex_unlock(&background->mu.lock);
     return status;
 }

@@ -1,8 +1,6 @@
-/*
- * engine/manual.h: flushes and compactions that callers request. Compactions wait in a bounded
- * queue, and the jobs of background.h execute them one after the other. This file knows when a
- * request is done, but not how.
- */
+/* engine/manual.h: flushes and compactions that callers request. Compactions wait in a bounded
+ * queue, and the jobs of background.h execute them one after the other. This file only queues
+ * requests and waits for them. */
 #ifndef ENGINE_MANUAL_H
 #define ENGINE_MANUAL_H
 
@@ -12,22 +10,22 @@
 /* The maximum number of queued requests. */
 #define MANUAL_MAX 64u
 
-/* Flushes the active memtable; with `wait`, returns when that is done. Errors as of varve_flush. */
+/* Flushes the active memtable; with `wait`, returns when that is done. Fails like varve_flush. */
 MUST_CHECK enum varve_status manual_flush(struct write_room *room, bool wait);
 /* The two steps of manual_flush. *ret_segment_id is the last segment whose content has to be
  * flushed. */
 MUST_CHECK enum varve_status manual_flush_begin(struct write_room *room, uint64_t *ret_segment_id);
 MUST_CHECK enum varve_status manual_flush_wait(struct write_room *room, uint64_t segment_id);
 
-/* Flushes, and then compacts all keys from `start` (inclusive) to `end` (exclusive); empty: no
- * bound. With `wait`, returns when that is done. VARVE_CLOSED: the store closes. VARVE_BUSY: the
- * queue is full. Errors as of varve_compact_range. */
+/* Flushes, and then compacts all keys from `start` (inclusive) to `end` (exclusive). An empty bound
+ * is unlimited. With `wait`, returns when the compaction is done. Returns VARVE_CLOSED if the store
+ * is closing, VARVE_BUSY if the queue is full, or another error of varve_compact_range. */
 MUST_CHECK enum varve_status manual_compact(struct write_room *room, struct varve_slice start,
                                             struct varve_slice end, bool wait);
 
-/* Requests a compaction of a range of user keys in which reads have found much garbage. It begins
- * when everything up to that log segment is flushed. `end` is excluded. VARVE_NO_MEMORY,
- * VARVE_BUSY, VARVE_CLOSED. */
+/* Requests a compaction of the user keys in [start, end), where reads have found much garbage. It
+ * starts once the log segments up to `segment_id` are flushed. VARVE_NO_MEMORY, VARVE_BUSY,
+ * VARVE_CLOSED. */
 MUST_CHECK enum varve_status manual_compact_for_reads(struct write_room *room,
                                                       struct varve_slice start,
                                                       struct varve_slice end, uint64_t segment_id);

@@ -41,7 +41,8 @@ void memory_budget_attach(struct memory_budget *budget, enum memory_kind kind,
 
 /* Adds `bytes` of that kind; a negative number gives memory back. */
 void memory_budget_charge(struct memory_budget *budget, enum memory_kind kind, int64_t bytes);
-/* The same for parts that do not know the budget. Borrowed until deinit. */
+/* Returns a meter that charges `kind`, for code that does not know the budget. Valid until
+ * deinit. */
 struct memory_meter *memory_budget_meter(struct memory_budget *budget, enum memory_kind kind);
 
 size_t memory_budget_used_by(const struct memory_budget *budget, enum memory_kind kind);

@@ -28,7 +28,7 @@
 
 #define FILTER_PROBES 4u
 #define FILTER_WORD_BITS_LOG2 6u
-/* A smaller memtable is searched quickly without its filter, whose pages it then does not touch. */
+/* A memtable with fewer entries is fast to search, so its filter is left unused and untouched. */
 #define FILTER_ENTRIES_MIN 1000u
 /* With shared memory, a memtable only gets its filter once the entries take this multiple of the
  * filter's size. */
@@ -61,9 +61,9 @@ struct memtable {
     /* only for the writer */
     struct arena arena;
     size_t filter_bytes;    /* 0 until it is allocated */
-    struct entry_tree tree; /* also read by others, like the filter */
+    struct entry_tree tree; /* readers also use the tree and the filter */
     _Atomic uint64_t *filter;
-    atomic_bool has_filter;  /* it contains all keys */
+    atomic_bool has_filter;  /* the filter is ready and contains all keys */
     _Atomic bool is_flushed; /* iterators poll it, so it is kept away from the counters */
 };
 
@@ -160,8 +160,8 @@ static bool pool_is_empty(struct memtable_pool *pool)
     return empty;
 }
 
-/* Preallocates a chunk, unless memory is short or another one has become free. Writers then
- * allocate their own. */
+/* Preallocates a chunk, unless the pool has a free one by now or memory is short. A writer that
+ * finds no free chunk allocates its own. */
 static void chunk_preallocate(struct thread_job *job)
 {
     struct memtable_pool *pool =
@@ -231,7 +231,8 @@ static enum varve_status filter_init(struct memtable *memtable, size_t words)
     return VARVE_OK;
 }
 
-/* False if it is too early, or if there is no memory: the memtable works without a filter. */
+/* Allocates the filter. Returns false if the memtable is still too small or the allocation fails;
+ * the memtable then works without a filter. */
 static bool filter_init_late(struct memtable *memtable)
 {
     const size_t bytes = memtable->pool->filter_words * sizeof *memtable->filter;

@@ -27,11 +27,11 @@ void memtable_pool_free(struct memtable_pool *pool);
  * the current one. Call it before the first memtable is created. `workers` is borrowed and must end
  * before the pool is freed. */
 void memtable_pool_preallocate(struct memtable_pool *pool, struct thread_pool *workers);
-/* For a store among many: chunks are also charged to `meter`, which is borrowed, and a memtable
- * gets its filter only once that is small beside its entries. Call it before the first one is
- * created. */
+/* For stores that share memory: chunks are also charged to `meter` (borrowed), and a memtable's
+ * filter is only allocated once its entries are several times the filter's size. Call it before the
+ * first memtable is created. */
 void memtable_pool_share(struct memtable_pool *pool, struct memory_meter *meter);
-/* Chunks of flushed memtables, which readers keep in memory. */
+/* The bytes of flushed memtables that readers still keep in memory. */
 size_t memtable_pool_pinned_bytes(const struct memtable_pool *pool);
 /* Frees all free chunks. */
 void memtable_pool_trim(struct memtable_pool *pool);
@@ -49,7 +49,7 @@ struct varve_slice memtable_expected(const struct memtable *memtable);
 void memtable_ref(struct memtable *memtable);
 void memtable_unref(struct memtable *memtable); /* NULL is allowed */
 
-/* All its entries are in tables that readers can find. Not for the active memtable. */
+/* Records that all entries are now in tables visible to readers. Not for the active memtable. */
 void memtable_set_flushed(struct memtable *memtable);
 /* Returns the flag that memtable_set_flushed sets; valid as long as the memtable. */
 const _Atomic bool *memtable_is_flushed(const struct memtable *memtable);

@@ -1,9 +1,7 @@
-/*
- * Entries of a user key come newest first. Readers see the first entry at or below the GC horizon
- * (`keep`), or a newer one, so all entries after it are dropped. Of the newer ones, those are
- * dropped that no snapshot sees. If that entry is a tombstone, and
- * no older run can contain the key, it is dropped too.
- */
+/* Entries of a user key come newest first. No reader looks past the first entry at or below the GC
+ * horizon (`keep`), so all older entries are dropped. That entry is dropped too if it is a
+ * tombstone and no older run can contain the key. Above the horizon, an overwritten entry is
+ * dropped if no snapshot sees it. */
 #include "engine/merge.h"
 
 #include "engine/core.h"
@@ -13,12 +11,12 @@
 #include "format/bloom.h"
 #include "format/sstable_writer.h"
 
-/* `cancelled` is called once per this number of entries, or bytes of them. */
+/* `cancelled` is polled after this many entries or bytes, whichever comes first. */
 #define MERGE_CANCEL_EVERY 4096u
 #define MERGE_CANCEL_BYTES ((size_t)4 << 20)
-/* Additional bits per key for filters above the last level: 10 bits cause one false positive in
- * 100, 14 one in 550. Tiers have about a third of the last level's keys, so all filters together
- * need one more bit per key. */
+/* Additional bits per key for filters above the last level: 10 bits give one false positive in 100,
+ * and 14 bits one in 550. The upper tiers hold about a third as many keys as the last level, so the
+ * average cost is one more bit per key. */
 #define FILTER_BITS_MORE 4u
 
 struct merge_output {
@@ -140,7 +138,8 @@ static bool entry_has_expired(const struct merge_job *job)
            fixed64_decode(job->input->value.data) <= job->keep.time_ms / 1000;
 }
 
-/* A checksum only shows that a block is as it was written. This checks what the merge relies on. */
+/* Checks the key order and the size of expiring values, on which the merge relies. A checksum only
+ * shows that a block is unchanged since it was written. */
 static bool entry_is_sound(const struct merge_job *job, const struct merge_key_state *state,
                            int order)
 {

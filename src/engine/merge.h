@@ -23,8 +23,9 @@ struct merge_job {
     uint32_t level;
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends when it exceeds this; UINT64_MAX: one table */
-    /* Output boundaries (user keys, ascending). A table also ends before the first key above one of
-     * them: if it has boundary_bytes, or always if merge_boundary_is_shared is true for it. */
+    /* Output boundaries (user keys, ascending). A table also ends before the first key above a
+     * boundary if the table has reached boundary_bytes, or if merge_boundary_is_shared is true for
+     * that boundary. */
     const struct varve_slice *boundaries;
     size_t boundary_count;
     uint64_t boundary_bytes;

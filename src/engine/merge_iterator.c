@@ -21,7 +21,7 @@
 #include "engine/key_prefix.h"
 #include "os/heap.h"
 
-/* The position of a child, next to those of the others. */
+/* A child's current key, cached in one array with those of the other children. */
 struct merge_head {
     uint64_t prefix;
     struct varve_slice key; /* an internal key */
@@ -58,7 +58,7 @@ static inline bool merge_wins(const struct merge_iterator *it, size_t a, size_t 
     return it->backward ? order > 0 : order < 0;
 }
 
-/* Updates the head of a child. False if the child has failed, and so the merged iterator. */
+/* Updates the head of a child. If the child failed, fails the merged iterator and returns false. */
 static inline bool merge_take_head(struct merge_iterator *it, size_t child)
 {
     const struct entry_iterator *from = it->children[child];
@@ -76,7 +76,7 @@ static inline bool merge_take_head(struct merge_iterator *it, size_t child)
     return false;
 }
 
-/* Returns the entry of the winner. */
+/* Makes the winner's entry the current entry. */
 static inline void merge_show(struct merge_iterator *it, size_t winner)
 {
     it->tree[0] = winner;

@@ -13,7 +13,7 @@
 /* Converts an option to the type of the file format. */
 enum compression options_compression(enum varve_compression option);
 
-/* As varve_options_check. */
+/* Like varve_options_check, for the shared options. */
 MUST_CHECK enum varve_status options_check_shared(const struct varve_shared_options *options,
                                                   struct varve_error *ret_error);
 

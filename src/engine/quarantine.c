@@ -1,8 +1,6 @@
-/*
- * A Bloom filter has no false negatives. So a key that it rejects is not in its table, and need not
- * stay in order of age with that table. Without a filter, any key in the table's range may be
- * there.
- */
+/* A Bloom filter has no false negatives. If a damaged table's filter rejects a key, the table has
+ * no entry for it, so that key's entries may move past the table. Without a filter, the table may
+ * contain any key in its range. */
 #include "engine/quarantine.h"
 
 #include <assert.h>
@@ -20,8 +18,8 @@ void quarantine_close(struct quarantine *quarantine)
     *quarantine = (struct quarantine){0};
 }
 
-/* Also loads the table's whole filter, if it is readable. A key must get the same result each time
- * it is probed, and reading a partition could fail one time only. */
+/* Adds a table and loads its whole filter, if readable. Every probe of a key must give the same
+ * result, which a transient error while reading a filter partition would break. */
 static void table_add(struct quarantine *quarantine, const struct table *table)
 {
     struct quarantined_table *added = &quarantine->tables[quarantine->count++];
@@ -95,8 +93,8 @@ struct split_iterator {
     bool stays; /* true: returns the entries that stay; false: the others */
 };
 
-/* True if the child's current entry may be older than an entry of the same key in a table that its
- * source would pass. */
+/* True if compacting the child's current entry would move it above a quarantined table that may
+ * have a newer entry of the same key. */
 static bool entry_stays(const struct split_iterator *it)
 {
     const struct quarantine *quarantine = it->quarantine;

@@ -14,7 +14,8 @@ struct quarantined_table {
     struct table_handle *handle; /* pinned; NULL: its filter cannot be read either */
 };
 
-/* The quarantined tables that a plan's outputs would pass. Zeroed: none. */
+/* The quarantined tables that overlap a plan's key range, at its output level or deeper. A zeroed
+ * struct is empty. */
 struct quarantine {
     struct table_cache *cache;
     const struct compaction_plan *plan;
@@ -22,21 +23,21 @@ struct quarantine {
     struct quarantined_table *tables;
 };
 
-/* Both are borrowed until quarantine_close. VARVE_NO_MEMORY. */
+/* `cache` and `plan` are borrowed until quarantine_close. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status quarantine_open(struct quarantine *quarantine,
                                              struct table_cache *cache,
                                              const struct version *version,
                                              const struct compaction_plan *plan);
 void quarantine_close(struct quarantine *quarantine); /* a zeroed one is allowed */
 
-/* False if certainly none of them contains the key. */
+/* False if the key is definitely in none of the quarantined tables. */
 bool quarantine_may_hold(const struct quarantine *quarantine, struct varve_slice user_key);
 
 /* True if some entries of `source` have to stay in their run while the others are compacted. */
 bool quarantine_splits(const struct quarantine *quarantine, const struct compaction_source *source);
 
-/* An iterator, forward only, over the entries of `source` that have to stay, or over all others.
- * `source` is borrowed until it is freed. VARVE_NO_MEMORY. */
+/* Returns a forward-only iterator over the entries of `source` that must stay in their run (with
+ * `stays`), or over all other entries. The iterator borrows `source`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status quarantine_iterator_new(const struct quarantine *quarantine,
                                                      const struct compaction_source *source,
                                                      bool stays,

@@ -12,16 +12,16 @@
 #include "engine/lookup.h"
 #include "engine/store.h"
 
-/* Pins a value. Stored in its reserved words. */
+/* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {
     struct varve_db *db;
     void *pinned;       /* a block, as in block_ref, or a read state */
-    size_t block_bytes; /* 0: it is a read state */
+    size_t block_bytes; /* 0 if `pinned` is a read state */
 };
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
 
-/* Deleted and expired entries are absent ones. */
+/* Returns VARVE_NOT_FOUND for a deleted or expired entry, and strips the expiry from the value. */
 static enum varve_status lookup_resolve(struct lookup *lookup,
                                         const struct varve_snapshot *snapshot)
 {

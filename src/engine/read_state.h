@@ -28,9 +28,9 @@ struct read_state {
  * reference. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status read_state_new(struct read_state **ret_read_state);
 
-/* Fills `read_state` as the successor of `before` (NULL: it is the first), with its own references.
- * With `active`, that is the new active memtable and the previous one becomes a waiting one, for
- * which there must be room. With `flushed`, that waiting memtable is left out. Cannot fail. */
+/* Fills `read_state` as the successor of `before` (NULL for the first), taking its own references.
+ * If `active` is set, it becomes the active memtable, and the previous one joins the waiting list,
+ * which must have room. If `flushed` is set, it is left out of that list. Cannot fail. */
 void read_state_follow(struct read_state *read_state, const struct read_state *before,
                        struct version *version, struct memtable *active,
                        const struct memtable *flushed);
@@ -38,7 +38,7 @@ void read_state_ref(struct read_state *read_state);
 void read_state_unref(
     struct read_state *read_state); /* NULL is allowed; may remove files: hold no lock */
 
-/* Contains the current read state, and how much of it is visible. Readers lock it shared. */
+/* Holds the current read state and the visible sequence. Readers take the lock in shared mode. */
 struct read_state_slot {
     struct mutex change; /* held while the next read state is made and published */
     struct {

@@ -39,7 +39,7 @@ static struct manifest_state *state_of(struct recovery *recovery)
     return &recovery->wal->versions->manifest.mu.state;
 }
 
-/* Says what to do about damage, unless the error does already. */
+/* Appends `advice` to a corruption error, unless the error already has advice (after a ';'). */
 static enum varve_status damage_advise(struct recovery *recovery, enum varve_status status,
                                        const char *advice)
 {
@@ -102,8 +102,8 @@ static enum varve_status manifest_load(struct recovery *recovery)
     return VARVE_OK;
 }
 
-/* Finds the last segment of the log, and checks that the log is complete unless it may be damaged.
- */
+/* Finds the last segment of the log. Also checks that the log is complete, unless the recovery mode
+ * tolerates data loss. */
 static enum varve_status segments_check(struct recovery *recovery)
 {
     const struct manifest_state *state = state_of(recovery);
@@ -131,7 +131,7 @@ static enum varve_status segments_check(struct recovery *recovery)
     return status;
 }
 
-/* Puts the tables in quarantine that are missing or cannot be opened. */
+/* Quarantines the tables that are missing or cannot be opened. */
 static enum varve_status tables_salvage(struct recovery *recovery)
 {
     struct manifest_state *state = state_of(recovery);
@@ -163,7 +163,7 @@ static enum varve_status store_load(struct recovery *recovery)
         return error_set(recovery->error, VARVE_EXISTS, wal->core->dir, STATUS_NO_OFFSET,
                          "there is a store here already");
     status = manifest_load(recovery);
-    /* Without the end of the manifest, missing tables show that it is too old to be used. */
+    /* Do not salvage with a torn manifest: missing tables then mean that it is too old to use. */
     bool salvages = wal->core->options.recovery_mode == VARVE_RECOVERY_SALVAGE &&
                     recovery->torn_offset == UINT64_MAX;
     if (status == VARVE_OK)
@@ -176,7 +176,7 @@ static enum varve_status store_load(struct recovery *recovery)
     if (status == VARVE_OK && recovery_may_lose(wal->core))
         status = recovery_loss_find(&recovery->loss, &recovery->files, state_of(recovery),
                                     recovery->manifest_id, recovery->error);
-    /* What the log seems to lack may be in tables that the lost records named. */
+    /* The data missing from the log may be in tables that only the lost manifest records named. */
     if (status == VARVE_OK && recovery->loss.count > 0 && recovery->torn_offset != UINT64_MAX)
         return error_set(
             recovery->error, VARVE_CORRUPT, wal->core->dir, STATUS_NO_OFFSET,
@@ -250,7 +250,7 @@ static enum varve_status lineage_begin(struct recovery *recovery)
                          "cannot get random numbers for the store's revisions: %s",
                          status_reason(status));
     recovery->random = random[0];
-    /* Backups of versions without a history are not marked as copies. */
+    /* Backups made before histories were introduced are not marked as copies. */
     recovery->is_copy =
         recovery->is_copy || state->copy || (state->history == 0 && recovery->was_clean);
     /* A store that has lost data also gets a new history, like a copy. */
@@ -427,7 +427,8 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
             core_remove_file(wal->core, FILE_WAL, scan->segments.ids[i]);
 }
 
-/* After a failure: removes the files of the new state. False if it may be the current one. */
+/* Removes the new state's files after a failed commit. Returns false and removes nothing if the new
+ * state may already be current on disk. */
 static bool commit_undo(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -467,7 +468,7 @@ static enum varve_status log_keep(struct recovery *recovery)
     struct read_state *read_state = NULL;
 
     core_no_space(wal->core, CORE_NO_SPACE_LOG, "writing the log's content to tables");
-    leftovers_clear(recovery); /* after core_no_space, which keeps no spare segments */
+    leftovers_clear(recovery); /* after core_no_space, so that no spare segments are kept */
     wal->core->recovery = (struct recovery_stats){0};
     levels_follow(wal, state_of(recovery)->version);
     enum varve_status status = recovery_keep(wal, recovery->first_segment, recovery->last_segment,
@@ -481,8 +482,8 @@ static enum varve_status log_keep(struct recovery *recovery)
     return VARVE_OK;
 }
 
-/* Opens a store with a damaged log read-only. Shows what would be left of it, and changes nothing
- * on disk. */
+/* Opens a store with a damaged log read-only, showing the data that would survive recovery. Changes
+ * nothing on disk. */
 static enum varve_status loss_preview(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -513,7 +514,8 @@ static enum varve_status loss_preview(struct recovery *recovery)
     return status;
 }
 
-/* LIVE may be older than the manifest, or newer, if somebody has put old files back. */
+/* Rewrites an existing LIVE: it may be older than the manifest, or newer if old files were restored
+ * by hand. */
 static void live_renew(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;

@@ -21,9 +21,9 @@ static void kept_deinit(struct kept_memtables *kept)
         memtable_unref(kept->at[i]);
 }
 
-/* If there are more segments than a read state has places for, the oldest share the first memtable.
- * It gets the id of the last of them, because its flush declares all segments up to that id
- * obsolete. */
+/* If there are more segments than a read state can hold memtables, the oldest segments share the
+ * first memtable. That memtable gets the highest of their ids, because its flush makes all segments
+ * up to that id obsolete. */
 static enum varve_status memtable_for(struct wal_set *wal, uint64_t id, uint64_t last,
                                       struct kept_memtables *kept)
 {
@@ -48,8 +48,8 @@ static enum varve_status segment_take_up(struct wal_set *wal, uint64_t id, uint6
                               : status;
 }
 
-/* Replays segment `id`. A segment after the unsealed last one is left out if it adds nothing: its
- * name is reused, once its content has been saved. */
+/* Replays segment `id`. A segment that the manifest does not list yet is left out if it adds no
+ * entries. Its file name is reused once its content has been saved. */
 static enum varve_status segment_keep(struct wal_set *wal, struct recovery_replay *replay,
                                       uint64_t id, uint64_t last, struct kept_memtables *kept)
 {

@@ -10,10 +10,9 @@
 struct wal_set;
 struct read_state;
 
-/* Replays the segments `first` to `last`, which have been checked, into memtables. The last one
- * becomes the active segment, but takes no more frames. The next revision will be `sequence_gap`
- * higher than without this. Changes nothing on disk. Returns the read state. On failure `wal` is
- * unchanged. */
+/* Replays the already checked segments `first` to `last` into memtables. The last one becomes the
+ * active segment, but takes no more frames. Skips `sequence_gap` revisions after the replayed ones.
+ * Changes nothing on disk. Returns the read state. On failure `wal` is unchanged. */
 MUST_CHECK enum varve_status recovery_keep(struct wal_set *wal, uint64_t first, uint64_t last,
                                            uint64_t sequence_gap,
                                            struct read_state **ret_read_state,

@@ -1,7 +1,5 @@
-/*
- * The log is read twice in these modes: here, to show what would be lost before anything changes,
- * and then by recovery itself.
- */
+/* In the salvage and point-in-time modes the log is read twice: here, to report what would be lost
+ * before anything changes, and then by recovery itself. */
 #include "engine/recovery_loss.h"
 
 #include <stdarg.h>

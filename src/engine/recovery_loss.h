@@ -28,14 +28,14 @@ static inline bool recovery_may_lose(const struct core *core)
            core->options.recovery_mode == VARVE_RECOVERY_POINT_IN_TIME;
 }
 
-/* Adds to `quarantine` all tables that are missing or cannot be opened. Nothing of them is lost
- * yet: the store remembers them, and reads of their keys fail. VARVE_NO_MEMORY, VARVE_NO_FILES. */
+/* Adds all tables that are missing or cannot be opened to `quarantine`. Their data is not dropped
+ * yet: they stay in the manifest, and reads of their keys fail. VARVE_NO_MEMORY, VARVE_NO_FILES. */
 MUST_CHECK enum varve_status recovery_loss_find_tables(struct recovery_loss *loss,
                                                        const struct version *version,
                                                        struct manifest_edit *quarantine);
 
-/* Reads the whole log. If it is damaged, logs each place. Writes the report to lost/, with
- * the tables, and changes nothing else. VARVE_NO_MEMORY, VARVE_IO, ... */
+/* Reads the whole WAL and logs each damaged range. Writes a report of the damaged ranges and tables
+ * to lost/, and changes nothing else. VARVE_NO_MEMORY, VARVE_IO, ... */
 MUST_CHECK enum varve_status recovery_loss_find(struct recovery_loss *loss,
                                                 const struct store_files *files,
                                                 const struct manifest_state *state,

@@ -76,7 +76,7 @@ static enum varve_status batch_replay(void *context, const struct wal_frame *fra
     return batch_add(replay, frame, batch, sequence);
 }
 
-/* Copies a part of a segment that is left out to lost/, unless nothing is written to disk. */
+/* Copies a skipped part of a segment to lost/, except when replaying into a memtable. */
 static enum varve_status part_leave_out(struct recovery_replay *replay, uint64_t id,
                                         uint64_t offset, uint64_t end_offset)
 {
@@ -178,7 +178,7 @@ enum varve_status recovery_replay_segment(struct recovery_replay *replay, uint64
         return error_set(replay->error, status, path, STATUS_NO_OFFSET,
                          "opening and syncing a log segment failed: %s", status_reason(status));
     status = log_replay_segment(&replay->log, id, &replay->end, replay->error);
-    if (status == VARVE_END) /* stopped */
+    if (status == VARVE_END) /* point-in-time mode stopped at damage */
         status = VARVE_OK;
     if (status == VARVE_OK && replay->end.torn != NULL)
         status = tail_truncate(replay, id);

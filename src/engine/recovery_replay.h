@@ -21,7 +21,7 @@ struct recovery_replay {
     /* If not NULL, entries go to this memtable instead of the buffer, and nothing is written to
      * disk: a torn tail stays in place. */
     struct memtable *memtable;
-    /* Recovery mode point-in-time: there was damage, so the rest of the log does not count. */
+    /* Set at the first damage in point-in-time mode: the rest of the log is not replayed. */
     bool stopped;
     uint64_t began_us; /* start of the current time measurement */
 };
@@ -29,12 +29,13 @@ struct recovery_replay {
 void recovery_replay_init(struct recovery_replay *replay, struct wal_set *wal,
                           struct manifest_edit *tables, struct varve_error *ret_error);
 
-/* Segments are missing before the next one. */
+/* Records a gap in the log before the next frame. In point-in-time mode this stops the replay. */
 void recovery_replay_gap(struct recovery_replay *replay);
 
-/* Syncs a segment of the log and replays it. A torn tail is copied to lost/, or refused in recovery
- * mode strict. So is a damaged part in recovery mode salvage, and all after it in point-in-time; in
- * other modes it is VARVE_CORRUPT, and the error says where and why. */
+/* Syncs a segment of the log and replays it. A torn tail is copied to lost/, except in strict mode,
+ * where it is an error. Salvage mode also copies damaged parts to lost/, and point-in-time mode
+ * copies everything from the first damage on. In other modes damage returns VARVE_CORRUPT, and the
+ * error says where and why. */
 MUST_CHECK enum varve_status recovery_replay_segment(struct recovery_replay *replay, uint64_t id);
 
 /* Syncs a file by its path. */

@@ -1,9 +1,7 @@
-/*
- * The job removes the table that has waited longest and queues itself again. If it finds none, it
- * records its end under the same lock, so that no id is left behind. It runs at high priority,
- * because a low-priority job would have to wait for a compaction to end, and so would the space. It
- * removes one table at a time, because a flush should not wait for many.
- */
+/* The job removes the longest-waiting table and queues itself again. If no table is waiting, it
+ * clears `queued` under the same lock, so that no id is missed. It runs at high priority, because
+ * otherwise the space would not be freed until a running compaction ends. It removes one table at a
+ * time, so that a flush does not wait long for a worker. */
 #include "engine/removal.h"
 
 #include "base/coding.h"

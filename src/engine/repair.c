@@ -1,7 +1,6 @@
-/*
- * A repair decides how far the manifest can be trusted, reads tables and log, and writes what has
- * to be new to a stage. The store itself changes only when the stage is complete.
- */
+/* A repair decides how far the manifest can be trusted, reads the tables and the log, and writes
+ * all new files to a staging directory (the stage). The store itself changes only when the stage is
+ * complete. */
 #include "engine/repair.h"
 
 #include "base/minmax.h"
@@ -48,8 +47,8 @@ static bool lacks_files(const struct repair_job *job)
     return false;
 }
 
-/* If files of a manifest are missing, either they are lost or the manifest is too old.
- * VARVE_CORRUPT: there is evidence that it is too old. */
+/* Loads a manifest. If files that it lists are missing, either they are lost or the manifest is
+ * outdated. Returns VARVE_CORRUPT if there is evidence that the manifest is outdated. */
 static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
 {
     const struct id_list *segments = &job->files.scan.segments;
@@ -75,7 +74,7 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
     return VARVE_OK;
 }
 
-/* Keeps only what stays true of a manifest that is damaged or too old. */
+/* Discards a damaged or outdated manifest, keeping only the facts that still hold. */
 static enum varve_status manifest_discard(struct repair_job *job, enum file_kind kind, uint64_t id)
 {
     manifest_state_deinit(&job->state);
@@ -130,7 +129,7 @@ static enum varve_status state_write(struct repair_job *job)
     char path[FILENAME_BYTES_MAX];
 
     repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
-    if (job->time_ms == 0) /* no file tells store time, and from 0 on nothing would expire */
+    if (job->time_ms == 0) /* no file has the store time; starting at 0, nothing would expire */
         job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
@@ -196,7 +195,7 @@ static enum varve_status job_run(struct repair_job *job)
     return status;
 }
 
-/* Fills the stage and marks the store. */
+/* Writes the new files to the stage and marks the store as under repair. */
 static enum varve_status job_commit(struct repair_job *job, struct repair_stage *stage)
 {
     job->env = stage->env;
@@ -207,7 +206,7 @@ static enum varve_status job_commit(struct repair_job *job, struct repair_stage 
     if (status == VARVE_OK)
         return repair_stage_commit(stage, buf_slice(&job->report));
     enum varve_status cleared = repair_stage_clear(stage);
-    (void)cleared; /* otherwise the next repair does it */
+    (void)cleared; /* on failure, the next repair clears the stage */
     return status;
 }
 

@@ -1,7 +1,5 @@
-/*
- * engine/repair_job.h: what the steps of a repair share: what is known of the old store, the
- * report, and the tables of the new store. It calls none of the steps. Not thread safe.
- */
+/* engine/repair_job.h: the state shared by the steps of a repair: facts about the old store, the
+ * report, and the tables of the new store. It calls none of the steps. Not thread safe. */
 #ifndef ENGINE_REPAIR_JOB_H
 #define ENGINE_REPAIR_JOB_H
 
@@ -23,8 +21,8 @@ struct repair_finding {
     uint64_t offset, end_offset; /* the damaged bytes; equal if the place is unknown */
     const char *text;
     bool is_loss;
-    bool is_doubt; /* instead of is_loss: a store that has lost nothing can look the same */
-    /* What is lost lies within these bounds, which are included. */
+    bool is_doubt; /* a loss is possible but not certain; never set together with is_loss */
+    /* Inclusive bounds on the lost data. */
     uint64_t first_revision, last_revision; /* UINT64_MAX: no upper bound */
     struct varve_slice first_key, last_key; /* user keys; empty: no bound */
 };
@@ -38,8 +36,8 @@ struct repair_options {
 
 struct repair_result {
     bool was_damaged;
-    bool has_torn_tail;             /* as a crash leaves it, which is no damage */
-    bool was_resumed;               /* an interrupted repair, whose findings are in its report */
+    bool has_torn_tail;             /* normal after a crash; does not count as damage */
+    bool was_resumed;               /* an earlier repair was interrupted; see its report */
     bool is_uncertain;              /* no manifest could be used, so a loss may be unnoticed */
     uint64_t losses;                /* findings with is_loss */
     char aside[FILENAME_BYTES_MAX]; /* the directory with the originals; empty: nothing changed */
@@ -55,10 +53,10 @@ struct repair_job {
     struct manifest_state state;   /* without a manifest: no tables, and perhaps last_segment 0 */
     uint64_t manifest_id;          /* 0 if no manifest can be used */
     struct manifest_replay replay; /* of the manifest, as far as it could be read */
-    struct repair_traces traces;   /* if it cannot be used */
+    struct repair_traces traces;   /* filled if the manifest is unusable */
     struct live_list live;
     bool adopts;                     /* tables that `state` does not name may have data */
-    bool merges;                     /* the order of age of the tables is unknown */
+    bool merges;                     /* the tables' age order is unknown: merge them */
     uint64_t last_sequence, time_ms; /* the latest ones in the tables so far */
 
     struct env *env;   /* for `stage` */
@@ -80,7 +78,7 @@ void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms);
 /* Adds an entry to the open table, and begins one if needed. Entries come in order; only the newest
  * one of each key is written. */
 MUST_CHECK enum varve_status repair_write(struct repair_job *job, const struct entry_iterator *at);
-/* Ends the open table, if there is one, and adds it to job->tables at this place. */
+/* Finishes the open table, if any, and adds it to job->tables with this level and run. */
 MUST_CHECK enum varve_status repair_write_end(struct repair_job *job, uint32_t level,
                                               uint64_t run_id);
 

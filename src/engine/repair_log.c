@@ -1,14 +1,13 @@
-/*
- * Damage is reported at the next whole frame, whose sequence tells what is missing before it. This
- * does not depend on the manifest, unlike the rules of recovery.
- */
+/* Damage is reported at the next intact frame, whose sequence shows which sequences are missing.
+ * Unlike recovery, this does not depend on the manifest. */
 #include "engine/repair_log.h"
 
 #include "engine/replay_buffer.h"
 #include "format/wal_reader.h"
 
 #define BUFFER_BYTES ((size_t)64 << 20)
-/* Sequences that jump this far were skipped (lineage.h): no segment has so many. */
+/* A sequence gap this large is a deliberate skip (lineage.h): no segment holds that many
+ * commits. */
 #define LEAP_MIN ((uint64_t)1 << 31)
 
 struct log_repair {
@@ -16,8 +15,8 @@ struct log_repair {
     struct replay_buffer buffer;
     uint64_t next_sequence;  /* the first one that is neither in a table nor in a frame so far */
     uint64_t obsolete_until; /* frames up to this sequence are left out */
-    struct buf damage;       /* struct repair_finding each: what was found since the last frame */
-    uint64_t uncertain_id;   /* a segment since then whose end may be missing; 0: none */
+    struct buf damage;       /* array of struct repair_finding: damage since the last frame */
+    uint64_t uncertain_id;   /* a segment that may have lost its end since that frame; 0: none */
 };
 
 static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_t offset,
@@ -96,7 +95,7 @@ static enum varve_status frame_keep(struct log_repair *log, uint64_t id,
     enum varve_status status = damage_report(log, frame->first_sequence - 1);
     repair_saw(log->job, last, frame->commit_time_ms);
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
-        log->job->merges = true; /* it is not newer than all before it */
+        log->job->merges = true; /* the frame is not newer than all earlier data */
     log->next_sequence = log->job->last_sequence + 1;
     if (status == VARVE_OK && last > log->obsolete_until)
         status = frame_read(frame, &log->buffer);
@@ -169,8 +168,8 @@ static enum varve_status segments_miss(struct log_repair *log, uint64_t first, u
                                                       : "the file is missing");
 }
 
-/* Without a manifest: what may have followed the last frame. No segment from `next` on exists, and
- * a store never removes its last one. */
+/* Without a manifest, reports data that may be missing after the last frame. No segment from `next`
+ * on exists. A store never removes its last segment, so at least one should exist. */
 static enum varve_status end_examine(struct log_repair *log, uint64_t next)
 {
     struct repair_job *job = log->job;
@@ -202,7 +201,8 @@ enum varve_status repair_log(struct repair_job *job)
         uint64_t id = segments->ids[i];
         if (id < next)
             continue;
-        /* A segment before a gap may be a spare one, with puts whose deletes are gone. */
+        /* A segment before a gap in the ids may be an obsolete spare. Replaying its puts could
+         * resurrect keys whose tombstones have been dropped. */
         bool before_gap = segments->ids[segments->count - 1] - id > segments->count - 1 - i;
         log.obsolete_until = before_gap && !has_manifest ? flushed : 0;
         status = segments_miss(&log, next, id);

@@ -6,8 +6,8 @@
 
 #include "engine/repair_job.h"
 
-/* Writes all whole frames to tables of level 0, and reports the rest. Call it after repair_tables,
- * because what the tables contain is not lost. */
+/* Writes all intact frames to level-0 tables, and reports the rest. Call it after repair_tables,
+ * because a damaged frame is no loss if a table has its entries. */
 MUST_CHECK enum varve_status repair_log(struct repair_job *job);
 
 #endif

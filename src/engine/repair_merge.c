@@ -64,7 +64,7 @@ static struct input *input_first(const struct merge *merge)
     return first;
 }
 
-/* Nothing older is left, so tombstones are not written. */
+/* Writes the newest entry of each key. Tombstones are dropped, because no older data remains. */
 static enum varve_status entry_write(struct merge *merge, const struct entry_iterator *it)
 {
     struct repair_job *job = merge->job;

@@ -1,7 +1,5 @@
-/*
- * engine/repair_merge.h: the step of a repair that restores the order of age. It changes no
- * original file.
- */
+/* engine/repair_merge.h: the step of a repair that merges tables whose age order is unknown. It
+ * changes no original file. */
 #ifndef ENGINE_REPAIR_MERGE_H
 #define ENGINE_REPAIR_MERGE_H
 

@@ -49,7 +49,7 @@ void repair_stage_close(struct repair_stage *stage)
     if (stage->env != NULL) {
         env_release_dir(stage->env);
         enum varve_status removed = env_remove_dir(stage->lost_env, stage->path);
-        (void)removed; /* otherwise the next repair uses it */
+        (void)removed; /* if the directory remains, the next repair reuses it */
     }
     if (stage->lost_env != NULL)
         env_release_dir(stage->lost_env);

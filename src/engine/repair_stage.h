@@ -22,15 +22,16 @@ MUST_CHECK enum varve_status repair_stage_open(struct repair_stage *stage,
 /* Removes the directory if it is empty. A zeroed stage is allowed. */
 void repair_stage_close(struct repair_stage *stage);
 
-/* Removes all staged files. Not allowed between the next two calls. */
+/* Removes all staged files. Not allowed between repair_stage_commit and repair_stage_install. */
 MUST_CHECK enum varve_status repair_stage_clear(struct repair_stage *stage);
 
-/* Adds the report and a copy of the store's CURRENT to a stage that has its manifest and CURRENT,
- * and marks the store. After a failure it may be marked too. */
+/* Adds the report and a copy of the store's CURRENT to the stage, then marks the store as under
+ * repair. The stage must already have the new manifest and CURRENT. The store may be marked even if
+ * the call fails. */
 MUST_CHECK enum varve_status repair_stage_commit(struct repair_stage *stage,
                                                  struct varve_slice report);
-/* Exchanges the files of a marked store, and returns where the originals are. Can be repeated until
- * it has removed the mark. */
+/* Moves the staged files into a store marked as under repair, and the replaced originals to the
+ * directory returned in `ret_aside`. Can be repeated until the mark is removed. */
 MUST_CHECK enum varve_status repair_stage_install(struct repair_stage *stage,
                                                   char ret_aside[FILENAME_BYTES_MAX],
                                                   struct varve_error *ret_error);

@@ -1,7 +1,5 @@
-/*
- * A damaged table is read into memory and searched for blocks, so it does not matter which of its
- * parts are damaged. What is lost lies between the keys of the whole blocks around it.
- */
+/* A damaged table is read into memory and searched for blocks, so it does not matter which of its
+ * parts are damaged. The keys of the neighboring intact blocks bound each lost range. */
 #include "engine/repair_tables.h"
 
 #include "engine/table_open.h"
@@ -26,7 +24,7 @@ static struct varve_slice bound_of(struct varve_slice internal_key)
     return internal_key.size > 0 ? entry_user_key(internal_key) : internal_key;
 }
 
-/* Reports the loss of what is between the last entry and the internal key `next`. */
+/* Reports the entries between the last kept entry and the internal key `next` as lost. */
 static enum varve_status loss_report(const struct salvage *salvage, struct varve_slice next,
                                      const char *text)
 {
@@ -59,7 +57,8 @@ static enum varve_status doubt_report(struct repair_job *job, struct manifest_ta
     return loss_report(&salvage, buf_slice(&meta.largest), text);
 }
 
-/* Other entries would break the order of the table's run. They come from another store. */
+/* True if the entry is within the table's key and sequence ranges, or if those are unknown. An
+ * entry outside them comes from another store and would break the order of the table's run. */
 static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
 {
     uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
@@ -69,7 +68,7 @@ static bool entry_belongs(const struct manifest_table *meta, struct varve_slice 
             entry_key_compare(key, buf_slice(&meta->largest)) <= 0);
 }
 
-/* VARVE_END: the block is of another table. */
+/* Copies the block's entries to the new table. VARVE_END if the block belongs to another table. */
 static enum varve_status block_keep(struct salvage *salvage)
 {
     struct block_iterator it = {0};
@@ -107,7 +106,7 @@ static enum varve_status blocks_keep(struct salvage *salvage)
                            : "the end is damaged, or a crash left the table unfinished");
 }
 
-/* A file that cannot be opened is not damaged: the repair fails. */
+/* Reads the whole file. A failure to open it does not count as damage, but fails the repair. */
 static enum varve_status content_read(struct repair_job *job, const char *path, uint64_t bytes,
                                       struct buf *ret)
 {
@@ -199,7 +198,7 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
     return status;
 }
 
-/* True if the manifest names the table, has removed it, or was begun without it. */
+/* True if the manifest lists the table or once did, or if the table is older than the manifest. */
 static bool manifest_knows(const struct repair_job *job, uint64_t id)
 {
     for (size_t i = 0; job->manifest_id != 0 && i < job->replay.tables.added_count; i++)
@@ -208,8 +207,8 @@ static bool manifest_knows(const struct repair_job *job, uint64_t id)
     return id < job->manifest_id;
 }
 
-/* True if a compaction whose record is lost may have removed the table. It has then left a later
- * table, or has dropped tombstones and written LIVE. */
+/* True if a compaction whose manifest record is lost may have removed the table. Such a compaction
+ * would have left a newer table, or dropped tombstones and written LIVE. */
 static bool may_be_replaced(const struct repair_job *job, const struct table_trace *trace)
 {
     const struct id_list *files = &job->files.scan.tables;
@@ -224,7 +223,7 @@ static bool may_be_replaced(const struct repair_job *job, const struct table_tra
     return false;
 }
 
-/* Without a manifest: reports the missing tables that a whole record or LIVE names. */
+/* Without a usable manifest, reports missing tables that an intact record or LIVE lists. */
 static enum varve_status missing_report(struct repair_job *job)
 {
     const char *text = "the file is missing, but a compaction may have replaced it";

@@ -1,4 +1,5 @@
-/* Ids are never used again, so a removal and a sealed length stay true whatever a gap hides. */
+/* File ids are never reused, so a recorded table removal or sealed length stays valid even if later
+ * records are lost. */
 #include "engine/repair_traces.h"
 
 #include <stdlib.h>
@@ -92,7 +93,8 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     if (status == VARVE_OK)
         status = manifest_read_around_damage(files->env, path, id, edit_follow, gap_follow,
                                              &reading, NULL);
-    /* A manifest that is useless although it has no gap is too old. */
+    /* Assume a gap at the end if the manifest may be outdated. An unusable manifest without any gap
+     * must be outdated. */
     if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
         gap_follow(&reading, 0, 0);

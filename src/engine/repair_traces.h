@@ -1,36 +1,34 @@
-/*
- * engine/repair_traces.h: what the whole records of a manifest that cannot be used say about files.
- * A stretch is a series of records without a gap. This file changes nothing on disk. Not thread
- * safe.
- */
+/* engine/repair_traces.h: collects facts about files from the intact records of an unusable
+ * manifest. A gap is a place where records are lost. This file changes nothing on disk. Not thread
+ * safe. */
 #ifndef ENGINE_REPAIR_TRACES_H
 #define ENGINE_REPAIR_TRACES_H
 
 #include "engine/store_check.h"
 
-/* The last whole record about a table. */
+/* The last intact manifest record that mentions a table. */
 struct table_trace {
     uint64_t file_id;
     size_t order;
-    size_t gaps;     /* before the record */
-    size_t table;    /* index in `added` of the traces' edit, unless it is removed */
+    size_t gaps;     /* number of gaps before the record */
+    size_t table;    /* index in repair_traces.edit.added, unless is_removed */
     bool is_removed; /* the table is obsolete */
     bool replaces;   /* the record removes tables */
 };
 
-/* A zeroed struct knows nothing. */
+/* A zeroed struct is empty. */
 struct repair_traces {
     struct manifest_edit edit; /* all added tables */
-    struct buf tables;         /* struct table_trace each, by id */
+    struct buf tables;         /* array of struct table_trace, sorted by file id */
     size_t gaps;
     uint64_t last_segment;    /* a lower bound */
-    bool has_first, has_last; /* the last stretch names the first live, the last segment */
+    bool has_first, has_last; /* first_live_segment, last_segment were set after the last gap */
 };
 void repair_traces_deinit(struct repair_traces *traces);
 
-/* Reads a manifest into zeroed traces. Its counters and sealed lengths go to the empty `state`, and
- * so does last_segment if the live segments are certain.
- * Damage is no error. VARVE_NO_MEMORY, ... */
+/* Reads a manifest into zeroed `traces`. Stores its counters and sealed lengths in the empty
+ * `state`, and also last_segment if the range of live segments is certain. Damage does not fail the
+ * call. VARVE_NO_MEMORY, ... */
 MUST_CHECK enum varve_status repair_traces_read(struct repair_traces *traces,
                                                 const struct store_files *files, uint64_t id,
                                                 struct manifest_state *state);

@@ -1,18 +1,15 @@
-/*
- * Nothing searches for a key during log replay, so the entries need not be sorted all the time.
+/* Nothing searches for a key during log replay, so the entries need not be sorted all the time.
  * Inserting into a tree of a gibibyte costs several cache misses per entry. Instead, entries are
  * appended, and at the end an array of {number, pointer} is sorted.
  *
- * The number contains a part of the user key, after the bytes that all keys of a group have in
- * common: 7 bytes, padded with zeros, and in the last byte the number of bytes that were left, 8
- * for more than 7. So numbers sort like keys. Keys with equal numbers are either equal, or they all
- * continue and form a group of their own with at least 7 more bytes in common. Equal keys are
- * sorted by their tag, newest first.
+ * The number holds the 7 bytes of the user key that follow the common prefix of the keys being
+ * sorted, padded with zeros. Its last byte is the key's length after that prefix, capped at 8. So
+ * numbers sort like keys. Keys with equal numbers are either equal, or they share 7 more bytes and
+ * are sorted recursively. Equal keys are sorted by their tag, newest first.
  *
  * Large values are not copied, because allocating memory for a gibibyte of them takes the kernel
  * longer than everything else here. They are read again when the table is written, usually from the
- * page cache, and must still have the checksum that was computed when their frame was verified.
- */
+ * page cache, and must still have the checksum that was computed when their frame was verified. */
 #include "engine/replay_buffer.h"
 
 #include <stdlib.h>

@@ -27,8 +27,8 @@ void replay_buffer_deinit(struct replay_buffer *buffer);
 /* Removes all entries. */
 void replay_buffer_clear(struct replay_buffer *buffer);
 
-/* Sets the file that contains the entries added from now on. It must not change until the buffer
- * has been cleared twice or freed. Errors as of env_open. */
+/* Sets the log file that contains the entries added from now on. The file must not change until the
+ * buffer has been cleared twice or freed. Fails like env_open. */
 MUST_CHECK enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *env,
                                                const char *path);
 
@@ -37,9 +37,9 @@ MUST_CHECK enum varve_status replay_buffer_log(struct replay_buffer *buffer, str
 MUST_CHECK enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t sequence,
                                                const struct batch_op *op, uint64_t value_offset);
 
-/* Sorts the entries and returns an iterator over them in internal-key order. Until it is freed the
- * buffer is borrowed, and nothing may be added. If a large value cannot be read back unchanged, the
- * iterator fails (VARVE_IO, VARVE_CORRUPT). The caller frees it with entry_iterator_free.
+/* Sorts the entries and returns an iterator over them in internal-key order. The iterator borrows
+ * the buffer, and nothing may be added until the iterator is freed (entry_iterator_free). If a
+ * large value cannot be read back unchanged, the iterator fails (VARVE_IO, VARVE_CORRUPT).
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status replay_buffer_sort(struct replay_buffer *buffer,
                                                 struct entry_iterator **ret_iterator);

@@ -1,6 +1,6 @@
 /*
- * A request loses its link as soon as it leaves a list. So whoever returns it cannot return the
- * requests that followed it by mistake.
+ * A request's `next` is cleared as soon as it leaves a list. So returning one request to its caller
+ * cannot return the following ones by mistake.
  */
 #include "engine/request.h"
 

@@ -1,7 +1,7 @@
 /*
- * engine/request.h: write requests inside the engine. A request is memory of its caller. It has one
- * link, `next`, so it can be in one list only, and exactly one party may return it. Only the
- * functions below change lists, and each of them asserts the request's place.
+ * engine/request.h: write requests inside the engine. The caller allocates each request. A request
+ * has one link, `next`, so it can be in one list only, and exactly one party may return it. Only
+ * the functions below change lists, and each of them asserts the request's place.
  */
 #ifndef ENGINE_REQUEST_H
 #define ENGINE_REQUEST_H
@@ -13,7 +13,7 @@
 #include "engine/batch.h"
 #include "os/sync.h"
 
-/* A blocking caller. It is on the caller's stack. */
+/* The wait state of a blocking caller, on that caller's stack. */
 enum commit_waiter_state { COMMIT_WAITER_WAITS, COMMIT_WAITER_LEADS, COMMIT_WAITER_DONE };
 struct commit_waiter {
     struct mutex lock;
@@ -24,13 +24,13 @@ void commit_waiter_init(struct commit_waiter *waiter);
 void commit_waiter_deinit(struct commit_waiter *waiter);
 /* After it was woken with DONE, the waiter may no longer exist. */
 void commit_waiter_wake(struct commit_waiter *waiter, enum commit_waiter_state state);
-/* Blocks until it is woken, and returns the new state. */
+/* Blocks until the waiter is woken, and returns the new state. */
 enum commit_waiter_state commit_waiter_wait(struct commit_waiter *waiter);
 
 /* What happens to a member of a commit group. */
 enum commit_verdict {
     COMMIT_ACCEPTED,
-    COMMIT_CONFLICT, /* a condition does not hold: not in the frame */
+    COMMIT_CONFLICT, /* a condition does not hold, so the batch is not written to the WAL */
     COMMIT_REFUSED,  /* its conditions could not be validated, see the request's status */
     COMMIT_AGAIN,    /* its conditions were read too long ago: reread and requeue it */
 };
@@ -68,13 +68,14 @@ struct request_list {
     struct varve_write_request *first, *last;
 };
 
-/* Takes over a request from its caller. It is then held, without a link. */
+/* Takes over a request from its caller. The request is then REQUEST_HELD, and its `next` is
+ * NULL. */
 void request_take(struct varve_write_request *request);
 
 /* Appends a held request. */
 void request_list_push(struct request_list *list, struct varve_write_request *request);
 
-/* The same at the front. */
+/* Prepends a held request. */
 void request_list_push_first(struct request_list *list, struct varve_write_request *request);
 
 /* Detaches the first request, which is then held; NULL if the list is empty. */
@@ -82,10 +83,11 @@ struct varve_write_request *request_list_pop(struct request_list *list);
 
 /* Returns all members to their callers and empties the list: wakes blocking callers, and delivers
  * the others in order, in one list per receiver. There is no other way to return a request that was
- * taken. Hold no lock; members may no longer exist afterwards. */
+ * taken. Call it without locks. The requests may have been freed when it returns. */
 void request_list_return(struct request_list *list);
 
-/* Returns requests that were not taken, linked by `next`, all with the same status. */
+/* Fails `requests`, which are linked by `next`, with `status` and returns them to their callers.
+ * They must not have been passed to request_take. */
 void requests_refuse(struct varve_write_request *requests, enum varve_status status);
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * The reserve is an ordinary file of random bytes, so that it takes its size on every file system,
- * also on those that compress or leave out zeros. It is not synced, because only its blocks matter,
- * not its content. After a crash it may be shorter.
+ * The reserve is an ordinary file of random bytes, so that it occupies its full size on every file
+ * system, also on those that compress or leave out zeros. It is not synced, because only its blocks
+ * matter, not its content. After a crash it may be shorter.
  */
 #include "engine/reserve.h"
 
@@ -22,7 +22,8 @@
 /* The reserve only grows while this many times its new size is free. */
 #define RESERVE_GROW_FREE_FACTOR 4u
 
-/* Deletes are flushed when their log has used this fraction of it. The rest is for the flush. */
+/* While the reserve is released, the memtable is flushed when its WAL reaches this fraction of the
+ * reserve. The rest of the space is for the flush. */
 #define RESERVE_LOG_FRACTION 4u
 
 #define CHUNK_BYTES ((size_t)64 << 10)
@@ -80,7 +81,7 @@ static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint
     return status;
 }
 
-/* True if that freed space. */
+/* Removes the reserve file. Returns true if that freed space. */
 static bool reserve_remove_locked(struct reserve *reserve)
 {
     bool had = atomic_load(&reserve->bytes) > 0;
@@ -111,7 +112,8 @@ static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t 
     return status;
 }
 
-/* Removes the reserve so that its space can be used, for a job or (RESERVE_JOBS) for writes. */
+/* Removes the reserve so that its space can be used by `job`, or by writes if `job` is
+ * RESERVE_JOBS. */
 static bool reserve_release(struct reserve *reserve, enum reserve_job job)
 {
     uint64_t now_us = env_mono_us(reserve->core->env);
@@ -216,7 +218,7 @@ void reserve_open(struct reserve *reserve)
     struct env_file_info info = {0};
     uint64_t free_bytes = 0, total_bytes = 0;
     if (core_state(reserve->core) == VARVE_STATE_READ_ONLY)
-        return; /* recovery only shows what is left of a damaged log */
+        return; /* recovery opened the store read-only because its WAL is damaged */
     enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
     if (status == VARVE_OK)
         status = env_info(reserve->core->env, path, &info);
@@ -225,9 +227,9 @@ void reserve_open(struct reserve *reserve)
         atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
     if (env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes) != VARVE_OK)
         return;
-    /* A new store needs it before its first write, because the log alone can fill the disk. A
-     * process that was killed may have left none. Until there is space for it, deletes use what is
-     * free. */
+    /* A new store needs the reserve before its first write, because the WAL alone can fill the
+     * disk. The reserve may also be missing after a crash. Until it can be created, deletes use the
+     * remaining free space. */
     uint64_t wanted = reserve_wanted(reserve, total_bytes);
     if (atomic_load(&reserve->bytes) == 0 && wanted > 0) {
         atomic_store(&reserve->log_bytes, min_u64(wanted, free_bytes) / RESERVE_LOG_FRACTION);

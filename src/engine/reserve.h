@@ -22,8 +22,8 @@ struct reserve {
     struct wal_spares *spares;
     struct {
         struct mutex lock;    /* held while the reserve is written or removed */
-        uint64_t retry_at_us; /* monotonic: the last attempt failed, despite free space */
-        uint64_t job_at_us[RESERVE_JOBS]; /* monotonic: when such jobs may use it again */
+        uint64_t retry_at_us; /* monotonic: earliest retry if writing the reserve failed */
+        uint64_t job_at_us[RESERVE_JOBS]; /* monotonic: each job kind's earliest next use */
     } mu;
     _Atomic uint64_t bytes;     /* its current size */
     _Atomic bool released;      /* it was released, or is missing on a full disk */
@@ -35,11 +35,11 @@ void reserve_deinit(struct reserve *reserve);
 /* Finds the reserve that an earlier process left. Call it once the read state is set. */
 void reserve_open(struct reserve *reserve);
 
-/* Frees space for deletes and log maintenance that failed without it: removes spare segments, then
- * the reserve. True if another attempt is worthwhile. Locks down to wal.next.lock may be held, but
- * no others. */
+/* Frees space for deletes and log maintenance that failed on a full disk: removes spare segments,
+ * then the reserve. True if another attempt is worthwhile. Locks down to wal.next.lock may be held,
+ * but no others. */
 bool reserve_free_space(struct reserve *reserve);
-/* The same for a flush or a compaction. If that fails anyway, jobs of its kind get the reserve
+/* The same for a flush or a compaction. If the job still fails, jobs of its kind get the reserve
  * again only after some time. */
 bool reserve_free_space_for(struct reserve *reserve, enum reserve_job job);
 
@@ -50,8 +50,8 @@ void reserve_check(struct reserve *reserve);
 /* True if puts are allowed: the reserve is complete, or could be restored now. */
 bool reserve_restore(struct reserve *reserve);
 
-/* Adapts the reserve to the size of the store, if there is plenty of space: after a successful
- * flush or compaction, and when only the log has grown. */
+/* Both grow the reserve with the store, if there is plenty of space. Call reserve_adapt after a
+ * successful flush or compaction, and reserve_grow when only the WAL has grown. */
 void reserve_adapt(struct reserve *reserve);
 void reserve_grow(struct reserve *reserve);
 

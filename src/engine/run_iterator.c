@@ -20,7 +20,7 @@ struct run_iterator {
     struct varve_slice start, end; /* internal keys; empty: no bound */
     size_t at;                     /* index of the open table */
     bool may_leave;                /* the open table has entries outside the bounds */
-    uint64_t *skipped;             /* NULL: damage is a failure */
+    uint64_t *skipped;             /* counts skipped damage; if NULL, damage is an error */
     struct table_handle *handle;
     struct entry_iterator *child; /* NULL: no table is open, or `at` is to be skipped */
 };
@@ -44,7 +44,7 @@ static bool run_is_behind(const struct run_iterator *it, struct varve_slice key)
     return it->end.size > 0 && entry_key_compare(key, it->end) >= 0;
 }
 
-/* Opens table `at`, unless it is already open. If it is to be skipped, there is no child. */
+/* Opens table `at`, unless it is already open. If a damaged table is skipped, `child` is NULL. */
 static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 {
     if (it->child != NULL && it->at == at)
@@ -84,7 +84,7 @@ static void run_end(struct run_iterator *it, enum varve_status status)
     it->base.status = status;
 }
 
-/* Shows the child's entry, or ends if it is outside the bounds. */
+/* Makes the child's entry current, or ends the iteration if the entry is out of bounds. */
 static void run_show(struct run_iterator *it)
 {
     const struct entry_iterator *child = it->child;
@@ -140,7 +140,7 @@ static void run_skip_backward(struct run_iterator *it)
     run_show(it);
 }
 
-/* Opens table `at` for a seek. False if there is none or if it fails. */
+/* Opens table `at` for a seek. Returns false if there is no such table or opening fails. */
 static bool run_begin(struct run_iterator *it, size_t at)
 {
     enum varve_status status = VARVE_OK;

@@ -1,5 +1,6 @@
 /*
- * Only callers' threads drop references, never jobs, so the last one can join the threads.
+ * Background jobs never drop references; only application threads do. So the thread that drops the
+ * last reference can join the workers.
  */
 #include "engine/shared.h"
 

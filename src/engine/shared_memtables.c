@@ -1,6 +1,6 @@
 /*
- * The choice of a store reads only atomics of the stores. The lock keeps them from being freed
- * meanwhile, and is never held during I/O.
+ * Choosing the store to flush reads only atomic fields of the stores. The lock keeps the stores
+ * from being freed meanwhile, and is never held during I/O.
  */
 #include "engine/shared_memtables.h"
 
@@ -10,7 +10,7 @@
 #include "engine/core.h"
 #include "engine/memtable.h"
 
-/* A flush begins when the memtables that could be flushed take this multiple of what is free. */
+/* A flush begins when the flushable memtables exceed this multiple of the unused memory limit. */
 #define FREE_MULTIPLE 2u
 
 #define ASK_AGAIN_US ((uint64_t)500000)
@@ -63,7 +63,7 @@ static size_t flushable_bytes(const struct memtable_share *share)
                     (int64_t)memtable_pool_pinned_bytes(share->pool));
 }
 
-/* Asks for a flush of the largest memtable, if all that could be flushed exceed `bytes_max`. */
+/* Asks for a flush of the largest memtable, if the total flushable size exceeds `bytes_max`. */
 static void largest_flush(struct shared_memtables *all, uint64_t bytes_max)
 {
     struct memtable_share *largest = NULL;

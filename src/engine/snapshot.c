@@ -1,6 +1,6 @@
 /*
  * Sequences and times of snapshots never decrease, so a list in order of creation is sorted by
- * both. The time is read before the lock is taken; `latest_ms` compensates for that.
+ * both. The time is read before the lock is taken, so it may be stale and is raised to `latest_ms`.
  */
 #include "engine/snapshot.h"
 

@@ -34,7 +34,7 @@ void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left *
 
 /* Reads `visible` and registers the caller's snapshot under one lock. Its time is `time_ms`, or the
  * latest one that snapshots_keep returned if that is later, because a compaction may have dropped
- * entries that expired before it. */
+ * entries that expired before that time. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
 /* True if compactions can now drop more: the snapshot was the oldest, and removing it advances the
@@ -57,7 +57,8 @@ struct snapshots_keep {
 };
 struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                                      uint64_t now_ms);
-/* True if a reader may see the entry at `sequence`, although `newer` is the next one of its key. */
+/* True if a reader may see the entry at `sequence`, given that the next newer entry of the same key
+ * has the sequence `newer`. */
 bool snapshots_keep_needs(const struct snapshots_keep *keep, uint64_t sequence, uint64_t newer);
 
 #endif

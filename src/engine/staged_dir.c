@@ -1,6 +1,6 @@
 /*
  * The lock distinguishes a directory that is being created from one that a crash left. Only files
- * with names of a store are removed, so foreign directories of the same name lose nothing.
+ * named like store files are removed, so an unrelated directory of the same name loses nothing.
  */
 #include "engine/staged_dir.h"
 
@@ -50,7 +50,8 @@ static enum varve_status most_remove(struct env *env, const char *dir)
     return status;
 }
 
-/* Also removes CURRENT, as the last one, because it may say that the restore is unfinished. */
+/* Like most_remove, then removes CURRENT. It goes last because it may mark an unfinished
+ * restore. */
 static enum varve_status files_remove(struct env *env, const char *dir)
 {
     char current[FILENAME_BYTES_MAX];
@@ -152,7 +153,7 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     if (status == VARVE_OK)
         status = env_list(dir->env, dir->partial, foreign_refuse, NULL);
     if (status == VARVE_OK)
-        status = mark_remove(dir->env, dir->partial); /* last, because it marks the rest */
+        status = mark_remove(dir->env, dir->partial); /* last: sweeps look for the mark */
     if (status == VARVE_OK)
         status = filename_path(path, dir->partial, FILE_LOCK, 0);
     if (status == VARVE_OK)
@@ -280,7 +281,7 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
     if (status == VARVE_OK)
         status = env_rename(env, dir.path, dir.partial);
     if (status == VARVE_OK)
-        status = parent_sync(env, dir.path); /* before any file goes */
+        status = parent_sync(env, dir.path); /* before any file is removed */
     return status == VARVE_OK ? leftover_remove(&dir) : status;
 }
 
@@ -295,7 +296,7 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
         status = env_rename(dir->outer, dir->partial, dir->path);
     if (status == VARVE_OK) {
         status = parent_sync(dir->outer, dir->path);
-        if (status != VARVE_OK) { /* whichever name it has then, it is complete */
+        if (status != VARVE_OK) { /* undo the rename; the directory is complete either way */
             enum varve_status back = env_rename(dir->outer, dir->path, dir->partial);
             (void)back;
         }

@@ -1,7 +1,7 @@
 /*
  * engine/staged_dir.h: creates a directory atomically. Until it is complete, it is named
- * NAME.partial and locked. This file knows no open store. Not thread safe, but any number of
- * directories may be created at the same time, also with the same name.
+ * NAME.partial and locked. This module does not depend on an open store. Not thread safe, but any
+ * number of directories may be created at the same time, also with the same name.
  */
 #ifndef ENGINE_STAGED_DIR_H
 #define ENGINE_STAGED_DIR_H
@@ -19,7 +19,7 @@ struct staged_dir {
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX];    /* its final name */
     char partial[FILENAME_BYTES_MAX]; /* its name until then */
-    bool made;                        /* there is something to remove */
+    bool made;                        /* staged_dir_end has to clean up */
     bool in_place;                    /* an existing directory is filled; both names are the same */
 };
 
@@ -31,8 +31,8 @@ MUST_CHECK enum varve_status staged_dir_begin(struct staged_dir *dir, struct env
                                               const char *path, struct varve_error *ret_error);
 
 /* The same, but if `path` is an existing empty directory (except for lost+found), it is filled in
- * place, because it may be a mount point. It contains a CURRENT that no store can be opened with,
- * until another one replaces it. If that never happens, the next call starts again. */
+ * place, because it may be a mount point. A placeholder CURRENT keeps it from being opened as a
+ * store until the real CURRENT is written. If that never happens, the next call starts again. */
 MUST_CHECK enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env,
                                                  const char *path, struct varve_error *ret_error);
 

@@ -1,6 +1,6 @@
 /*
- * Starting to create a directory removes what an earlier attempt left, and cancelling removes the
- * rest. So this file only has to find the names.
+ * staged_dir_begin removes the leftovers of an earlier attempt, and staged_dir_end without a commit
+ * removes the directory. So this file only has to find the names.
  */
 #include <string.h>
 

@@ -62,7 +62,7 @@ void stall_account_group(struct stall *stall, enum varve_status status)
         uint64_t now_us = env_mono_us(stall->core->env);
         enum varve_stall_cause cause = stall_cause_now(stall, atomic_load(&stall->must_rotate));
         if (core_state(stall->core) != VARVE_STATE_OK || cause != VARVE_STALL_BY_NOTHING)
-            status = VARVE_OK; /* that is reported as the cause, for as long as it lasts */
+            status = VARVE_OK; /* the store's state or the stall already reports this failure */
         refusal_log(stall, status, now_us);
         atomic_store_explicit(&stall->refused_us, now_us, memory_order_relaxed);
     }

@@ -1,6 +1,6 @@
 /*
  * engine/stall.h: why writers are slowed down or stopped. Logs when a write stall begins and ends.
- * It makes nobody wait; write_room.h does.
+ * The waiting itself is in write_room.h.
  */
 #ifndef ENGINE_STALL_H
 #define ENGINE_STALL_H
@@ -34,14 +34,14 @@ struct stall {
         bool reported;        /* the beginning of the stall was logged */
         uint64_t reported_us; /* when that was */
         uint64_t quiet_us;    /* since when nothing has stalled writes; 0: something does */
-        uint64_t stalled_us;  /* the counted waiting time at that moment */
+        uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
     } mu;
 };
 void stall_init(struct stall *stall, struct core *core, struct background *background);
 void stall_deinit(struct stall *stall);
 
 /* Sets the compaction debt of a new version. This function and the following may be called on any
- * thread, with any lock except leaves. */
+ * thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 
 /* The reason why a write has to wait before it gets to the log, or VARVE_STALL_BY_NOTHING. For the
@@ -49,14 +49,15 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);
 /* The same for a rotation without a write, which does not wait for level 0. */
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate);
-/* Returns the failure that makes waiting pointless, with which the write is refused; or OK. */
+/* Returns the background error that keeps the stall from ending, or OK. The write then fails with
+ * that error instead of waiting. */
 enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
 
 /* Records the result of a commit group. */
 void stall_account_group(struct stall *stall, enum varve_status status);
 
-/* Why writes are refused now, or OK; and how long the current commit group has taken, or writes
- * have waited in the queue behind it. */
+/* stall_writes_failure returns why writes are refused now, or OK. stall_writes_wait_ms returns how
+ * long the current commit group has run or queued writes have waited, whichever is longer. */
 enum varve_status stall_writes_failure(struct stall *stall);
 uint64_t stall_writes_wait_ms(struct stall *stall);
 

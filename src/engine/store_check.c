@@ -21,7 +21,8 @@ static enum varve_status segment_has_frame(const struct store_files *files, uint
     return VARVE_OK;
 }
 
-/* Creation makes manifest 1 and an empty segment 1 before CURRENT. */
+/* Checks for more than an interrupted creation leaves. Creating a store writes manifest 1 and an
+ * empty segment 1 before CURRENT. */
 static enum varve_status files_have_data(const struct store_files *files, bool *ret_has,
                                          struct varve_error *ret_error)
 {
@@ -40,7 +41,8 @@ static enum varve_status files_have_data(const struct store_files *files, bool *
     return VARVE_OK;
 }
 
-/* Says what to write into CURRENT if there is only one manifest that it can have named. */
+/* Returns repair advice. If there is only one manifest, it includes the line to write to
+ * CURRENT. */
 static const char *current_advise(const struct store_files *files, char advice[200])
 {
     char line[CURRENT_BYTES_MAX];
@@ -100,8 +102,9 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     return VARVE_OK;
 }
 
-/* A segment after the last one can only be gone because it was flushed. So the manifest has lost
- * more than a torn record, even if all files that it names are still there, as obsolete ones. */
+/* True if the segment ids after `last` have a gap. The missing segment must have been flushed, so
+ * the manifest has lost more than a torn record. This holds even if all files that the manifest
+ * names still exist as obsolete files. */
 static bool has_gap_after(const struct id_list *segments, uint64_t last)
 {
     for (size_t i = 0; i < segments->count; i++)
@@ -146,7 +149,7 @@ static enum varve_status segment_beyond_check(const struct store_files *files,
 {
     uint64_t last = state->last_segment;
     bool follows = id == last + 1 && manifest_state_sealed_length(state, last) == 0;
-    /* Its first frame may be damaged because it did not reach the disk. */
+    /* The segment's first frame may be damaged because it did not reach the disk. */
     enum varve_status status = segment_has_frame(files, id, follows, ret_in_log, ret_error);
     if (status != VARVE_OK || !*ret_in_log || follows)
         return status;

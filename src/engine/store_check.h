@@ -19,8 +19,8 @@ struct store_files {
     struct store_scan scan;
 };
 
-/* Reads which manifest is the current one. VARVE_NOT_FOUND, without a description: there is no
- * store, but at most what an interrupted creation left. */
+/* Reads the manifest id from CURRENT. Returns VARVE_NOT_FOUND, without setting `ret_error`, if the
+ * directory has no store or only the leftovers of an interrupted creation. */
 MUST_CHECK enum varve_status store_check_current(const struct store_files *files,
                                                  uint64_t *ret_manifest_id,
                                                  struct varve_error *ret_error);

@@ -2,8 +2,8 @@
  * Store time is the uptime plus an offset. While the wall clock runs normally, store time is
  * derived from it, which needs only one clock reading. If the result does not fit the latest time
  * that was returned, the lock is taken, the uptime is read as well, and a possible jump is handled.
- * The wall clock is read first there. A thread that is interrupted between the two readings then
- * finds the wall clock late, never early, which would make store time run ahead.
+ * This slow path reads the wall clock first, so preemption between the two readings can only make
+ * the wall clock seem behind. If it seemed ahead, store time would advance too far.
  */
 #include "engine/store_clock.h"
 
@@ -11,7 +11,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/* If the wall clock jumps ahead by more than this, it was set, and no time has passed. */
+/* A larger forward jump of the wall clock counts as a clock adjustment, not as elapsed time. */
 #define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
 /* Smaller differences between the clocks are ignored. */
 #define STEP_MS_MIN 100
@@ -22,7 +22,7 @@
 #define TIME_MS_MAX ((int64_t)1 << 52)
 
 #define EXPIRY_MARK ((uint64_t)1 << 63)
-#define EXPIRY_MARKED_MAX ((uint64_t)1 << 62) /* later ones mean "never" in unix seconds */
+#define EXPIRY_MARKED_MAX ((uint64_t)1 << 62) /* larger marked values are read as unix time */
 
 static int64_t clamp_ms(uint64_t time_ms)
 {
@@ -69,7 +69,7 @@ static void set_lead_locked(struct store_clock *clock, int64_t lead_ms)
     if (llabs(lead_ms) < STEP_MS_MIN)
         lead_ms = 0;
     atomic_store_explicit(&clock->lead_ms, lead_ms, memory_order_relaxed);
-    /* When store time has reached the wall clock again, it follows it again. */
+    /* Once store time has caught up with the wall clock, drop the negative base offset. */
     if (lead_ms >= 0)
         atomic_store_explicit(&clock->base_ms, 0, memory_order_relaxed);
 }
@@ -221,7 +221,7 @@ uint64_t expiry_mark(uint64_t store_s)
     return EXPIRY_MARK | (store_s < EXPIRY_MARKED_MAX ? store_s : EXPIRY_MARKED_MAX - 1);
 }
 
-/* The result is at least 1, because 0 means "never", and at most a time that never comes. */
+/* Saturating addition. The lower limit is 1, because an expiry of 0 means "never". */
 static uint64_t seconds_add(uint64_t seconds, int64_t by)
 {
     if (by < 0)

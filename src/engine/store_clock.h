@@ -1,7 +1,7 @@
 /*
- * engine/store_clock.h: the time that decides about expiry. It never goes back and runs at the
- * speed of real time, whatever happens to the wall clock. See "Store time" in DESIGN.md. Thread
- * safe.
+ * engine/store_clock.h: store time, which determines when keys expire. It never goes back and runs
+ * at the speed of real time, whatever happens to the wall clock. See "Store time" in DESIGN.md.
+ * Thread safe.
  */
 #ifndef ENGINE_STORE_CLOCK_H
 #define ENGINE_STORE_CLOCK_H
@@ -16,7 +16,7 @@
 struct store_clock {
     struct env *env;
     const struct log *log;
-    _Atomic int64_t offset_us; /* store time minus uptime; never decreases while it is open */
+    _Atomic int64_t offset_us; /* store time minus uptime; never decreases after open */
     _Atomic int64_t latest_ms; /* the latest time that was returned */
     _Atomic int64_t base_ms;   /* store time is at least the wall clock plus this; 0 or negative */
     _Atomic int64_t lead_ms;   /* store time minus the wall clock, 0 while they agree */
@@ -40,8 +40,8 @@ int64_t store_clock_lead_ms(const struct store_clock *clock);
 /* The seconds to add to unix seconds of the wall clock to get store time. */
 int64_t store_clock_lead_s(const struct store_clock *clock);
 
-/* The expiry of an operation in a batch is in unix seconds of the wall clock, or in store time with
- * this mark. Entries contain store time without the mark. */
+/* In a batch, an expiry is either in unix seconds or in store time flagged by expiry_mark. Stored
+ * entries always contain store time, without the flag. */
 uint64_t expiry_mark(uint64_t store_s);
 uint64_t expiry_to_store(uint64_t given, int64_t lead_s);
 uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s);

@@ -1,6 +1,6 @@
 /*
- * Locking may create a file. So before that, CURRENT and the list of a backup are read to find out
- * whether this is a store. Some file names of LevelDB and RocksDB are the same as varve's.
+ * Locking may create a file. So CURRENT and the backup file list, if any, are read first to find
+ * out whether this is a store. Some file names of LevelDB and RocksDB are the same as varve's.
  */
 #include "engine/store_dir.h"
 
@@ -32,7 +32,8 @@ static enum varve_status current_peek(const struct store_dir *dir, char ret[CURR
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* A backup that was opened before is a store: its CURRENT names a newer manifest than the list. */
+/* True for a backup that was never opened. Opening turns a backup into a store, whose CURRENT names
+ * a newer manifest than the backup list does. */
 static bool backup_is_whole(const struct store_dir *dir, const char *current)
 {
     struct buf path = {0}, text = {0};
@@ -85,8 +86,8 @@ static enum varve_status name_sync(const struct store_dir *dir, struct env *env,
         if (status != VARVE_OK || env_info(dir->env, path, &info) != VARVE_NOT_FOUND)
             return status;
     }
-    /* DIR/.. is the right parent even if the path is "." or a link. Environments that hold no
-     * directory have neither. */
+    /* DIR/.. is the right parent even if the path is "." or a link. Environments without directory
+     * handles support neither "." nor links. */
     int size = 0;
     if (dir->env != env)
         size = snprintf(path, sizeof path, "%s/..", dir->path);
@@ -223,7 +224,7 @@ static enum varve_status anything_refuse(void *context, const char *name)
 }
 
 /* CURRENT is removed first, so that an interrupted removal does not leave a store. The manifests
- * are removed last, because only varve uses their names, which shows that the other files are
+ * are removed last, because their names are unique to varve and so identify the remaining files as
  * varve's. */
 static enum varve_status files_remove(const struct store_dir *dir, struct varve_error *ret_error)
 {
@@ -279,7 +280,7 @@ enum varve_status db_destroy(const char *path, struct env *env, struct varve_err
     store_dir_close(&dir);
     if (status != VARVE_OK)
         return status;
-    /* If it contains anything else, such as lost/, the directory remains. That is not a failure. */
+    /* The directory remains if it contains other entries, such as lost/. That is not an error. */
     enum varve_status removed = env_remove_dir(env, dir.path);
     (void)removed;
     return VARVE_OK;

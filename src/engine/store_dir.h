@@ -17,15 +17,15 @@ struct store_dir {
 };
 
 /* Opens the directory; with `create`, creates it if needed. Changes nothing in a directory of
- * another engine or of a backup. Errors as of varve_open. The caller frees it with store_dir_close
- * in any case. */
+ * another engine or of a backup. Returns the same errors as varve_open. Call store_dir_close even
+ * after a failure. */
 MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *env,
                                             const char *path, bool create,
                                             struct varve_error *ret_error);
 void store_dir_close(struct store_dir *dir);
 
 /* Creates lost/ if needed, where recovery saves files. In the returned environment, which the
- * caller releases with env_release_dir, `ret_path` is that directory and no link. */
+ * caller releases with env_release_dir, `ret_path` names that directory, never a symbolic link. */
 MUST_CHECK enum varve_status store_dir_hold_lost(const struct store_dir *dir,
                                                  char ret_path[FILENAME_BYTES_MAX],
                                                  struct env **ret_env);

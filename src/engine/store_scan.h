@@ -23,7 +23,8 @@ struct store_scan {
     struct id_list manifests, segments, tables;
     uint64_t id_max; /* the highest id, except those of segments */
 };
-/* The caller frees it with store_scan_deinit. Ignores names that are not the store's. */
+/* Lists `dir`. The caller frees the result with store_scan_deinit. Ignores names that are not the
+ * store's. */
 MUST_CHECK enum varve_status store_scan_read(struct env *env, const char *dir,
                                              struct store_scan *ret_scan);
 void store_scan_deinit(struct store_scan *scan);

@@ -25,7 +25,7 @@ struct round {
     } tables[ROUND_TABLES];
 };
 
-/* Adds to the error what to do, and what the store lacks without the table. */
+/* Appends repair advice to the error, with the entry count and key range of the table. */
 static void damage_explain(struct varve_error *error, const struct table *table)
 {
     char from[ESCAPE_SHORT_BYTES], to[ESCAPE_SHORT_BYTES];

@@ -1,7 +1,7 @@
 /*
- * A compaction that brings deletes down to the entries they hide needs space for all that is left
- * of its inputs. A sweep leaves the deletes where they are and rewrites a single table in place. So
- * it only needs space for what is left of that table, or none if nothing is left.
+ * A compaction that merges tombstones with the entries they shadow needs space for the live data of
+ * all its inputs. A sweep leaves the tombstones where they are and replaces a single table. So it
+ * only needs space for the live data of that table, if there is any.
  */
 #include "engine/sweep.h"
 
@@ -15,8 +15,8 @@
 /* A table is rewritten if that drops at least this fraction of its entries' bytes. */
 #define SWEEP_GAIN_FRACTION 8u
 
-/* If a sweep finds nothing, the next one comes after deletes of this fraction of all entries, or
- * this many deletes, or this time. */
+/* After a sweep that freed nothing, the next one is due when any of these is reached: deletes as a
+ * fraction of all entries, a number of deletes, or a delay. */
 #define SWEEP_DELETES_FRACTION 64u
 #define SWEEP_DELETES_MOST ((uint64_t)1000)
 #define SWEEP_RETRY_US ((uint64_t)10000000)
@@ -130,8 +130,8 @@ static bool older_may_hold(void *context, struct varve_slice user_key)
 }
 
 /* Decides whether rewriting the table frees enough, and whether there is space for the rest.
- * Considers the size of the entries, not of the file, because a small file consists mostly of other
- * data. */
+ * Considers the size of the entries, not of the file, because a small file consists mostly of
+ * metadata. */
 static enum varve_status table_pays(struct sweep_job *job, struct entry_iterator *input,
                                     bool *ret_pays)
 {
@@ -214,7 +214,7 @@ static bool sweep_register(struct sweep_job *job, uint64_t file_id, size_t *ret_
     return enters;
 }
 
-/* True if the table has become smaller. */
+/* Sweeps one table. Returns true if it shrank or was removed. */
 static bool table_sweep(struct sweep *sweep, uint64_t file_id)
 {
     struct sweep_job job = {.sweep = sweep};

@@ -16,15 +16,15 @@ struct sweep {
     struct removal *removal;
     struct wal_set *wal;
     struct background *background;
-    atomic_bool busy; /* there is one sweep at a time, which owns the following */
-    /* The last sweep that freed nothing: when it ended, the number of deletes until then, and how
-     * many more make another one worthwhile. */
+    atomic_bool busy; /* a sweep is running; only that sweep uses the fields below */
+    /* The last sweep that freed nothing: when it began, the delete count at that time, and how many
+     * more deletes make another sweep worthwhile. */
     uint64_t found_nothing_us, deletes_seen, deletes_wanted;
 };
 
 /* Rewrites tables without the entries that newer ones hide, until `wanted_bytes` are free. Returns
- * true if it freed any space. Call it without locks, and without a running compaction of the same
- * thread. */
+ * true if it freed any space. The calling thread must hold no locks and have no running
+ * compaction. */
 bool sweep_free_space(struct sweep *sweep, uint64_t wanted_bytes);
 
 #endif

@@ -17,7 +17,7 @@ struct sweep_iterator {
     bool begun; /* `newer` has a position to continue from */
 };
 
-/* Checks whether `newer` has an entry of the key at or below keep. */
+/* Checks whether `newer` has an entry of the key at or below the GC horizon. */
 static enum varve_status check_if_hidden(struct sweep_iterator *it, struct varve_slice user_key)
 {
     struct entry_iterator *newer = it->newer;

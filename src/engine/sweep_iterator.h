@@ -9,9 +9,9 @@
 #include "format/entry.h"
 
 /* `newer` iterates over entries that are all newer than those of the same key in `table`. An entry
- * of `table` is left out if `newer` has one of its key at or below keep.sequence, because no reader
- * can see it then. Takes ownership of both iterators, even if it fails. Supports seek_first and
- * next. VARVE_NO_MEMORY. */
+ * of `table` is left out if `newer` has an entry of the same key at or below keep.sequence, because
+ * no reader can see it then. Takes ownership of both iterators, even if it fails. Supports
+ * seek_first and next. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sweep_iterator_new(struct entry_iterator *table,
                                                 struct entry_iterator *newer,
                                                 struct snapshots_keep keep,

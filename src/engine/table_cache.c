@@ -15,7 +15,7 @@
  *
  * Tables are opened without a lock. If two threads open the same one, the second drops its handle.
  *
- * A guest has no shards and no limits. It keeps its handles in those of its host.
+ * A guest cache (table_cache_new_guest) has no shards or limits of its own; it uses its host's.
  */
 #include "engine/table_cache.h"
 
@@ -35,14 +35,14 @@
 #define CLOSE_POLL_US 100u
 #define CLOSED_MOST 64u /* maximum tables closed by one acquire or release */
 
-/* These stay open regardless of their memory. With fewer, each read would have to open the table
- * that the previous one has closed. */
+/* This many tables stay open regardless of their memory. With fewer, each read would have to open
+ * the table that the previous one has closed. */
 #define OPEN_LEAST 16u
 
 /* A partitioned table reserves this fraction of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
-/* A partitioned table becomes resident again only after one use per this many bytes to be read. */
+/* A partitioned table needs one use per this many bytes of its resident size to become resident. */
 #define PROMOTION_BYTES_PER_USE 1024u
 
 struct table_handle {
@@ -248,7 +248,7 @@ void table_cache_free(struct table_cache *cache)
 }
 
 /* Removes the first unpinned handle that was not used since the hand last passed; NULL if there is
- * none in this shard. `to_shrink`: only one that can shrink. */
+ * none in this shard. With `to_shrink`, only handles with `can_shrink` qualify. */
 static struct table_handle *evict_locked(struct table_shard *shard, bool to_shrink)
 {
     assert(mutex_is_held(&shard->lock));
@@ -278,7 +278,7 @@ static bool are_too_large(struct table_cache *cache, size_t more_bytes)
     return open > OPEN_LEAST && block_cache_tables_are_over(cache->blocks, more_bytes);
 }
 
-/* Closes one table. False if all are pinned, that is after two rounds without one. */
+/* Closes one table. Returns false if two rounds over the shards find none to evict. */
 static bool close_one(struct table_cache *cache, bool to_shrink)
 {
     for (size_t tries = 2 * SHARD_COUNT; tries > 0; tries--) {
@@ -304,7 +304,7 @@ static bool close_for_memory(struct table_cache *cache, size_t more_bytes)
     return are_too_large(cache, more_bytes) && close_one(cache, false);
 }
 
-/* Closes only a few at a time, because others may wait for the caller. */
+/* Closes at most CLOSED_MOST tables, because other threads may be waiting for the caller. */
 static void close_some(struct table_cache *cache, bool for_memory)
 {
     for (size_t left = CLOSED_MOST; left > 0; left--) {
@@ -315,15 +315,16 @@ static void close_some(struct table_cache *cache, bool for_memory)
     }
 }
 
-/* Closes as many as necessary, because the alternative, flushing a memtable, is more expensive. */
+/* Closes as many tables as necessary, because the alternative, a memtable flush, costs more. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes)
 {
     while (close_for_memory(cache->host, more_bytes)) {
     }
 }
 
-/* Stores have the same file ids, so the block cache needs the guest's id too. If the two do not fit
- * into one number, the table gets a new one each time it is opened, and loses its cached blocks. */
+/* File ids repeat across stores, so the block cache id includes the guest's id. If both do not fit
+ * into 64 bits, the table gets a new cache id each time it is opened, and loses its cached
+ * blocks. */
 static uint64_t guest_cache_id(const struct table_cache *cache, uint64_t file_id)
 {
     if (cache->guest_id <= INT32_MAX && file_id <= UINT32_MAX)
@@ -337,7 +338,7 @@ static size_t resident_room(struct table_cache *cache)
     return room > 0 ? (size_t)room : 0;
 }
 
-/* Charges what the reader has grown by. */
+/* Charges the growth of the reader's memory to the block cache. */
 static void handle_charge(struct table_cache *cache, struct table_handle *handle)
 {
     const size_t bytes = sstable_reader_memory_bytes(handle->reader);
@@ -352,7 +353,8 @@ static enum varve_status open_handle(struct table_cache *cache, const struct tab
     struct table_handle *handle = calloc(1, sizeof *handle);
     if (handle == NULL)
         return error_set(ret_error, VARVE_NO_MEMORY, cache->dir, STATUS_NO_OFFSET, "out of memory");
-    /* A table that displaces another may be closed again before its whole index has paid off. */
+    /* If the cache is full, prefer a partitioned reader: the table may be evicted before loading
+     * its whole index pays off. */
     const bool displaces = table_cache_open_count(cache->host) >= cache->host->open_max;
     const size_t room = displaces ? 0 : resident_room(cache);
     enum varve_status status =
@@ -430,9 +432,9 @@ enum varve_status table_cache_acquire(struct table_cache *cache, const struct ta
     return VARVE_OK;
 }
 
-/* Counts a use of a pinned, partitioned table. If it has had enough of them and there is room, it
- * leaves the cache, so that the next use opens it as a resident one. Not inlined, which would slow
- * down the release of resident tables. */
+/* Counts a use of a pinned, partitioned table. After enough uses, and if there is room, the table
+ * is evicted so that the next use reopens it as resident. Inlining this function would slow down
+ * the release of resident tables. */
 __attribute__((noinline)) static void promote_if_due(struct table_cache *cache,
                                                      struct table_handle *handle)
 {

@@ -19,20 +19,21 @@ struct table_handle; /* a pinned open table */
 MUST_CHECK enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_max,
                                              struct block_cache *blocks,
                                              struct table_cache **ret_cache);
-/* A cache whose tables count against the limits of `host`, together with those of its other guests,
- * and may be closed for them. The host opens no tables itself, and outlives its guests. */
+/* Creates a guest cache. All guests of `host` share its limits and may evict each other's tables.
+ * The host opens no tables itself, and outlives its guests. */
 MUST_CHECK enum varve_status table_cache_new_guest(struct table_cache *host, struct env *env,
                                                    const char *dir, struct table_cache **ret_cache);
 void table_cache_free(struct table_cache *cache); /* no table may be pinned; NULL is allowed */
 
-/* Returns the table's reader. If necessary it is opened, without a lock that a hit needs. The
- * caller releases it with table_cache_release. Errors as of sstable_reader_open, but VARVE_CORRUPT
- * instead of VARVE_NOT_FOUND, because a table that the manifest names must exist. */
+/* Returns a pinned handle, opening the table if necessary without blocking cache hits. The caller
+ * releases the handle with table_cache_release. Returns the errors of sstable_reader_open, but
+ * VARVE_CORRUPT instead of VARVE_NOT_FOUND, because a table that the manifest names must exist. */
 MUST_CHECK enum varve_status table_cache_acquire(struct table_cache *cache,
                                                  const struct table *table,
                                                  struct table_handle **ret_handle,
                                                  struct varve_error *ret_error);
-/* The same if the table is already open, which never blocks on the disk; otherwise false. */
+/* Like table_cache_acquire, but returns false if the table is not open. Never blocks on the
+ * disk. */
 bool table_cache_acquire_open(struct table_cache *cache, const struct table *table,
                               struct table_handle **ret_handle);
 void table_cache_release(struct table_cache *cache, struct table_handle *handle);
@@ -42,7 +43,7 @@ struct sstable_reader *table_handle_reader(struct table_handle *handle);
 MUST_CHECK enum varve_status table_cache_load_filter(struct table_cache *cache,
                                                      struct table_handle *handle);
 
-/* Closes tables while they use more memory than they may, if others need `more_bytes`. */
+/* Closes tables until they are within their memory limit, leaving `more_bytes` for other uses. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes);
 
 /* Closes a removed table, once its last pin is released, and drops its blocks, which would occupy
@@ -50,18 +51,18 @@ void table_cache_trim(struct table_cache *cache, size_t more_bytes);
  * evicted as usual.) Table ids are never reused. */
 void table_cache_drop(struct table_cache *cache, uint64_t file_id);
 
-/* Notified when a read finds damage in a table. Called on the reading thread, whatever locks it
- * has. Set before there are readers; borrowed. */
+/* Notified when a read finds damage in a table. Called on the reading thread, which may hold any
+ * locks. Set the watcher before the first read; the cache borrows it. */
 struct table_watcher {
     void (*suspected)(struct table_watcher *watcher);
 };
 void table_cache_watch(struct table_cache *cache, struct table_watcher *watcher);
 
-/* Remembers the table, one at a time, if `failure` of a read may be due to damage. Ignores tables
- * in quarantine. */
+/* Records the table as suspect if the read error `failure` may be due to damage. Only the latest
+ * suspect is kept. Ignores tables in quarantine. */
 void table_cache_suspect(struct table_cache *cache, const struct table *table,
                          enum varve_status failure);
-/* Returns the file id of the remembered table, or 0. `take`: forgets it. */
+/* Returns the file id of the suspect table, or 0. With `take`, also clears the suspect. */
 uint64_t table_cache_suspected(struct table_cache *cache, bool take);
 
 size_t table_cache_open_count(struct table_cache *cache);

@@ -23,7 +23,7 @@ MUST_CHECK enum varve_status table_open_within(struct env *env, const char *dir,
 /* True if these are the properties of the table that `meta` describes. */
 bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta);
 
-/* The manifest's record of a table, as far as the file tells it. Borrows the keys. */
+/* Builds a table's manifest record from the properties in its file. Borrows the keys. */
 struct manifest_table table_describe(const struct sstable_properties *properties,
                                      uint64_t file_bytes);
 

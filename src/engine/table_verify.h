@@ -8,7 +8,7 @@
 #include "format/manifest_edit.h"
 #include "format/sstable_reader.h"
 
-/* Fetches each block from its file, for one thread. */
+/* Reads each block from its file, bypassing the cache. Not thread safe. */
 struct direct_fetcher {
     struct block_fetcher base;
     uint64_t blocks;

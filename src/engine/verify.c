@@ -1,6 +1,7 @@
 /*
- * Checks the same as recovery, by the same rules, and every block of every table. It continues
- * after damage to find all of it. A tail that recovery would cut is reported, but is no damage.
+ * Runs the same checks as recovery, and also checks every block of every table. It continues after
+ * damage to find all of it. A torn tail that recovery would truncate is reported, but not as
+ * damage.
  */
 #include "engine/verify.h"
 
@@ -13,7 +14,7 @@ struct verify {
     struct store_files files;
     struct core *core;          /* of the store whose copy is verified, or NULL */
     struct table_cache *tables; /* of that store */
-    bool salvages;              /* passes over tables in quarantine */
+    bool salvages;              /* skip tables in quarantine */
     varve_verify_fn each;
     void *context;
     struct varve_error *error; /* the first problem */
@@ -31,8 +32,8 @@ static void found(struct verify *verify, const struct varve_error *what, bool is
         verify->each(verify->context, what, is_damage);
 }
 
-/* Reports damage, so that verification continues; returns only failures that prevent it. `what`
- * describes `status`. */
+/* Reports VARVE_CORRUPT as damage and returns OK, so that verification continues. Returns other
+ * errors unchanged. `what` describes `status`. */
 static enum varve_status damage_report(struct verify *verify, enum varve_status status,
                                        struct varve_error *what)
 {
@@ -50,7 +51,7 @@ static enum varve_status damage_report(struct verify *verify, enum varve_status 
     return status;
 }
 
-/* Reports a torn tail, which recovery would cut. */
+/* Reports a torn tail, which recovery would truncate. */
 static void tail_report(struct verify *verify, enum file_kind kind, uint64_t id, uint64_t offset,
                         const char *text)
 {

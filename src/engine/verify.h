@@ -13,8 +13,9 @@
 struct core;
 struct table_cache;
 
-/* Locks the store if it has a LOCK file. On file systems that do not support this, such as
- * read-only ones, no lock is taken. VARVE_LOCKED: the store is open. *ret_lock may be NULL. */
+/* Locks the store's LOCK file or, failing that, its directory. On file systems that do not support
+ * this, such as read-only ones, no lock is taken. VARVE_LOCKED: the store is open. *ret_lock may be
+ * NULL. */
 MUST_CHECK enum varve_status store_lock_if_any(struct env *env, const char *dir,
                                                struct env_lock **ret_lock,
                                                struct varve_error *ret_error);
@@ -25,8 +26,8 @@ MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varv
                                           struct varve_error *ret_error);
 
 /* The same for a copy that an open store has just written to `dir`. Reports damaged tables to
- * `tables`, the cache of that store. With `salvages` it passes over those in quarantine.
- * VARVE_CLOSED: the store was interrupted. */
+ * `tables`, the cache of that store. With `salvages` it skips tables in quarantine. VARVE_CLOSED:
+ * the store was interrupted. */
 MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_cache *tables,
                                                struct env *env, const char *dir, bool salvages,
                                                struct varve_error *ret_error);

@@ -1,8 +1,8 @@
 /*
- * An edit changes few tables of many. So a new version shares the runs that the edit leaves as they
- * are, and the others are merged from three sorted lists: the run's tables, those that the edit
- * removes, and those that it adds. Keys are compared only around the added tables, because the
- * others are known to be disjoint. The edit is not trusted: it may come from a damaged manifest.
+ * An edit changes only a few tables. So a new version shares unchanged runs with its base, and each
+ * changed run is merged from three sorted lists: the run's tables, those that the edit removes, and
+ * those that it adds. Keys are compared only around the added tables, because the others are known
+ * to be disjoint. The edit is not trusted: it may come from a damaged manifest.
  */
 #include "engine/version.h"
 
@@ -206,7 +206,8 @@ static bool list_put(struct table_list *list, struct table *table, table_order_f
     return true;
 }
 
-/* Fills `merged`, which has room, with `base` without `removed` and with `added`. */
+/* Fills `merged` with `base` minus `removed` plus `added`; `merged` must be large enough. Returns
+ * false if two tables clash. */
 static bool lists_merge(struct table_list *merged, const struct table_list *base,
                         const struct table_list *removed, const struct table_list *added,
                         table_order_fn order, struct clash *ret_clash)
@@ -230,7 +231,7 @@ static bool lists_merge(struct table_list *merged, const struct table_list *base
     return true;
 }
 
-/* What an edit changes, both lists in the same order. */
+/* The tables that an edit removes and adds. Both lists have the same sort order. */
 struct changes {
     struct table_list removed; /* tables of the base version */
     struct table_list added;   /* referenced */
@@ -326,7 +327,7 @@ static enum varve_status by_id_build(struct version *version, const struct versi
                      (unsigned long long)clash.b->meta.file_id);
 }
 
-/* Builds a run of the tables of `base` and the changes; it stays zeroed if there are none. */
+/* Builds `run` by applying the changes to `base`. It stays zeroed if no table remains. */
 static enum varve_status run_build(struct run *run, const struct run *base,
                                    const struct changes *changes, struct varve_error *ret_error)
 {
@@ -374,8 +375,8 @@ static size_t runs_max(const struct level *base, const struct table_list *added,
     return count;
 }
 
-/* Takes the changes of one level, from the front of `left`. After a failure, `to` has the runs made
- * so far. */
+/* Builds a level, consuming its changes from the front of `left`. After a failure, `to` has the
+ * runs made so far. */
 static enum varve_status level_build(struct level *to, const struct level *base, size_t level,
                                      struct changes *left, struct varve_error *ret_error)
 {

@@ -17,8 +17,7 @@
 
 struct version;
 
-/* Handles tables that are no longer needed: their files and their places in caches. Set once at
- * open. */
+/* Removes the files and cache entries of obsolete tables. Set once at open. */
 struct table_owner {
     /* No version contains the table any more, and none will: remove its file. Called on any thread,
      * without locks of the engine. */
@@ -28,9 +27,9 @@ struct table_owner {
 struct table {
     _Atomic uint32_t references;
     _Atomic bool obsolete; /* replaced by a durable edit */
-    /* If the table was moved to another level: the same file in its old level, referenced. Older
-     * versions may still read it there, and only when that one is freed is the file dropped. NULL:
-     * never moved. */
+    /* If the table was moved to another level, a reference to its struct in the old level;
+     * otherwise NULL. Older versions may still use that struct, so the file is not removed until
+     * that struct is freed too. */
     struct table *before;
     struct table_owner *owner;
     _Atomic uint64_t unreadable_since_us; /* monotonic; 0: the last read succeeded */
@@ -75,7 +74,7 @@ struct run {
     struct table **tables; /* referenced */
     struct run_totals totals;
 };
-/* Describes tables that the caller keeps. */
+/* Returns a run with its totals. It borrows `tables` and takes no references. */
 struct run run_of(uint64_t id, struct table **tables, size_t count);
 
 /* A list that does not own its tables. */
@@ -131,7 +130,7 @@ size_t run_first(const struct run *run, struct varve_slice user_key);
 /* The only table of `run` whose range includes the user key, or NULL. */
 struct table *run_find(const struct run *run, struct varve_slice user_key);
 
-/* The tables of `run` that have keys from `smallest` to `largest`, user keys, both included. */
+/* The tables of `run` that overlap the inclusive user key range from `smallest` to `largest`. */
 struct table_list run_overlap(const struct run *run, struct varve_slice smallest,
                               struct varve_slice largest);
 

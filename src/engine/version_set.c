@@ -36,7 +36,8 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
     edit->wall_time_ms = edit->store_time_ms - (uint64_t)lead_ms;
 }
 
-/* After a failed append: returns whether it is certain that the edit did not happen. */
+/* Handles a failed manifest append. Returns `status` if the edit certainly did not take effect, and
+ * VARVE_OUTCOME_UNKNOWN otherwise. */
 static enum varve_status edit_failed_locked(struct version_set *versions, enum varve_status status,
                                             bool begun)
 {
@@ -65,7 +66,7 @@ enum varve_status version_set_repair(struct version_set *versions)
         versions->undecided_tables = (struct buf){0};
     }
     mutex_unlock(&versions->manifest.mu.lock);
-    /* The current manifest does not name them. */
+    /* The current manifest does not reference these tables. */
     for (size_t at = 0; at < obsolete.size; at += sizeof(uint64_t))
         merge_remove_table(versions->core, fixed64_decode(obsolete.data + at));
     buf_deinit(&obsolete);
@@ -116,8 +117,8 @@ static void log_figures_update(struct version_set *versions)
     atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
 }
 
-/* Fills `read_state` and publishes it; returns the previous one. `version` NULL: it stays the same,
- * and manifest.lock is not held. */
+/* Fills `read_state` and publishes it; returns the previous one. If `version` is NULL, the current
+ * version is kept, and manifest.lock is not held. */
 static struct read_state *publish_locked(struct version_set *versions,
                                          struct read_state *read_state, struct version *version,
                                          struct memtable *active, const struct memtable *flushed)
@@ -197,7 +198,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
-    if (status == VARVE_OK && edit->removed_count > 0) /* `before` still keeps their files */
+    if (status == VARVE_OK && edit->removed_count > 0) /* `before` pins the removed files */
         version_set_write_live(versions);
     read_state_unref(read_state);
     version_unref(version);

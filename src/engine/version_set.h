@@ -62,8 +62,8 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
  * that it would have added. */
 MUST_CHECK enum varve_status version_set_repair(struct version_set *versions);
 
-/* Removes the tables that `edit` would have added, after version_set_install returned `failure`: if
- * the outcome is unknown, once it has been resolved. */
+/* Removes the tables that `edit` would have added, after version_set_install returned `failure`. If
+ * the outcome is unknown, the removal is deferred to version_set_repair. */
 void version_set_drop_outputs(struct version_set *versions, const struct manifest_edit *edit,
                               enum varve_status failure);
 

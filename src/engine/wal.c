@@ -1,7 +1,8 @@
 /*
- * Recovery relies on two orders. Rotation: the new file and its name are durable before it gets a
- * frame. Seal: the previous segment is synced, then one durable edit records its length and names
- * the new one, and only then may frames in the new one be acknowledged as durable.
+ * Recovery relies on two ordering rules. In a rotation, the new file and its directory entry are
+ * durable before its first frame is written. In a seal, the previous segment is synced, then one
+ * durable edit records its length and names the new one, and only then may frames in the new one be
+ * acknowledged as durable.
  */
 #include "engine/wal.h"
 
@@ -104,8 +105,8 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
     return VARVE_OK;
 }
 
-/* The result for writes that wait for a rotation or a seal. Their frame was not begun, so even if
- * the outcome of a manifest edit is unknown, they certainly did not happen. */
+/* Maps the status of a rotation or seal to the status of the writes that wait for it. Their frame
+ * has not been started, so they definitely failed, even if a manifest edit's outcome is unknown. */
 static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status status,
                                          const char *what)
 {
@@ -311,8 +312,8 @@ static enum varve_status next_take(struct wal_set *wal, uint64_t id, struct wal_
     return status;
 }
 
-/* Returns a segment that was not needed after all. If the next one has been created meanwhile, its
- * file is overwritten later. */
+/* Undoes next_take after a failed rotation. If the following segment has been created meanwhile,
+ * its file is overwritten later. */
 static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
 {
     mutex_lock(&wal->next.lock);

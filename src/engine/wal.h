@@ -22,7 +22,7 @@ struct wal_set {
     struct version_set *versions;
     struct background *background;
     struct memtable_pool *pool;
-    struct mutex lock; /* guards what follows, and the right to insert and publish */
+    struct mutex lock; /* guards the fields below, memtable inserts and publishing writes */
     struct wal_writer writer;
     struct memtable *memtable; /* the active one; referenced by the read state */
     _Atomic uint64_t begun_us; /* monotonic: when the segment became the active one */
@@ -32,18 +32,18 @@ struct wal_set {
     bool must_flush;           /* the disk has little more space than the flush needs */
     bool must_seal;            /* the full segment has to be sealed before the next frame */
     struct {
-        struct mutex lock;        /* held while the segment is sealed */
-        struct wal_writer writer; /* of the segment before the active one; no file: it is sealed */
+        struct mutex lock;        /* held while sealing the segment */
+        struct wal_writer writer; /* of the previous segment; its file is NULL once sealed */
         uint64_t last_sequence;   /* of its last frame */
-        /* Truncated by recovery, which had no space to save them. They are saved before a segment
-         * is sealed or created. */
+        /* WAL tails that recovery truncated but had no space to save. They are saved before a
+         * segment is sealed or created. */
         struct lost_tail tails[2];
         size_t tail_count;
     } full;
     uint64_t sealed_id; /* recovery continued this segment, which is sealed already */
     struct {
         struct mutex lock;        /* held while the segment is created */
-        struct wal_writer writer; /* created in advance; no file: not created yet */
+        struct wal_writer writer; /* created in advance; its file is NULL until then */
         uint64_t id;              /* of the segment that is needed next; 0: not known yet */
     } next;
     struct wal_spares spares;
@@ -61,8 +61,8 @@ MUST_CHECK enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id
 /* The number of bytes by which a segment is preallocated at a time, given the free space. */
 uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
 
-/* True if the log is longer than the load needs, so that a flush pays although the memtable is not
- * full. Not while another memtable waits for its flush: writes would soon wait, too. */
+/* True if the active segment is large and old enough to justify a flush before the memtable is
+ * full. False while another memtable awaits its flush, because rotating could stall writes. */
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
 
 /* WAL rotation: starts the next segment and a new memtable. The previous segment is full and still
@@ -72,14 +72,14 @@ bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
 
 /* Seals the full segment, if there is one. If another thread is doing that, waits for it. On OK,
- * every frame before the active segment is durable; hold wal.lock for as long as that has to stay
- * so. Errors as of wal_rotate_locked; the segment is then still full. */
+ * every frame before the active segment is durable; hold wal.lock for as long as you rely on that.
+ * Returns the errors of wal_rotate_locked, and the segment then stays unsealed. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
-/* The same with wal.lock, before the next frame. */
+/* Like wal_seal, and clears `must_seal`. Call it with wal.lock before writing the next frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
 /* Syncs the active segment, so that all visible entries survive a power failure. Do not hold
- * wal.lock. VARVE_READ_ONLY, or the failure that made the store so. */
+ * wal.lock. VARVE_READ_ONLY, or the failure that made the store read-only. */
 MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
 
 /* Syncs and seals the whole log, and marks the store as cleanly shut down. If the active segment
@@ -87,8 +87,8 @@ MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
  * continues it. Errors as of wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_finish(struct wal_set *wal);
 
-/* For the background job after a rotation: seals the full segment and creates the next one. After a
- * failure the next write that needs it tries again, and reports it. */
+/* For the background job after a rotation: seals the full segment and creates the next one. If a
+ * step fails, the next write that depends on it retries it and reports any error. */
 void wal_maintain(struct wal_set *wal);
 
 /* Frees the disk space that is kept for later writes. */
@@ -96,10 +96,11 @@ void wal_trim(struct wal_set *wal);
 /* True if the log keeps more disk space than the next writes would preallocate again. */
 bool wal_can_trim(const struct wal_set *wal);
 
-/* Recycles or removes obsolete segment `id`; if it is pinned, once its last pin is removed. */
+/* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */
 void wal_retire(struct wal_set *wal, uint64_t id);
 
-/* Removes a pin (wal_pin.h), and retires segments that only waited for that. Hold no lock. */
+/* Removes a pin (wal_pin.h), and retires segments that only this pin kept. Call it without
+ * locks. */
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin);
 
 #endif

@@ -30,8 +30,8 @@ struct wal_spares {
 void wal_spares_init(struct wal_spares *spares, struct core *core);
 void wal_spares_deinit(struct wal_spares *spares);
 
-/* Keeps segment `id`, of `bytes`, as a spare. False if there are enough, if none is wanted, or if
- * space is short: the caller removes it. */
+/* Keeps segment `id`, of size `bytes`, as a spare. Returns false if there are enough spares, none
+ * are wanted, or space is short; the caller then removes the file. */
 bool wal_spares_keep(struct wal_spares *spares, uint64_t id, uint64_t bytes);
 
 /* Takes a spare segment and returns its id; 0: there is none. */

@@ -1,7 +1,7 @@
 /*
  * Everything here happens before a commit group has written anything, so a group for which there is
- * no room fails without a trace. While a thread waits, it releases wal.lock, and others may rotate
- * or flush; so each wait is followed by a new decision.
+ * no room fails without side effects. While a thread waits, it releases wal.lock, and others may
+ * rotate or flush; so each wait is followed by a new decision.
  */
 #include "engine/write_room.h"
 
@@ -32,8 +32,8 @@
 #define FULL_WAITS_MAX 50u
 #define FULL_COMPACTION_WAITS_MAX 5u
 
-/* The delay of a group of group_bytes at full debt, and the percentage of it for the smallest one.
- */
+/* The delay for a commit group of group_bytes at 100% compaction debt. Smaller groups wait
+ * proportionally less, but at least SLOWDOWN_PERCENT_MIN percent of it. */
 #define SLOWDOWN_US_MAX ((uint64_t)20000)
 #define SLOWDOWN_PERCENT_MIN 1u
 
@@ -52,7 +52,8 @@ static bool memtable_is_full(const struct write_room *room)
            (wal->must_flush && memtable_entries(wal->memtable) > 0) || wal_is_long(wal, last_us);
 }
 
-/* Waits once. VARVE_CLOSED: the store is about to close, see varve_interrupt. */
+/* Waits once for background progress, with wal.lock released. VARVE_CLOSED: the store is about to
+ * close, see varve_interrupt. */
 static enum varve_status progress_wait_locked(struct write_room *room, enum varve_stall_cause cause)
 {
     struct core *core = room->core;
@@ -73,8 +74,8 @@ static enum varve_status progress_wait_locked(struct write_room *room, enum varv
     return progress ? VARVE_OK : status_raise(VARVE_BUSY);
 }
 
-/* The same, unless the flush or compaction that is waited for has failed: then VARVE_NO_SPACE or
- * VARVE_BUSY. */
+/* Like progress_wait_locked, but returns VARVE_NO_SPACE or VARVE_BUSY at once if the awaited flush
+ * or compaction has failed. */
 static enum varve_status stall_locked(struct write_room *room, enum varve_stall_cause cause)
 {
     enum varve_status status = stall_failure(room->stall, cause);
@@ -97,8 +98,8 @@ static size_t largest_waiting_bytes(struct read_state_slot *slot)
     return largest;
 }
 
-/* True if a flush of the active memtable would free much memory, and more than those that wait for
- * their flush already. */
+/* True if the active memtable is large enough for an early flush, and at least as large as each
+ * memtable that already awaits its flush. */
 static bool early_flush_pays(const struct write_room *room)
 {
     size_t bytes = memtable_bytes(room->wal->memtable);
@@ -108,8 +109,8 @@ static bool early_flush_pays(const struct write_room *room)
 
 enum memory_need { MEMORY_SUFFICES, MEMORY_NEEDS_FLUSH, MEMORY_NEEDS_WAIT, MEMORY_NEEDS_TURN };
 
-/* Decides whether the memtable can grow beside those of other stores. The writer only ever waits
- * for the flush job of its own store; see "Many stores" in DESIGN.md. */
+/* Decides whether the memtable can grow within the limit shared with other stores. The writer only
+ * ever waits for the flush job of its own store; see "Many stores" in DESIGN.md. */
 static enum memory_need shared_need_locked(struct write_room *room, const struct write_size *size,
                                            size_t needed)
 {
@@ -136,8 +137,8 @@ static enum varve_status turn_wait_locked(struct write_room *room)
     return status;
 }
 
-/* Decides how the memtable can grow; see "Memory" in DESIGN.md. Only groups that need another chunk
- * pay for this. */
+/* Decides how the memtable can grow; see "Memory" in DESIGN.md. The checks only run for groups that
+ * need another memtable chunk. */
 static enum memory_need memory_need_locked(struct write_room *room, const struct write_size *size)
 {
     struct memory_budget *memory = &room->core->memory;
@@ -157,12 +158,12 @@ static enum memory_need memory_need_locked(struct write_room *room, const struct
     size_t waiting = atomic_load(&room->core->figures.waiting_memtables);
     if (waiting + 1 < room->core->options.memtables_max && early_flush_pays(room))
         return MEMORY_NEEDS_FLUSH;
-    /* Without a flush in progress waiting does not help, because readers use the rest. */
+    /* Waiting only helps if a flush is pending; otherwise readers hold the remaining memory. */
     return waiting > 0 && memory_budget_is_over(memory, needed) ? MEMORY_NEEDS_WAIT
                                                                 : MEMORY_SUFFICES;
 }
 
-/* One step towards enough memory. */
+/* Sets *ret_enough if the write fits into memory. Otherwise rotates the memtable or waits once. */
 static enum varve_status memory_find_locked(struct write_room *room, const struct write_size *size,
                                             bool *ret_enough)
 {
@@ -188,7 +189,7 @@ static enum varve_status memory_find_locked(struct write_room *room, const struc
     return status;
 }
 
-/* While the reserve is in use, deletes are flushed before their log has used it up. */
+/* While the reserve is released, deletes are flushed before their WAL consumes the freed space. */
 static bool deletes_are_due(const struct write_room *room, const struct write_size *size)
 {
     const struct reserve *reserve = room->reserve;
@@ -224,8 +225,8 @@ static enum varve_status memtable_find_locked(struct write_room *room,
     }
 }
 
-/* Rotates the memtable, if it is full or with `force`. Waits for a flush if too many memtables wait
- * for one, but not for level 0, because a rotation writes nothing. */
+/* Rotates the memtable if it is full or `force` is set. Stalls while too many memtables await a
+ * flush. Does not stall on level 0, because a rotation adds no data. */
 static enum varve_status rotate_locked(struct write_room *room, bool force)
 {
     enum varve_status status = VARVE_OK;
@@ -239,7 +240,7 @@ static enum varve_status rotate_locked(struct write_room *room, bool force)
             return wal_rotate_locked(room->wal);
         status = stall_locked(room, cause);
     }
-    /* On a full disk the limit does not apply, because the flush may free space. */
+    /* On a full disk memtables_max does not apply, because the flush may free space. */
     return status == VARVE_NO_SPACE ? wal_rotate_locked(room->wal) : status;
 }
 
@@ -338,7 +339,7 @@ static bool space_free_locked(struct write_room *room, const struct write_size *
         return false;
     if (reserve_free_space(room->reserve))
         return true;
-    /* A flush of the deletions frees their segment and what they delete. */
+    /* Flushing the tombstones frees their WAL segment and lets the deleted data be reclaimed. */
     if (*waits > 0 && background_is_flushing(room->background)) {
         (*waits)--;
         return progress_wait_locked(room, VARVE_STALL_BY_MEMTABLES) == VARVE_OK;
@@ -346,9 +347,8 @@ static bool space_free_locked(struct write_room *room, const struct write_size *
     return memtable_entries(room->wal->memtable) > 0 && wal_rotate_locked(room->wal) == VARVE_OK;
 }
 
-/* Called when the active segment has grown. A flush needs about as much space as the memtable's
- * segment has, so the memtable is rotated while there is that much, and some more for the index and
- * filter of the table. */
+/* Called when the active segment has grown. A flush needs about the segment's size on disk, plus
+ * the table's index and filter. Requests a rotation while that much space is still free. */
 static void flush_space_check_locked(struct wal_set *wal)
 {
     const struct core *core = wal->core;
@@ -403,8 +403,8 @@ static bool flush_lacks_space(const struct write_room *room)
            free_bytes < largest_waiting_bytes(room->read_state);
 }
 
-/* Refuses puts while the reserve is in use or a memtable cannot be flushed, unless a flush in
- * progress ends that. */
+/* Refuses puts while the reserve is in use or a memtable cannot be flushed. If a flush is pending,
+ * waits for it first, because it may free enough space. */
 static enum varve_status puts_admit_locked(struct write_room *room)
 {
     enum varve_status status = VARVE_OK;

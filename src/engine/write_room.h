@@ -61,8 +61,8 @@ void write_room_slow_down_locked(struct write_room *room, const struct write_siz
  * disk. Errors as of wal_rotate_locked. */
 MUST_CHECK enum varve_status write_room_rotate_locked(struct write_room *room);
 
-/* Rotates a memtable with deletions on a full disk while no writes arrive: flushes and sweeps can
- * only free the space of entries that waiting memtables delete. */
+/* Rotates a memtable that contains tombstones when the disk is full and no writes arrive. Flushes
+ * and sweeps cannot reclaim deleted data while its tombstones are in the active memtable. */
 void write_room_rotate_deletes_locked(struct write_room *room);
 
 /* Tests whether the log can grow, because free space does not show every limit or quota. After a

@@ -181,7 +181,7 @@ static void restarts_prefetch(const struct block_iterator *it)
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key)
 {
     restarts_prefetch(it);
-    /* the last restart whose key is below the target, else the first */
+    /* Find the last restart point whose key is below the target, or else the first one. */
     uint32_t low = 0, high = it->restart_count - 1;
     while (low < high) {
         uint32_t middle = low + (high - low + 1) / 2;

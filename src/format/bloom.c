@@ -1,7 +1,7 @@
 /*
- * All probes of a key are bit fields of one product. A lookup is therefore one multiplication, one
- * cache miss and a few shifts, without a branch. Seven fields of nine bits use 63 bits of the
- * product; more probes need a second one.
+ * All probes of a key are bit fields of one product, its hash times a constant. A lookup is
+ * therefore one multiplication, one cache miss and a few shifts, without a branch. Seven fields of
+ * nine bits use 63 bits of the product; more probes need a second one.
  */
 #include "format/bloom.h"
 

@@ -1,6 +1,6 @@
 /*
  * Both libraries stop when the output buffer is full. The buffer holds seven eighths of the block,
- * so a block that compresses badly is given up early.
+ * so compression stops early for a block that compresses badly.
  *
  * Creating a zstd context costs several times as much as uncompressing a small block. So the
  * process keeps a few idle contexts, each in a slot that is emptied and filled by one atomic
@@ -154,7 +154,8 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
     return VARVE_OK;
 }
 
-/* A length of 15 in an LZ4 token continues in bytes that are added, up to one below 255. */
+/* A length of 15 in an LZ4 token is extended by adding the following bytes, up to and including the
+ * first byte below 255. */
 static bool lz4_length_take(struct varve_slice *rest, size_t *length)
 {
     for (uint8_t more = *length == 15 ? 255 : 0; more == 255; *length += more)

@@ -15,7 +15,7 @@
 /* On disk; never renumber. */
 enum compression { COMPRESSION_NONE = 0, COMPRESSION_LZ4 = 1, COMPRESSION_ZSTD = 2 };
 
-/* Larger blocks are not compressed. A block with one value of maximum size is far below. */
+/* Larger blocks are not compressed. A block with one value of maximum size is much smaller. */
 #define COMPRESS_BYTES_MAX (128u << 20)
 
 /* State that is reused from block to block. A zeroed struct is valid. Not thread safe. */
@@ -33,8 +33,8 @@ MUST_CHECK enum varve_status compress_block(struct compressor *compressor, enum 
 /* The uncompressed size as the block claims it, unverified; 0 for a block that is too short. */
 size_t uncompressed_bytes(struct varve_slice bytes);
 
-/* The size of the compressed block at the front of `bytes`, by its structure alone; 0: there is
- * none. */
+/* The size of the compressed block at the front of `bytes`, found without uncompressing it. Returns
+ * 0 if `bytes` does not begin with such a block. */
 size_t compressed_bytes(enum compression kind, struct varve_slice bytes);
 
 /* Uncompresses into a new buffer, which the caller frees with buffer_free. Treats all input as

@@ -1,6 +1,6 @@
 /*
- * Parsing builds the name again from its id and compares, so a file that the store would not have
- * named so is never taken for one of its files.
+ * The parser rebuilds the name from the parsed id and compares the two, so it accepts only names
+ * that the store itself would generate.
  */
 #include "format/filename.h"
 
@@ -126,7 +126,7 @@ size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id)
     return (size_t)bytes;
 }
 
-/* True when the line ends in the right crc of the text before it, which holds in every version. */
+/* True if the line ends in the crc of the preceding text. All format versions end this way. */
 static bool current_crc_holds(const char *text, size_t size)
 {
     const size_t end_bytes = CURRENT_CRC_DIGITS + 1;

@@ -6,7 +6,7 @@
  *   000002.wal         a WAL segment                   000003.sst   a table
  *   CURRENT.tmp        the next CURRENT, being written
  *   RESERVE            disk space that is released when the disk is full
- *   LIVE, LIVE.tmp     tells a repair which files are obsolete; the next one
+ *   LIVE, LIVE.tmp     tells a repair which files are obsolete; LIVE.tmp is the next LIVE
  *
  * Ids are decimal with at least six digits, zero-padded only up to six, from 1 to 2^63 - 1. WAL
  * segments are numbered from 1 without gaps; all other files share one counter.
@@ -50,7 +50,7 @@ bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id
 #define CURRENT_BYTES_MAX 128
 /* The content of CURRENT while a restore is running, and after it was interrupted. */
 #define CURRENT_UNFINISHED "unfinished restore of a varve backup\n"
-/* The same while a repair exchanges the files of a store. */
+/* The content of CURRENT while a repair replaces the files of a store. */
 #define CURRENT_IN_REPAIR "unfinished repair of a varve store\n"
 size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
 /* Recognizes a CURRENT that is not a usable store's: VARVE_UNSUPPORTED (a store of LevelDB or

@@ -48,7 +48,7 @@ MUST_CHECK enum varve_status index_cursor_handle_partitioned(struct index_cursor
                                                              struct block_handle *ret_handle);
 
 /* The first block whose separator is >= the internal key `target`; `count` if there is none. After
- * a failure *ret_at is the last block that it could be. */
+ * a failure *ret_at is the last block that could contain the target. */
 MUST_CHECK static inline enum varve_status
 index_cursor_find(struct index_cursor *cursor, struct varve_slice target, size_t *ret_at)
 {
@@ -71,8 +71,9 @@ index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle 
 /* The separator of a block of the pinned partition; valid while it is pinned. */
 struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at);
 
-/* Block `at`, whose `handle` the cursor has returned last, and as many following blocks as fit into
- * `bytes_max` and need no other partition: returns their number, and their size with trailers. */
+/* Returns how many consecutive blocks from `at` on fit into `bytes_max` without loading another
+ * partition, but at least 1. *ret_bytes is their size with trailers. `handle` is that of block
+ * `at`, and must be the last one that the cursor returned. */
 size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
                            uint64_t bytes_max, uint64_t *ret_bytes);
 

@@ -32,13 +32,13 @@ struct manifest_table {
     uint64_t run_id;
     uint64_t file_id;
     uint64_t file_bytes;
-    uint64_t entry_count; /* 0 if the table is damaged and not compacted */
+    uint64_t entry_count; /* 0 if the table is in quarantine */
     uint64_t tombstone_count;
     uint64_t expiring_count;
     uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries, unix seconds; else 0 and 0 */
     /* The number of overwritten entries that were kept for a snapshot, and the smallest and
-     * greatest sequence of the newer ones: such an entry is garbage once the oldest snapshot sees
-     * its newer one. All 0 if there are none. */
+     * greatest sequence of the entries that replaced them. An overwritten entry is garbage once the
+     * oldest snapshot sees its replacement. All 0 if there are none. */
     uint64_t superseded_count, superseded_min, superseded_max;
     uint64_t sequence_min, sequence_max;
     uint64_t time_min_ms, time_max_ms; /* store time of its oldest and newest entries' flushes */

@@ -126,8 +126,8 @@ static bool record_take(uint64_t manifest_id, struct varve_slice at, uint64_t nu
 }
 
 /* Searches for a valid record after a bad one. Every record has at least a header, which limits how
- * many can lie in between and so which numbers are plausible. Gives its offset, or the content's
- * end. */
+ * many can lie in between and so which numbers are plausible. Returns the record's offset, or
+ * content.size if there is none. */
 static size_t find_valid_record(uint64_t manifest_id, struct varve_slice content, size_t bad_offset,
                                 uint64_t bad_number)
 {

@@ -109,7 +109,7 @@ static inline size_t begin_of(const struct partition_map *map, size_t at, enum e
     return at != 0 ? end_of(map, at - 1, unit) : 0;
 }
 
-/* Wraps around if the ends descend. */
+/* Underflows to a huge value if a corrupt map has decreasing ends. */
 static inline size_t size_of(const struct partition_map *map, size_t at, enum end unit)
 {
     return end_of(map, at, unit) - begin_of(map, at, unit);
@@ -226,7 +226,7 @@ size_t partition_bytes(const struct partition_map *map, size_t at)
     return (size_t)partition_map_handle(map, at).size + entries * sizeof(uint32_t);
 }
 
-/* The offsets are stored from the end backwards, so they can be found without their number. */
+/* Entry offsets are stored backwards from the buffer's end, so a lookup needs no entry count. */
 enum varve_status partition_unpack(const struct partition_map *map, size_t at, uint8_t *data)
 {
     const size_t size = (size_t)partition_map_handle(map, at).size;

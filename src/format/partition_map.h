@@ -53,8 +53,8 @@ size_t partition_map_first_block(const struct partition_map *map, size_t at);
 /* The size of a partition in memory. For an index partition it includes the offsets of its
  * entries. */
 size_t partition_bytes(const struct partition_map *map, size_t at);
-/* Verifies a partition that was read into `data`, of partition_bytes, and completes it.
- * VARVE_CORRUPT. */
+/* Verifies a partition that was read into `data`, a buffer of partition_bytes. For an index
+ * partition, appends the offsets of its entries. VARVE_CORRUPT. */
 MUST_CHECK enum varve_status partition_unpack(const struct partition_map *map, size_t at,
                                               uint8_t *data);
 

@@ -249,8 +249,9 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
            offset_bytes + index->common_bytes + index->tail_ends[index->count - 1];
 }
 
-/* An entry's size only varies with its key, which takes no more room here than in the block. The
- * block's restart offsets cover the extra cost of 8-byte offsets here. */
+/* The upper bound holds because only keys vary in size, and a key is no larger in memory than in
+ * the index block. If `far` is used, its 4 extra bytes per entry match the block's restart
+ * offsets. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes)
 {
@@ -272,9 +273,9 @@ static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
                           index->tail_ends[at] - begin);
 }
 
-/* Compares the user key of separator `at` with one that has the same shared prefix and the same
- * number. If the number holds fewer than 8 bytes of one key, that key ends there, and the other one
- * has zeros in the remaining bytes. */
+/* Compares the user key of separator `at` with `user_key`, which has the same shared prefix and the
+ * same prefix_of value. If that value holds fewer than 8 bytes of one key, that key ends there, and
+ * the other one has zeros in the remaining bytes. */
 static int tail_compare(const struct sstable_index *index, size_t at, struct varve_slice user_key)
 {
     const struct varve_slice tail = tail_at(index, at);

@@ -30,7 +30,7 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index);
 struct size_estimate {
     size_t likely, max;
 };
-/* Predicts that memory for a table with these properties and an index block of `block_bytes`. */
+/* Estimates sstable_index_memory_bytes from a table's properties and its index block's size. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes);
 

@@ -3,9 +3,9 @@
  * block. One block is pinned at a time; a seek within the same block does not fetch it again.
  *
  * Tables are opened for random access, so the kernel does not read ahead on its own. The iterator
- * requests it. It starts when the iterator moves from one block to the next, and each request is
- * twice as large as the last one, up to PREFETCH_BYTES_MAX. Blocks that come from the block cache
- * trigger no prefetching.
+ * requests prefetching instead. Prefetching starts when the iterator moves from one block to the
+ * next, and each request is twice as large as the last one, up to PREFETCH_BYTES_MAX. Blocks that
+ * come from the block cache trigger no prefetching.
  *
  * A sequential scan also reads half of the prefetched bytes at once into its own readahead buffer,
  * if the fetcher allows it. These blocks do not enter the block cache, where a long scan would
@@ -23,7 +23,7 @@
 
 struct sstable_iterator {
     struct entry_iterator base;
-    uint64_t *skipped; /* NULL: damage is a failure */
+    uint64_t *skipped; /* counts skipped damage; if NULL, damage is an error */
     struct index_cursor index;
     size_t pinned_at;     /* number of the pinned block; index.count if there is none */
     struct block_ref pin; /* if pin.pin is NULL, the block is in `readahead` */

@@ -5,7 +5,7 @@
  * Index and filter stay in memory; the filter is aligned to a cache line.
  *
  * A partitioned reader keeps the partition map instead. A fetcher sees a partition as a block whose
- * handle lies behind the data blocks.
+ * handle points past the data blocks.
  */
 #include "format/sstable_reader.h"
 
@@ -30,7 +30,7 @@ struct sstable_reader {
     struct block_handle filter;     /* size 0: the table has none */
     _Atomic(uint8_t *) filter_data; /* NULL until loaded */
     struct partition_map map;       /* zeroed if resident */
-    atomic_bool skips_filter;       /* one of its partitions is damaged */
+    atomic_bool skips_filter;       /* a filter partition is damaged */
 };
 
 static bool is_partitioned(const struct sstable_reader *reader)
@@ -59,8 +59,8 @@ static inline enum varve_status bytes_read(const struct sstable_reader *reader, 
     return status == VARVE_OK && got != bytes ? status_raise(VARVE_CORRUPT) : status;
 }
 
-/* Returns a data block as stored, followed by its compression byte, in a buffer (os/pages.h); a
- * part of the table, such as its filter, in aligned memory that the caller frees with free(). */
+/* Reads and verifies a block as stored, with its trailer. Free a data block with buffer_free
+ * (os/pages.h). With `is_part` (filter, index or properties), the memory is aligned; use free(). */
 static enum varve_status block_read(const struct sstable_reader *reader, struct block_handle handle,
                                     bool is_part, bool may_wait, uint8_t **ret_data)
 {
@@ -568,7 +568,7 @@ bool sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_
     return true;
 }
 
-/* Not inlined, so that the probe of a resident filter saves no registers. */
+/* Not inlined, so that the probe of a resident filter does not have to spill registers. */
 __attribute__((noinline)) static enum varve_status
 partition_probe(struct sstable_reader *reader, struct block_fetcher *fetcher, uint64_t hash)
 {

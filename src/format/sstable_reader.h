@@ -5,8 +5,8 @@
  * A reader is thread safe and immutable once open, except that the filter is loaded on first use.
  * Data blocks are fetched through a block_fetcher, so that a cache can be put in between.
  *
- * A reader is resident, with its index and filter in memory, or partitioned: it then fetches their
- * partitions (partition_map.h) like data blocks.
+ * A resident reader keeps its index and filter in memory. A partitioned reader fetches index and
+ * filter partitions (partition_map.h) like data blocks.
  */
 #ifndef FORMAT_SSTABLE_READER_H
 #define FORMAT_SSTABLE_READER_H
@@ -18,7 +18,7 @@
 
 struct sstable_reader;
 
-/* A pinned, verified, uncompressed block. Zeroed: none. */
+/* A pinned, verified, uncompressed block. A zeroed struct holds no block. */
 struct block_ref {
     struct varve_slice data; /* valid until released */
     void *pin;               /* private to the fetcher */
@@ -45,8 +45,9 @@ MUST_CHECK enum varve_status sstable_reader_open(struct env *env, const char *pa
                                                  uint64_t file_id, uint64_t file_bytes,
                                                  struct sstable_reader **ret_reader,
                                                  struct varve_error *ret_error);
-/* The same, but the reader is partitioned if it can be and might otherwise need more memory than
- * `room_bytes`. Index and filter are then not read, unless the table lacks a partition map. */
+/* Like sstable_reader_open, but opens a partitioned reader if the table allows it and a resident
+ * one might need more than `room_bytes`. The index and filter are then read only if the table has
+ * no partition map. */
 MUST_CHECK enum varve_status sstable_reader_open_within(struct env *env, const char *path,
                                                         uint64_t file_id, uint64_t file_bytes,
                                                         size_t room_bytes,
@@ -63,7 +64,8 @@ MUST_CHECK enum varve_status sstable_footer_read(struct env_file *file, const ch
 
 const struct sstable_properties *sstable_reader_properties(const struct sstable_reader *reader);
 uint64_t sstable_reader_file_id(const struct sstable_reader *reader);
-/* Names the table in a block cache: its file id, unless another is set before the first fetch. */
+/* The table's id in a block cache. Defaults to the file id; change it only before the first
+ * fetch. */
 uint64_t sstable_reader_cache_id(const struct sstable_reader *reader);
 void sstable_reader_set_cache_id(struct sstable_reader *reader, uint64_t cache_id);
 const char *sstable_reader_path(const struct sstable_reader *reader);
@@ -83,19 +85,20 @@ MUST_CHECK enum varve_status sstable_reader_load_filter(struct sstable_reader *r
                                                         bool may_wait,
                                                         struct varve_error *ret_error);
 /* Replaces a damaged filter by one that matches every key. Lookups stay correct, but are slower.
- * VARVE_NO_MEMORY, VARVE_CORRUPT (no filter has that size). */
+ * VARVE_NO_MEMORY, VARVE_CORRUPT (the filter block has an invalid size). */
 MUST_CHECK enum varve_status sstable_reader_do_without_filter(struct sstable_reader *reader);
 /* `hash` is hash_slice of the user key. True for a table without a filter. */
 bool sstable_reader_may_contain(const struct sstable_reader *reader, uint64_t hash);
-/* Prepares sstable_reader_probe. False if the filter has to be loaded for it. */
+/* Prefetches for sstable_reader_probe. Returns false if the filter must be loaded first. */
 bool sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash);
-/* Asks the loaded filter, or else one of its partitions. VARVE_OK: the table may have the key.
- * VARVE_NOT_FOUND: it has not. VARVE_CORRUPT: the filter is damaged. Errors of the fetcher. */
+/* Probes the filter if it is loaded, otherwise one filter partition. Returns VARVE_OK if the table
+ * may contain the key, VARVE_NOT_FOUND if it does not, VARVE_CORRUPT if the filter is damaged, or
+ * the fetcher's error. */
 MUST_CHECK enum varve_status sstable_reader_probe(struct sstable_reader *reader,
                                                   struct block_fetcher *fetcher, uint64_t hash);
 
-/* The index of a resident reader and the map of a partitioned one, else NULL. Valid until the
- * reader is freed. index_cursor.h works with both. */
+/* Return the index of a resident reader or the map of a partitioned reader; NULL for the other kind
+ * of reader. The result is valid until the reader is freed. index_cursor.h works with both. */
 const struct sstable_index *sstable_reader_index(const struct sstable_reader *reader);
 const struct partition_map *sstable_reader_partitions(const struct sstable_reader *reader);
 /* Fetches partition `at` of the map, unpacked. The caller releases it. Errors of the fetcher. */
@@ -103,7 +106,7 @@ MUST_CHECK enum varve_status sstable_reader_fetch_partition(struct sstable_reade
                                                             struct block_fetcher *fetcher,
                                                             size_t at, bool fill,
                                                             struct block_ref *ret);
-/* Checks that the partition map in the file is that of its index and filter. VARVE_CORRUPT,
+/* Checks that the partition map in the file matches the table's index and filter. VARVE_CORRUPT,
  * VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_reader_verify_map(const struct sstable_reader *reader,
                                                        struct varve_error *ret_error);
@@ -126,8 +129,8 @@ MUST_CHECK enum varve_status sstable_reader_read_cached_block(struct sstable_rea
 MUST_CHECK enum varve_status sstable_reader_read_stored(struct sstable_reader *reader,
                                                         uint64_t offset, uint8_t *ret_data,
                                                         size_t size);
-/* Verifies and uncompresses a block that sstable_reader_read_stored has read. `ret_data` is in
- * `stored`, or in a buffer that *ret_unpacked returns and the caller frees with buffer_free.
+/* Verifies and uncompresses a block that sstable_reader_read_stored has read. *ret_data points into
+ * `stored` or into a new buffer, *ret_unpacked, which the caller frees with buffer_free.
  * VARVE_CORRUPT, VARVE_UNSUPPORTED (compression), VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_reader_unpack_block(struct sstable_reader *reader,
                                                          struct block_handle handle,

@@ -1,7 +1,8 @@
 /*
- * After damage a block may begin at any offset. Trying the checksum for each beginning and end
- * would take quadratic time. But each form of a data block shows where it ends when it is read from
- * the front, and other bytes fail after a few steps. So few checksums are computed.
+ * After a damaged range, the next block may begin at any offset. Trying the checksum for every
+ * start and end would take quadratic time. But parsing a data block from its start reveals its end,
+ * whether it is compressed or not, and parsing other bytes fails early. So few checksums are
+ * computed.
  */
 #include "format/sstable_search.h"
 
@@ -10,7 +11,7 @@
 #include "format/compress.h"
 #include "os/pages.h"
 
-/* No entry begins later in its block, whatever the option block_bytes was. */
+/* The largest offset at which an entry can begin in a block, for any value of block_bytes. */
 #define ENTRY_OFFSET_MAX ((size_t)1 << 20)
 
 void sstable_search_deinit(struct sstable_search *search)
@@ -25,9 +26,10 @@ static bool key_follows(struct varve_slice key, const struct buf *last)
            (last->size == 0 || entry_key_compare(buf_slice(last), key) < 0);
 }
 
-/* The size of the uncompressed data block at the front of `bytes`; 0: there is none. The first
- * restart offset, 0, cannot be an entry. The number of restarts is the first number after it that
- * equals the count of those before it, because entries are longer than one byte. */
+/* Returns the size of the uncompressed data block at the start of `bytes`, or 0 if there is none.
+ * The entries end at the first restart offset, 0, which is not a valid entry. The restart count is
+ * the first later fixed32 that equals its own index in the restart array. No later restart offset
+ * equals its index, because entries are longer than one byte. */
 static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
 {
     struct varve_slice rest = bytes, key = {0}, value = {0};
@@ -50,8 +52,8 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
 }
 
 /* VARVE_CORRUPT unless the block is a data block. An index block is recognized by its keys, which
- * do not sort after the last data key. After a gap they may, so it is also recognized by its
- * values: handles of consecutive blocks. */
+ * do not sort after the last data key. After a damaged range that test can fail, so an index block
+ * is also recognized by its values, which are handles of consecutive blocks. */
 static enum varve_status entries_check(struct sstable_search *search)
 {
     struct block_iterator it = {0};
@@ -81,7 +83,7 @@ static enum varve_status entries_check(struct sstable_search *search)
     return status;
 }
 
-/* Takes the data block of this form at search->offset. VARVE_CORRUPT: there is none. */
+/* Reads a data block with compression `kind` at search->offset. VARVE_CORRUPT if there is none. */
 static enum varve_status block_take(struct sstable_search *search, enum compression kind)
 {
     struct varve_slice rest =

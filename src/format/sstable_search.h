@@ -10,12 +10,13 @@
 
 struct sstable_search {
     uint64_t file_id;
-    struct varve_slice file; /* borrowed: the table's bytes, from the first on */
-    /* The rest starts zeroed. Results are valid until the next call. */
-    size_t offset;            /* of the block that was found; at the end, the size of the file */
-    struct varve_slice block; /* uncompressed; its entries are valid, and follow all earlier ones */
+    struct varve_slice file; /* borrowed: the table's bytes, starting at offset 0 */
+    /* The caller zeroes the other fields. Results are valid until the next call. */
+    size_t offset;            /* offset of the block found; after VARVE_END, the file size */
+    struct varve_slice block; /* uncompressed; entries are valid and sort after earlier blocks */
     size_t gap_bytes;         /* damaged bytes before `offset` that may have held entries */
-    bool is_complete;         /* at the end: a whole block of another kind follows the last one */
+    /* after VARVE_END: an intact meta block follows the last data block */
+    bool is_complete;
     size_t end_offset;
     uint8_t *unpacked;
     struct buf last_key;

@@ -106,7 +106,7 @@ static enum varve_status out_write(struct sstable_writer *writer)
     return VARVE_OK;
 }
 
-/* Appends a stored block to the output, compressed if that pays. */
+/* Appends a block and its trailer to the output, compressed if that saves enough space. */
 static enum varve_status block_store(struct sstable_writer *writer, struct varve_slice block,
                                      enum compression compression, struct block_handle *ret_handle)
 {

@@ -16,7 +16,7 @@ struct sstable_writer_options {
     size_t block_bytes;
     size_t restart_interval;
     size_t bloom_bits_per_key;    /* 0: no filter */
-    enum compression compression; /* of data blocks; used where it saves at least an eighth */
+    enum compression compression; /* for data blocks; used if it shrinks a block by 1/8 or more */
     uint64_t time_min_ms, time_max_ms;
     struct memory_meter *memory; /* accounts for the writer's buffers; may be NULL */
 };

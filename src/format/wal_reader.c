@@ -397,9 +397,9 @@ enum varve_status wal_reader_skip_damage(struct wal_reader *reader, uint64_t *re
     return found ? VARVE_OK : VARVE_END;
 }
 
-/* If no frame matches the salt of a damaged header, computes one that the first frame matches. Only
- * that position cannot hold bytes of a user's value. Any bytes there give some salt, so a second
- * frame has to confirm it. */
+/* Recovers the salt of a damaged segment header. If no frame matches the stored salt, derives a
+ * salt from the first frame's header, the only position that cannot hold user data. Even garbage
+ * there yields a salt, so a second frame must confirm it. */
 static enum varve_status salt_recover(struct wal_reader *reader)
 {
     const size_t covered = sizeof reader->salt + WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES;
@@ -454,7 +454,7 @@ enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint6
     struct wal_tail tail = {0};
 
     enum varve_status status = wal_reader_open(&reader, env, path, segment_id, 0, NULL);
-    if (status == VARVE_CORRUPT && thorough) { /* frames show that it had a header once */
+    if (status == VARVE_CORRUPT && thorough) { /* any frame proves the header was written */
         uint64_t sequence = 0;
         status = wal_reader_open_damaged(&reader, env, path, segment_id, 0, NULL);
         if (status == VARVE_OK || status == VARVE_CORRUPT)

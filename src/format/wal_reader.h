@@ -26,9 +26,9 @@ struct wal_reader {
     uint64_t salt;
     uint64_t offset;        /* end of the last valid frame */
     bool sealed;            /* the manifest knows the segment's length */
-    uint64_t limit;         /* frames must end at or before it: the sealed length, or the file's */
+    uint64_t limit;         /* no frame ends past it: the sealed length or the file size */
     uint64_t next_sequence; /* the next frame's first sequence is at least this */
-    uint64_t synced_offset; /* the greatest one in a frame so far */
+    uint64_t synced_offset; /* the largest synced_offset of the frames read so far */
     uint64_t frames;
     struct buf window; /* read buffer */
     uint64_t window_offset;
@@ -42,9 +42,8 @@ struct wal_reader {
 MUST_CHECK enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env,
                                              const char *path, uint64_t segment_id,
                                              uint64_t sealed_length, struct varve_error *ret_error);
-/* The same for a segment of which every whole frame is wanted. A missing end and unreadable sectors
- * are found like damaged frames. After VARVE_CORRUPT, for a bad header, the reader is open all the
- * same. */
+/* Like wal_reader_open, but for salvaging every intact frame. Truncation and unreadable sectors are
+ * treated as damaged frames. A bad header returns VARVE_CORRUPT but leaves the reader open. */
 MUST_CHECK enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env *env,
                                                      const char *path, uint64_t segment_id,
                                                      uint64_t sealed_length,
@@ -89,7 +88,7 @@ struct wal_tail {
     uint64_t end_offset;     /* the end of the segment's own data after `offset`; equal to it when
                                 CLEAN. Where only a bad header was found, the end of that header */
     uint64_t frames_dropped; /* valid frames after the bad offset */
-    uint64_t synced_offset;  /* the greatest one in any valid frame, before or after */
+    uint64_t synced_offset;  /* the largest synced_offset of all valid frames, even dropped ones */
 };
 MUST_CHECK enum varve_status wal_reader_classify_tail(struct wal_reader *reader,
                                                       struct wal_tail *ret_tail);
@@ -110,9 +109,9 @@ static inline bool wal_sequence_follows(const struct wal_frame *frame, uint64_t 
             frame->first_sequence > next);
 }
 
-/* Sets *ret_has if the segment's file begins with a valid frame, or with `thorough` also if it
- * contains the remains of one anywhere. False without a file. Without a header of this segment,
- * only `thorough` finds frames. VARVE_UNSUPPORTED, VARVE_IO, ... */
+/* Sets *ret_has to whether the segment begins with a valid frame. With `thorough`, the remains of a
+ * frame anywhere in the file also count, and the file is searched even if its segment header is
+ * invalid. A missing file has no frames. VARVE_UNSUPPORTED, VARVE_IO, ... */
 MUST_CHECK enum varve_status wal_segment_has_frame(struct env *env, const char *path,
                                                    uint64_t segment_id, bool thorough,
                                                    bool *ret_has);

@@ -15,7 +15,7 @@
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
-#define STORE_AFTER_FRAMES 64u                  /* number of frames without a sync between them */
+#define STORE_AFTER_FRAMES 64u                  /* frames without a sync before mmap is used */
 #define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger buffer is freed after its frame */
 
 static const uint8_t zeros[ZERO_PIECE_BYTES];
@@ -37,7 +37,7 @@ static enum varve_status zero_fill(struct wal_writer *writer, uint64_t until)
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until)
 {
     assert(until >= writer->offset);
-    /* If that fails, the segment keeps the space for its next frames. */
+    /* If truncation fails, the segment keeps the space for its next frames. */
     if (until < writer->written_until && env_file_truncate(writer->file, until) == VARVE_OK)
         writer->written_until = until;
 }
@@ -49,8 +49,8 @@ void wal_writer_trim(struct wal_writer *writer)
         wal_writer_shrink(writer, used);
 }
 
-/* Preallocates up to `until`, and then further in whole steps as far as there is space. If there is
- * not enough for `until`, the segment takes none. */
+/* Preallocates up to `until`, and up to a full growth step if disk space allows. If the disk fills
+ * before `until`, the file is truncated to its previous size. */
 static enum varve_status make_room(struct wal_writer *writer, uint64_t until)
 {
     if (until <= writer->written_until)

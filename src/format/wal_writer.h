@@ -20,7 +20,7 @@ struct wal_writer {
     uint64_t offset;          /* offset of the next frame */
     uint64_t written_until;   /* the file is preallocated up to here, with zeros or old frames */
     uint64_t synced_offset;   /* everything before it is on stable storage */
-    uint64_t zero_step_bytes; /* the largest step */
+    uint64_t zero_step_bytes; /* the largest preallocation step */
     uint32_t frames_since_sync;
     bool damaged;     /* a write or sync failed: no more frames can be written */
     bool sync_failed; /* the durable content is unknown: the writer can only be closed */
@@ -42,9 +42,9 @@ MUST_CHECK enum varve_status wal_writer_take_up(struct wal_writer *writer, struc
                                                 const char *path, uint64_t segment_id,
                                                 uint64_t offset);
 
-/* Preallocates space for a frame of `frame_bytes`, and more where there is room. Its commit can
- * then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite existing ones
- * (copy on write). */
+/* Preallocates space for a frame of `frame_bytes`, and more where there is room. The frame's commit
+ * can then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite existing
+ * ones (copy on write). */
 MUST_CHECK enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_bytes);
 /* Frees the preallocated space from `until` on; frames must end before it. */
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until);

@@ -17,7 +17,7 @@
 #define GROUP_BYTES 3u
 #define GROUP_CHARS 4u
 
-/* Flags beside a character's value, which has six bits. */
+/* Alphabet flags, stored in the bits above a character's six-bit value. */
 enum { IN_STANDARD = 0x40, IN_URL = 0x80, IN_BOTH = IN_STANDARD | IN_URL, VALUE = 0x3f };
 
 static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

@@ -1,6 +1,6 @@
 /*
- * json/digits.h: formats numbers for every response, where printf would cost more than the rest of
- * a header field, and reads hexadecimal digits. Thread safe.
+ * json/digits.h: formats numbers and parses hexadecimal digits. Every response contains numbers,
+ * and printf would cost more than writing the rest of a header field. Thread safe.
  */
 #ifndef JSON_DIGITS_H
 #define JSON_DIGITS_H

@@ -12,7 +12,7 @@
 
 #include <varve/slice.h>
 
-/* The rest of a text, which is borrowed. */
+/* The unread part of a borrowed text. */
 struct json_cursor {
     const uint8_t *at, *end;
 };

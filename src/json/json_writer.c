@@ -33,7 +33,7 @@ enum varve_status json_writer_status(const struct json_writer *writer)
     return writer->status;
 }
 
-/* Usually appends a few bytes, which fit into the buffer. */
+/* Has a fast path for the usual case: a few bytes that fit into the buffer. */
 static inline void append(struct json_writer *writer, const void *data, size_t size)
 {
     struct buf *out = writer->out;

@@ -1,8 +1,8 @@
 /*
  * Memory is taken from the newest chunk, `at` to `end`. If a reservation does not fit there, a
  * chunk that can hold all of it goes to the front of `spare`. The first allocation that does not
- * fit into the current chunk opens this one, and the rest of the reservation fits into it. So a
- * reservation wastes at most one allocation's size of the current chunk.
+ * fit into the current chunk makes that spare chunk current, and the rest of the reservation fits
+ * there. So a reservation wastes at most one allocation's size of the current chunk.
  */
 #include "os/arena.h"
 
@@ -12,7 +12,7 @@
 #include "os/pages.h"
 
 #define PIECE_ALIGN 8u
-#define OWN_CHUNK_FRACTION 4u /* larger allocations than 1/4 chunk get their own */
+#define OWN_CHUNK_FRACTION 4u /* an allocation above 1/4 chunk gets its own chunk */
 
 struct arena_chunk {
     struct arena_chunk *next;
@@ -223,7 +223,7 @@ void *arena_alloc_beside(struct arena *arena, size_t size)
     if (size > SIZE_MAX - PIECE_ALIGN - promised)
         return NULL;
     size = piece_bytes(size);
-    /* Keeps the reservation where it is if moving it would need another chunk of the same size. */
+    /* Use a separate chunk if growing the reservation would need a new oversized chunk. */
     if (promised + size > arena->chunk_bytes && arena_needs_memory(arena, promised + size))
         return arena_alloc_own(arena, size);
     void *piece = NULL;

@@ -15,9 +15,10 @@
 
 struct arena_chunk;
 
-/* Chunks that fill pages of 2 MiB, header included, use huge pages where the system has them.
- * Memtables are accessed at random, and with small pages nearly every access would need a page
- * table walk. An arena's first chunk gets them when it is full, so that small arenas use little. */
+/* Chunks whose size, header included, is a multiple of 2 MiB use huge pages where the system has
+ * them. Memtables are accessed at random, and with small pages nearly every access would need a
+ * page table walk. An arena's first chunk gets huge pages only once it is full, so that small
+ * arenas use little memory. */
 #define ARENA_CHUNK_HEADER_BYTES 16u
 #define ARENA_HUGE_CHUNK_BYTES (PAGES_HUGE_BYTES - ARENA_CHUNK_HEADER_BYTES)
 

@@ -75,7 +75,7 @@ enum varve_status env_replace_file(struct env *env, const char *dir, const char 
         status = env_sync_dir(env, dir);
     } else {
         enum varve_status removed = env_remove(env, temporary);
-        (void)removed; /* otherwise the next replacement removes it */
+        (void)removed; /* on failure, the next replacement removes the file */
     }
     buf_deinit(&name);
     return status;

@@ -97,14 +97,14 @@ struct env_ops {
     enum varve_status (*info)(struct env *env, const char *path, struct env_file_info *ret_info);
     enum varve_status (*space)(struct env *env, const char *path, uint64_t *ret_free_bytes,
                                uint64_t *ret_total_bytes);
-    /* Creates the file if it is missing. VARVE_LOCKED while another process or another part of this
-     * one holds the lock, or that of another file in the same directory. `path` may also be a
-     * directory, where the environment supports that; no file is created then. */
+    /* Locks `path`, creating the file if it is missing. VARVE_LOCKED while this process or another
+     * holds a lock on any file in the same directory. `path` may also be a directory, where the
+     * environment supports that; no file is created then. */
     enum varve_status (*lock)(struct env *env, const char *path, struct env_lock **ret_lock);
     void (*unlock)(struct env *env, struct env_lock *lock); /* frees the lock */
     uint64_t (*wall_ms)(struct env *env);                   /* since 1970, may jump */
     uint64_t (*mono_us)(struct env *env);                   /* monotonic */
-    uint64_t (*uptime_us)(struct env *env);                 /* monotonic, also counts sleep */
+    uint64_t (*uptime_us)(struct env *env);                 /* monotonic, includes suspend */
     enum varve_status (*random)(struct env *env, void *data, size_t size);
     /* See env_hold_dir. NULL: paths always refer to the same files. */
     enum varve_status (*hold_dir)(struct env *env, const char *path, unsigned flags,
@@ -279,9 +279,9 @@ MUST_CHECK enum varve_status env_read_file(struct env *env, const char *path, si
 MUST_CHECK enum varve_status env_replace_file(struct env *env, const char *dir, const char *path,
                                               struct varve_slice content);
 
-/* Reads `size` bytes of a file that may have bad sectors. Each 4 KiB that fail with VARVE_IO, also
- * when they are read alone, become zeros, and *unreadable_end is raised to their end. VARVE_IO if
- * the file is shorter. */
+/* Reads `size` bytes of a file that may have bad sectors. A failed read is retried in 4 KiB
+ * sectors. Each sector that still fails with VARVE_IO reads as zeros, and *unreadable_end is raised
+ * to its end. VARVE_IO if the file is too short. */
 MUST_CHECK enum varve_status env_file_salvage(struct env_file *file, uint64_t offset, void *data,
                                               size_t size, uint64_t *unreadable_end);
 

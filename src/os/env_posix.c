@@ -25,7 +25,7 @@
 #include "os/mmap_window.h"
 #include "os/process.h"
 
-/* The process's umask is applied to it. */
+/* The process's umask applies to these modes. */
 #define FILE_MODE 0640
 #define DIRECTORY_MODE 0750
 #define OPEN_TRIES 100 /* other threads may take the descriptor that was freed */
@@ -47,8 +47,8 @@ struct posix_env {
 
 static struct posix_env process_env;
 
-/* Returns `env` as a held directory, or NULL if it is none. Tests copy these functions into tables
- * of their own, so the address of the table decides. */
+/* Returns `env` as a held directory, or NULL if it is not one. Tests copy these functions into
+ * their own env_ops tables, so the check compares the table's address. */
 static const struct posix_env *held_env(const struct env *env)
 {
     return env->ops == process_env.env.ops && env != &process_env.env
@@ -80,7 +80,7 @@ enum varve_status posix_status(int error)
         return VARVE_EXISTS;
     case ENOSPC:
     case EDQUOT:
-    case EFBIG: /* a limit on the file's size, which a new file may not reach */
+    case EFBIG: /* the file size limit was hit; writing to a new file may still work */
         return status_raise(VARVE_NO_SPACE);
     case EMFILE:
     case ENFILE:
@@ -227,8 +227,8 @@ static enum varve_status file_store(struct env_file *file, uint64_t offset, stru
     return status == VARVE_UNSUPPORTED ? file_write(file, offset, data) : status;
 }
 
-/* Only whole pages: the last one is about to be written again and is left to the next call or the
- * sync. The sync also reports failures. */
+/* Writes back whole pages only. A partial last page is about to be written again, so it is left to
+ * the next call or the sync. The sync reports any writeback errors. */
 static void file_will_sync(struct env_file *file, uint64_t offset, uint64_t size)
 {
     const uint64_t page = 4096, begin = offset / page * page, end = (offset + size) / page * page;
@@ -263,7 +263,7 @@ static enum varve_status file_size(struct env_file *file, uint64_t *ret_bytes)
 static enum varve_status file_truncate(struct env_file *file, uint64_t bytes)
 {
     int result = -1;
-    mmap_window_close(&posix_file(file)->window); /* part of it may be gone */
+    mmap_window_close(&posix_file(file)->window); /* truncation may remove mapped pages */
     do
         result = ftruncate(posix_file(file)->fd, (off_t)bytes);
     while (result != 0 && errno == EINTR);
@@ -315,7 +315,7 @@ static enum varve_status posix_open(struct env *env, const char *path, unsigned 
         return posix_status(error);
     }
     if ((flags & ENV_OPEN_RANDOM) != 0)
-        posix_fadvise(file->fd, 0, 0, POSIX_FADV_RANDOM); /* only an advice, may fail */
+        posix_fadvise(file->fd, 0, 0, POSIX_FADV_RANDOM); /* only a hint, may fail */
     *ret_file = &file->base;
     return VARVE_OK;
 }
@@ -400,7 +400,7 @@ static enum varve_status posix_link(struct env *env, const char *from, const cha
     return status_of_result(linkat(a.dir_fd, a.name, b.dir_fd, b.name, 0));
 }
 
-/* Some file systems and systems do not report it. */
+/* Returns the file's creation time, or 0 if the kernel or file system does not report it. */
 static uint64_t born_ns_of(const struct posix_name *at)
 {
     struct statx info = {0};
@@ -473,7 +473,7 @@ static uint64_t posix_mono_us(struct env *env)
 static uint64_t posix_uptime_us(struct env *env)
 {
     uint64_t uptime_us = clock_us(CLOCK_BOOTTIME);
-    return uptime_us != 0 ? uptime_us : clock_us(CLOCK_MONOTONIC); /* sandboxes may not have it */
+    return uptime_us != 0 ? uptime_us : clock_us(CLOCK_MONOTONIC); /* fallback for sandboxes */
 }
 
 static enum varve_status posix_random(struct env *env, void *data, size_t size)

@@ -92,8 +92,8 @@ static bool window_holds(const struct mmap_window *window, uint64_t offset, size
            size <= window->size - (size_t)(offset - window->offset);
 }
 
-/* Maps the window from the page of `offset` on: one step, or more if `size` needs it, but not
- * beyond the end of the file. */
+/* Maps WINDOW_BYTES starting at the page of `offset`, or more if `size` needs it, but never past
+ * the end of the file. */
 static enum varve_status window_move(struct mmap_window *window, int fd, uint64_t offset,
                                      size_t size)
 {

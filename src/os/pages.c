@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 
-/* Maps more than is needed, and returns what is outside of the aligned part. */
+/* Aligns to a huge page by mapping extra memory and unmapping the excess at both ends. */
 static void *huge_alloc(size_t bytes)
 {
     if (bytes > SIZE_MAX - PAGES_HUGE_BYTES)
@@ -37,12 +37,12 @@ void pages_free(void *memory, size_t bytes)
 }
 
 struct buffer {
-    size_t mapped_bytes; /* 0: it is from the heap */
+    size_t mapped_bytes; /* 0: allocated with malloc */
     _Alignas(16) uint8_t data[];
 };
 
 /* Page faults can take longer than reading a block into its buffer. So a few freed buffers of each
- * size up to SPARE_BYTES_MAX are kept for the next ones, 8 MB at most. */
+ * size up to SPARE_BYTES_MAX are kept for reuse, 8 MB at most. */
 #define SPARE_STEP_BYTES ((size_t)16 << 10)
 #define SPARE_BYTES_MAX ((size_t)256 << 10)
 #define SPARE_EACH 4u

@@ -1,14 +1,14 @@
 /*
- * os/pages.h: large pieces of memory, directly from the system. The heap of a host program may keep
- * such pieces after they are freed, for each of its threads: glibc no longer returns sizes that
- * were freed before.
+ * os/pages.h: large allocations, mapped directly from the system. The host program's malloc may
+ * retain large freed blocks in each thread's heap: once glibc has freed a mapped block, it serves
+ * later requests of that size from the heap.
  */
 #ifndef OS_PAGES_H
 #define OS_PAGES_H
 
 #include <stddef.h>
 
-/* From this size on, own pages are worth a system call and the page faults. */
+/* At this size and above, a separate mapping is worth the system call and the page faults. */
 #define PAGES_BYTES_MIN ((size_t)64 << 10)
 #define PAGES_HUGE_BYTES ((size_t)2 << 20)
 
@@ -16,8 +16,8 @@
 void *pages_alloc(size_t bytes);
 void pages_free(void *memory, size_t bytes);
 
-/* A buffer of any size, aligned to 16; NULL when out of memory. Large ones have their own pages,
- * which return to the system whichever thread frees them, except for a few that are kept. */
+/* Allocates a buffer of any size, aligned to 16; NULL when out of memory. Large buffers are mapped
+ * separately and unmapped when any thread frees them, except for a few kept for reuse. */
 void *buffer_alloc(size_t bytes);
 void buffer_free(void *buffer); /* accepts NULL */
 

@@ -1,6 +1,7 @@
 /*
  * os/pipe_guard.h: keeps a broken connection from ending the process by SIGPIPE, without touching
- * how the program handles that signal. For the calling thread, from begin to end.
+ * how the program handles that signal. It protects the calling thread from pipe_guard_begin to
+ * pipe_guard_end.
  */
 #ifndef OS_PIPE_GUARD_H
 #define OS_PIPE_GUARD_H

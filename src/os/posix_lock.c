@@ -39,7 +39,7 @@ static int lock_call(int fd, int operation)
     return result;
 }
 
-/* Falls back to flock if the kernel does not have these locks (EINVAL). */
+/* Falls back to flock if the kernel lacks open file description locks (EINVAL). */
 static int file_lock_call(int fd, short type)
 {
     struct flock whole = {.l_type = type, .l_whence = SEEK_SET};
@@ -57,7 +57,7 @@ static bool is_held_by_another(int error)
     return error == EWOULDBLOCK || error == EAGAIN || error == EACCES;
 }
 
-/* Locks the directory that `at` names or is in. */
+/* Locks the directory `at` if `is_dir`, otherwise the directory that contains `at`. */
 static enum varve_status dir_lock(struct env_lock *lock, const struct posix_name *at, bool is_dir)
 {
     char *dir = strdup(at->name);
@@ -78,8 +78,8 @@ static enum varve_status dir_lock(struct env_lock *lock, const struct posix_name
     return lock->dir_locked || errno != EWOULDBLOCK ? VARVE_OK : status_raise(VARVE_LOCKED);
 }
 
-/* `ret_again`: the file was removed before it was locked, so this lock excludes nobody. Try
- * again. */
+/* Sets *ret_again if the file was removed before it was locked. Such a lock excludes nobody, so the
+ * caller must retry. */
 static enum varve_status file_lock(struct env_lock *lock, const struct posix_name *at,
                                    bool *ret_again)
 {

@@ -26,7 +26,7 @@ struct scheduler_task {
  * VARVE_NO_MEMORY, VARVE_IO (cannot create a thread). */
 MUST_CHECK enum varve_status scheduler_new(const char *name, size_t threads,
                                            struct scheduler **ret_scheduler);
-void scheduler_free(struct scheduler *scheduler); /* it has no tasks; accepts NULL */
+void scheduler_free(struct scheduler *scheduler); /* remove all tasks first; accepts NULL */
 
 /* Adds a task, due after `delay_ms`. It is borrowed until it is removed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scheduler_add(struct scheduler *scheduler, struct scheduler_task *task,
@@ -35,7 +35,7 @@ MUST_CHECK enum varve_status scheduler_add(struct scheduler *scheduler, struct s
 /* Makes the task due after `delay_ms` at the latest. If it is running, it runs again. */
 void scheduler_wake(struct scheduler *scheduler, struct scheduler_task *task, unsigned delay_ms);
 
-/* Waits if the task is running, but for no other one. */
+/* Removes the task, waiting for it to finish if it is running. Never waits for other tasks. */
 void scheduler_remove(struct scheduler *scheduler, struct scheduler_task *task);
 
 #endif

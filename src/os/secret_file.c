@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #define OTHERS_MASK 077u
-/* For files of root. Kubernetes mounts secrets as root, and gives other users access through the
- * group. */
+/* Files owned by root may be group-readable. Kubernetes mounts secrets as root, and gives other
+ * users access through the group. */
 #define OTHERS_MASK_OF_ROOT 037u
 
 static enum varve_status system_error(const char *path, struct varve_error *ret_error)

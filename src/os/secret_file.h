@@ -9,7 +9,9 @@
 #include "base/status.h"
 
 enum secret_file_rule {
-    SECRET_FILE_PRIVATE, /* owned by this user or root, and open to nobody but its owner */
+    /* owned by this user or root; no access for others, except that the group may read a file owned
+     * by root */
+    SECRET_FILE_PRIVATE,
     SECRET_FILE_ANY,
 };
 

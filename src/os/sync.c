@@ -1,7 +1,7 @@
 /*
  * Thin wrappers of the pthread calls, which fail only when misused, hence the aborts. The owner of
- * a mutex is stored after locking and cleared before unlocking. A thread only compares it with
- * itself, so a relaxed load is sufficient.
+ * a mutex is stored after locking and cleared before unlocking. A thread only compares the owner
+ * with its own id, so a relaxed load is sufficient.
  */
 #include "os/sync.h"
 

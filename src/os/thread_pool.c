@@ -5,15 +5,16 @@
  *
  * Each submission wakes one worker of that priority. Workers check their queue again after each
  * job, so a wake-up without a waiting worker is not lost. A job may submit one of the other
- * priority. So when the pool stops, all workers stay until the last job of all has ended, and its
- * end wakes them.
+ * priority. So when the pool stops, all workers stay until no job of either priority is left; the
+ * worker that finishes the last job wakes the others.
  *
- * On demand, a submission also starts a thread if more jobs are queued than workers wait. A worker
- * that ends is joined by whoever needs its place next. Threads are created under the lock, which
- * takes microseconds, and only after a pause.
+ * In an on-demand pool, a submission also starts a thread if more jobs are queued than workers are
+ * idle. An exited worker is joined when its slot is reused. Threads are created under the lock,
+ * which takes microseconds and is needed only after an idle period.
  *
- * A worker of a guest is a job of the host: a turn, which runs one job of the guest and then queues
- * itself behind the turns of other guests. A guest's lock is taken before its host's.
+ * A guest pool has no threads: each of its workers is a job in the host pool, called a turn. A turn
+ * runs one job of the guest and, if more are queued, requeues itself behind the turns of other
+ * guests. A guest's lock is taken before its host's.
  */
 #include "os/thread_pool.h"
 
@@ -39,16 +40,16 @@ struct job_queue {
 };
 
 struct worker {
-    struct thread_job turn; /* must be first; only in a guest */
+    struct thread_job turn; /* must be first; used only in guest pools */
     uint64_t busy_since_ms; /* guarded by the pool's lock; 0: it has no job */
     struct thread_pool *pool;
     enum thread_job_priority priority;
-    enum { WORKER_NONE, WORKER_RUNS, WORKER_ENDED } state; /* guarded likewise */
+    enum { WORKER_NONE, WORKER_RUNS, WORKER_ENDED } state; /* guarded by the pool's lock */
     pthread_t thread;
 };
 
 struct thread_pool {
-    size_t worker_count; /* as configured; constant, like the next one */
+    size_t worker_count; /* as configured; constant, like worker_counts */
     size_t worker_counts[THREAD_JOB_PRIORITIES];
     int low_priority_nice;
     bool on_demand;
@@ -138,7 +139,7 @@ static bool has_low_worker(const struct thread_pool *pool)
     return false;
 }
 
-/* Waits for a job. False if the worker has waited long enough. */
+/* Waits for a job. Returns false if the idle timeout expired and the worker should exit. */
 static bool worker_wait_locked(const struct worker *worker, struct job_queue *queue)
 {
     struct thread_pool *pool = worker->pool;
@@ -192,11 +193,11 @@ static void turn_run(struct thread_job *turn)
         thread_pool_submit(pool->host, turn);
     else
         worker->state = WORKER_NONE;
-    pool_wake_all_locked(pool); /* thread_pool_free may wait */
+    pool_wake_all_locked(pool); /* thread_pool_free may be waiting */
     mutex_unlock(&pool->mu.lock);
 }
 
-/* Takes the turns of a guest out of the host's queues. False if one of them has begun. */
+/* Removes a guest's turns from the host's queues. Returns false if a turn is already running. */
 static bool turns_cancel_locked(struct thread_pool *pool)
 {
     struct thread_pool *host = pool->host;
@@ -254,8 +255,8 @@ static enum varve_status worker_start_locked(struct worker *worker)
     return VARVE_OK;
 }
 
-/* Starts a worker if a job has none and the limit allows it. If that fails, the job waits for a
- * later worker, or for the pool's permanent one. */
+/* Starts a worker if queued jobs outnumber idle workers and the limit allows it. If the start
+ * fails, the job waits for a later worker or for the pool's permanent worker. */
 static void worker_add_locked(struct thread_pool *pool, enum thread_job_priority priority)
 {
     const struct job_queue *queue = &pool->mu.queues[priority];
@@ -331,7 +332,7 @@ void thread_pool_free(struct thread_pool *pool)
     pool_wake_all_locked(pool);
     if (pool->host != NULL)
         guest_finish_locked(pool);
-    /* Jobs may submit others, for which workers start. */
+    /* Wait for all jobs before joining: a job may submit more jobs, which start new workers. */
     while (pool->on_demand && pool->worker_count > 0 && pool->mu.unfinished > 0)
         cond_wait(&pool->mu.queues[THREAD_JOB_HIGH].wake, &pool->mu.lock);
     for (size_t i = 0; i < pool->worker_count; i++) {
@@ -360,7 +361,7 @@ void thread_pool_submit(struct thread_pool *pool, struct thread_job *job)
     queue_push(queue, job);
     pool->mu.unfinished++;
     if (pool->mu.stopping)
-        pool_wake_all_locked(pool); /* thread_pool_free waits, too */
+        pool_wake_all_locked(pool); /* thread_pool_free may share the condition variable */
     else
         cond_signal(&queue->wake);
     if (pool->on_demand)

@@ -29,15 +29,15 @@ struct thread_job {
 };
 
 /* `on_demand`: one high-priority thread is permanent. The others start when there are jobs for
- * them, and end after some seconds without any. If the system has no more threads, the permanent
- * one runs all jobs.
+ * them, and end after some seconds without any. If the system cannot create more threads, the
+ * permanent one runs all jobs.
  *
- * Without any workers the pool is stepped by hand. Otherwise jobs may only be submitted for
- * priorities that have workers. `name` (up to 15 bytes) names the threads.
+ * Without any workers the caller runs jobs with thread_pool_step. Otherwise jobs may only be
+ * submitted for priorities that have workers. `name` (up to 15 bytes) names the threads.
  *
- * With a `host`, which must outlive it, the pool is a guest without threads. It uses up to the
- * given numbers of the host's workers at a time, but at most half of them. Guests take turns, job
- * by job. */
+ * A pool with a `host` is a guest: it has no threads, and the host must outlive it. A guest uses up
+ * to the given numbers of the host's workers at a time, but at most half of the host's workers of
+ * each priority. Guests take turns, job by job. */
 struct thread_pool_options {
     const char *name;
     size_t high_priority_workers, low_priority_workers;

@@ -6,9 +6,11 @@
 #include "programs/client/names.h"
 #include "programs/client/output.h"
 
-/* Opens /dev/null for standard streams that are closed. Otherwise a connection could get the number
- * of one and receive the output. Each is opened in the wrong direction, so that using it is still
- * an error. */
+/*
+ * Opens /dev/null in place of each closed standard stream. Otherwise a socket could get that
+ * descriptor and receive the program's output. The access mode is the wrong one for the stream, so
+ * that using the stream still fails.
+ */
 static void hold_standard_streams(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)

@@ -37,7 +37,7 @@ int main(int count, char **arguments)
     if (options.help)
         return print_help();
     if (options.compared_count == 0 &&
-        options.engine == &engine_varve) /* like varved; the other engines keep their defaults */
+        options.engine == &engine_varve) /* as varved does; other engines use the default heap */
         heap_set_up();
     if (options.software_crc)
         crc32c_use_software();

@@ -18,7 +18,7 @@
 #include "service/server.h"
 #include "service/settings.h"
 
-#define LOG_PATIENCE_MS 1000 /* at shutdown, for a log reader that has stopped reading */
+#define LOG_PATIENCE_MS 1000 /* how long shutdown waits for a stalled log reader */
 
 extern char **environ;
 

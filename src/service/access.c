@@ -1,6 +1,6 @@
 /*
  * RFC 6750: a scheme other than Bearer counts as a missing token. No part of a token is ever
- * written to a problem or to the log.
+ * written to an error response or to the log.
  */
 #include "service/access.h"
 

@@ -14,7 +14,7 @@
 /* The client's identity and rights. A zeroed one has no rights. */
 struct access {
     unsigned scopes;             /* enum token_scope, or-ed */
-    char name[TOKEN_NAME_BYTES]; /* of the token; empty if no token file is configured */
+    char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
 };
 
 /* Finds the token of the request. Without `tokens` every client has all scopes. 401 unauthorized:

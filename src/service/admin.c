@@ -1,7 +1,7 @@
 /*
- * Health checks need no token and are cheap, because load balancers send them often. Flushes and
- * compactions are started by workers, even if the client does not wait for the end, because
- * starting one may block.
+ * Health checks need no token and are cheap, because load balancers send them often. Starting a
+ * flush or compaction may block, so a worker does it even if the client does not wait for
+ * completion.
  */
 #include "service/admin.h"
 

@@ -13,7 +13,7 @@
 #include "service/settings.h"
 #include "service/simple.h"
 
-/* A connection over the limit is served after all if others have closed since it was accepted. */
+/* A connection that was accepted over the limit is served if enough others have closed since. */
 static enum varve_status check_connection(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
@@ -45,7 +45,7 @@ static enum varve_status check_page(struct exchange *exchange, bool is_open)
     return browser_check(&request, &exchange->problem);
 }
 
-/* Refuses header fields that ask for something that this request does not do. */
+/* Refuses header fields that do not apply to this kind of request. */
 static enum varve_status check_fields(struct exchange *exchange)
 {
     static const enum field_use of_key[] = {
@@ -71,8 +71,10 @@ static enum varve_status check_store(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* Also checks the request's origin and its token. Without a valid token a client cannot tell apart
- * which paths exist, except for those that need none. */
+/*
+ * Finds the route, and checks the request's origin and token. A client without a valid token cannot
+ * learn which paths exist, except for paths that need no token.
+ */
 static enum varve_status find_route(struct exchange *exchange)
 {
     struct problem *problem = &exchange->problem;

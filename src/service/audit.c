@@ -35,7 +35,7 @@ static void describe_peer(const struct exchange *exchange, char ret_text[PEER_BY
                  port);
 }
 
-/* METER_DENIAL_COUNT: the request was accepted. */
+/* Returns why access was denied, or METER_DENIAL_COUNT if it was not. */
 static enum meter_denial find_denial(const struct exchange *exchange)
 {
     if (!exchange->has_problem)

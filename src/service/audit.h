@@ -13,7 +13,7 @@ struct exchange;
 /* Call it when the response of `exchange` is final. Writes a log line if the request was for a path
  * under /admin, whatever its result, or if its token was refused. Also counts refused requests. */
 void audit_exchange(struct exchange *exchange);
-/* Logs how many refusals were not logged, when their rate limit window has ended. */
+/* Logs the number of suppressed refusal lines for each rate limit window that has ended. */
 void audit_left_out(struct event_loop *loop, uint64_t now_ms);
 
 #endif

@@ -1,7 +1,7 @@
 /*
  * Only the usual dotted form of an IPv4 address is accepted, because browsers convert all other
- * forms to it. A trailing dot marks the root of DNS, so `localhost.` is localhost. In an origin it
- * makes a different name, as it does in browsers.
+ * forms to it. A trailing dot marks the root of DNS, so `localhost.` is localhost. Origins that
+ * differ by a trailing dot are distinct, as they are in browsers.
  */
 #include "service/authority.h"
 

@@ -30,7 +30,7 @@ bool authority_equals(const struct authority *a, const struct authority *b, uint
 struct origin {
     struct varve_slice scheme;
     struct authority authority;
-    uint16_t default_port; /* of the scheme; 0: unknown */
+    uint16_t default_port; /* the scheme's default port; 0 if unknown */
 };
 /* Returns false if the text is malformed, which includes "null". */
 bool origin_parse(struct varve_slice text, struct origin *ret_origin);

@@ -72,7 +72,7 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
 struct own_backup {
     char name[BACKUP_NAME_BYTES];
     uint64_t revision;
-    bool is_ahead; /* its name is later than that of the last backup */
+    bool is_ahead; /* the timestamp in the name is later than that of the backup just made */
 };
 
 struct content {
@@ -90,7 +90,7 @@ static bool is_own(const char *name)
     return false;
 }
 
-/* Backups that are ahead are from before the clock was set back, so they count as the oldest. */
+/* A backup with `is_ahead` was made before the clock was set back, so it sorts as oldest. */
 static int newest_first(const void *a, const void *b)
 {
     const struct own_backup *x = a, *y = b;
@@ -109,8 +109,10 @@ static enum varve_status content_add(struct content *content, const char *name,
     return buf_append(&content->own, &own, sizeof own);
 }
 
-/* Fills a zeroed content, whose `own` the caller frees in any case. Reads only the file list of
- * each backup. `last`: the last one that was made. */
+/*
+ * Lists the backups into a zeroed `content`, reading only the file list of each. The caller frees
+ * `content->own`, even on failure. `last` is the name of the backup just made.
+ */
 static enum varve_status content_read(const struct service *service, const char *last,
                                       struct content *content)
 {
@@ -149,8 +151,11 @@ static void remove_one(const struct service *service, const char *name, size_t k
     buf_deinit(&path);
 }
 
-/* `revision` is that of the backup `last`. Revisions only grow, so a backup with a higher one is of
- * a store that was lost or is not mounted, and may be its only copy. */
+/*
+ * Removes all but the `keep` newest scheduled backups. `last` is the backup just made, at
+ * `revision`. A backup with a higher revision is kept: revisions only grow, so it comes from a
+ * store that was lost or is not mounted, and may be that store's only copy.
+ */
 static void remove_oldest(const struct service *service, const char *last, uint64_t revision,
                           size_t keep)
 {
@@ -187,8 +192,10 @@ static void submit(struct service *service, void (*run)(struct thread_job *job))
     thread_pool_submit(service->workers, &service->backups.job);
 }
 
-/* Two servers with one folder would remove each other's backups. Returns false if another one has
- * the lock. All other problems of the folder are found by the backup. */
+/*
+ * Locks the folder, because two servers that share it would remove each other's backups. Returns
+ * false only if another server holds the lock. The backup itself reports other folder errors.
+ */
 static bool folder_lock(struct service *service)
 {
     const char *dir = service->config->backup_dir;

@@ -17,14 +17,16 @@ struct varve_backup_info;
 MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
                                                 bool salvage, struct varve_backup_info *ret_info);
 
-/* Lets a worker remove incomplete backups and find the newest one. Call it once, when the service
- * is ready. */
+/*
+ * Submits a job that removes incomplete backups and finds the newest backup. Call it once, when the
+ * service is ready.
+ */
 void backup_folder_open(struct service *service);
 
-/* Lets a worker make a backup if one is due. For the thread that called backup_folder_open. */
+/* Submits a backup job if one is due. Call it on the thread that called backup_folder_open. */
 void backup_folder_tick(struct service *service);
 
-/* Leaves the folder to other servers. Call it when the workers have ended. */
+/* Releases the folder's lock. Call it after the workers have exited. */
 void backup_folder_close(struct service *service);
 
 #endif

@@ -1,19 +1,19 @@
 /*
- * Gets are read before the commit, from one snapshot and the batch's own earlier writes, so that a
- * batch whose response would be too large is refused before anything is written. A hash table holds
- * the last write of each key so far; it is made only if the batch has gets.
+ * Gets run before the commit, so that a batch whose response would be too large is refused before
+ * anything is written. They read from one snapshot and from the batch's own earlier writes. If the
+ * batch has gets, a hash table tracks the latest write of each key.
  *
- * What was read must still be true at the commit. So each key that a writing batch reads from the
- * store becomes a condition of the commit. The batch's own checks come first among the conditions,
- * these hidden ones after them. A failed check is a 412; if only hidden conditions fail, the batch
- * is prepared again. The checks of a batch without writes are validated against the snapshot.
+ * If the batch writes, the keys it read must be unchanged at commit time. So each key read from the
+ * store adds a hidden condition to the commit, after the client's explicit checks. A failed check
+ * results in a 412. If only hidden conditions fail, the batch is prepared again. The checks of a
+ * read-only batch are validated against the snapshot.
  *
  * A check needs only the revision of a key, but the whole block has to be read and decompressed. So
- * each key is read once, values count against a budget, and reading ends when the client has
- * disconnected.
+ * each key is read once, values count against a budget, and reading stops if the client
+ * disconnects.
  *
- * Workers prepare large batches, and batches that read much or need the disk. The loop finds that
- * out while it prepares a batch, and a worker then starts again from the beginning.
+ * Workers prepare batches that are large, read a lot of data or need disk I/O. If the event loop
+ * discovers this while preparing a batch, a worker restarts the preparation.
  */
 #include "service/batch.h"
 
@@ -41,12 +41,12 @@ struct batch_work {
     bool on_worker;       /* a worker prepares the batch and may wait for the disk */
     bool long_to_make;    /* the event loop found that the response is large */
     bool writes, reads, checks;
-    uint64_t accepted_at;  /* from varve_expiry_after */
+    uint64_t accepted_at;  /* base time for TTLs, from varve_expiry_after */
     unsigned conflicts;    /* commits that failed because of hidden conditions only */
     atomic_bool abandoned; /* the client has disconnected */
     size_t read_bytes;     /* total size of the values read so far */
     bool reads_too_much;
-    uint64_t revision; /* of the snapshot */
+    uint64_t revision; /* the snapshot's revision */
     /* only while the batch is being prepared */
     const struct varve_snapshot *snapshot; /* NULL if none is needed */
     struct write_index index;
@@ -98,9 +98,11 @@ static enum varve_status add_check(struct varve_batch *batch, struct varve_slice
     return varve_batch_check(batch, &check);
 }
 
-/* Returns whether one more key may be read. The reads of this file call it, and the store as a
- * varve_check_fn. `bytes`: size of the values that the store has read and that read_bytes does not
- * include yet. */
+/*
+ * Returns whether one more key may be read. Called by read_store, and by the engine as a
+ * varve_check_fn. `bytes` is the size of the values that the engine has read, which read_bytes does
+ * not include.
+ */
 static bool may_read_on(void *context, size_t bytes)
 {
     struct batch_work *work = context;
@@ -110,9 +112,11 @@ static bool may_read_on(void *context, size_t bytes)
     return !work->reads_too_much;
 }
 
-/* Reads `key` from the snapshot; a missing key has revision 0. On the event loop it returns
- * VARVE_WOULD_BLOCK if it would have to wait for the disk or if much has been read already.
- * VARVE_CLOSED: may_read_on returned false. */
+/*
+ * Reads `key` from the snapshot; a missing key has revision 0. On the event loop it returns
+ * VARVE_WOULD_BLOCK if it would have to wait for the disk or if the batch has read more than
+ * LIMIT_INLINE_READ_BYTES. VARVE_CLOSED: may_read_on returned false.
+ */
 static enum varve_status read_store(struct exchange *exchange, struct varve_slice key,
                                     struct varve_value *ret_value)
 {
@@ -220,7 +224,7 @@ static enum varve_status fail_check(struct exchange *exchange, size_t index, uin
     return status == VARVE_OK ? VARVE_OK : problem_set_status(problem, status);
 }
 
-/* Sets the problem for a failure. VARVE_WOULD_BLOCK is not a failure: a worker starts again. */
+/* Sets the problem for a failure. VARVE_WOULD_BLOCK is not one: a worker retries the batch. */
 static enum varve_status explain(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_WOULD_BLOCK)
@@ -235,7 +239,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     }
     if (status != VARVE_TOO_LARGE)
         return problem_set_status(&exchange->problem, status);
-    /* Keys and values have been checked, so the results are too large. */
+    /* Key and value sizes were validated earlier, so only the results can be too large. */
     (void)problem_set(&exchange->problem, PROBLEM_RESULT_TOO_LARGE,
                       "the response would be too large; nothing was applied");
     exchange->problem.has_limit = true;
@@ -363,13 +367,16 @@ static enum varve_status apply_ops(struct exchange *exchange)
         return explain(exchange, status);
     if (!work->writes)
         status = check_on_snapshot(exchange);
-    if (status == VARVE_OK) /* sending the response to a write must not fail later */
+    if (status == VARVE_OK) /* reserve now, so that the response cannot fail after the commit */
         status = exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));
     return status;
 }
 
-/* Does everything that comes before the commit, on the event loop or on a worker.
- * VARVE_WOULD_BLOCK: a worker has to start again. On any other failure the problem is set. */
+/*
+ * Does everything that comes before the commit, on the event loop or on a worker.
+ * VARVE_WOULD_BLOCK: the call must be repeated on a worker. On any other failure the problem is
+ * set.
+ */
 static enum varve_status prepare(struct exchange *exchange)
 {
     struct batch_work *work = work_of(exchange);
@@ -450,7 +457,7 @@ static enum exchange_step start(struct exchange *exchange)
     return exchange_work(exchange, THREAD_JOB_HIGH, run_prepare, commit);
 }
 
-/* Conditions of the commit failed: checks of the batch, or only hidden conditions. */
+/* Handles a commit conflict: reports failed checks, or retries if only hidden conditions failed. */
 static enum exchange_step handle_conflict(struct exchange *exchange)
 {
     struct batch_work *work = work_of(exchange);

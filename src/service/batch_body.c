@@ -88,8 +88,9 @@ static bool read_kind(struct json_reader *reader, const char *parent,
     return false;
 }
 
-/* Reads the expiry time of an item of a stream. A time in the past is valid: the key is absent
- * then. */
+/*
+ * Reads the expiry time of an exported item. A time in the past is valid and leaves the key absent.
+ */
 static void read_expiry(struct json_reader *reader, const char *parent,
                         const struct json_members *members, uint64_t *ret_expires_at)
 {
@@ -208,7 +209,7 @@ void batch_ops_deinit(struct batch_ops *batch)
 
 /* Where the operations are in the body. */
 struct op_list {
-    struct json_cursor cursor; /* at the first operation, or behind the last one that was taken */
+    struct json_cursor cursor; /* at the next operation to read */
     bool in_lines;             /* one operation per line; false: the elements of an array */
     size_t count;
 };
@@ -246,8 +247,10 @@ static enum varve_status count_elements(struct json_reader *reader, struct json_
 
 #define LINES_HINT "to send one operation per line, use application/x-ndjson"
 
-/* Returns whether a member name of the body belongs to an operation, so that the client probably
- * sent an operation without the object around it. */
+/*
+ * Returns whether `name` is a member of an operation. At the top level of the body, it suggests
+ * that the client omitted the enclosing "ops" object.
+ */
 static bool is_of_operation(const json_t *name)
 {
     return json_string_is(name, "op") || json_string_is(name, "key") ||
@@ -258,7 +261,7 @@ struct found {
     bool ops, array;
 };
 
-/* Reads a member of the body, after its name `name`. */
+/* Reads the value of the top-level member `name`. */
 static enum varve_status take_member(struct json_reader *reader, struct json_cursor *cursor,
                                      const json_t *name, struct found *found, struct op_list *list)
 {
@@ -332,7 +335,7 @@ static enum varve_status find_ops(struct json_reader *reader, struct op_list *li
     return VARVE_OK;
 }
 
-/* Returns whether a line is the last one of an exported stream, which begins with "count". */
+/* Returns whether `line` is the trailer of an exported stream: its first member is "count". */
 static bool is_stream_end(struct varve_slice line)
 {
     struct json_cursor cursor = json_cursor_of(line);

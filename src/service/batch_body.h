@@ -22,8 +22,8 @@ struct batch_op {
     enum batch_op_kind kind;
     struct varve_slice key;       /* 1 to VARVE_KEY_BYTES_MAX bytes */
     struct varve_slice value;     /* BATCH_PUT */
-    uint64_t ttl_s;               /* BATCH_PUT: seconds; 0: no expiry, or expires_at */
-    uint64_t expires_at;          /* BATCH_PUT: unix seconds; 0: no expiry, or ttl_s */
+    uint64_t ttl_s;               /* BATCH_PUT: TTL in seconds; 0 if not given */
+    uint64_t expires_at;          /* BATCH_PUT: expiry in unix seconds; 0 if not given */
     uint64_t revision;            /* BATCH_CHECK */
     enum value_encoding encoding; /* BATCH_GET */
 };
@@ -36,17 +36,21 @@ struct batch_ops {
 };
 void batch_ops_deinit(struct batch_ops *batch);
 
-/* Lines may also be an exported stream of GET /kv/range. Items without "op" are puts, and the last
- * line may be the end of the stream. So a batch of lines may have no operations. */
+/*
+ * A BATCH_LINES body may also be a stream exported by GET /kv/range. Items without "op" are puts,
+ * and the last line may be the stream's trailer. So such a batch may have no operations.
+ */
 enum batch_form {
     BATCH_OBJECT, /* {"ops":[…]} */
     BATCH_LINES,  /* one operation per line, no blank lines; the last line feed is optional */
 };
 
-/* Collects all errors of the operations in the problem's "errors", up to its limit, with the
- * pointer /ops/N in both forms. `body` may be freed when it returns. `ret_ops` must be empty; the
- * caller frees it with batch_ops_deinit. VARVE_INVALID, VARVE_TOO_LARGE, VARVE_NO_MEMORY:
- * `ret_problem` is set. */
+/*
+ * Parses `body`, which the caller may free afterwards. Invalid operations are added to the
+ * problem's "errors" until that list is full, with the JSON pointer /ops/N in either form.
+ * `ret_ops` must be empty; the caller frees it with batch_ops_deinit. VARVE_INVALID,
+ * VARVE_TOO_LARGE, VARVE_NO_MEMORY: `ret_problem` is set.
+ */
 MUST_CHECK enum varve_status batch_body_parse(struct varve_slice body, enum batch_form form,
                                               size_t value_bytes_max, struct batch_ops *ret_ops,
                                               struct problem *ret_problem);

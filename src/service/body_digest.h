@@ -15,8 +15,11 @@
 
 struct body_digest;
 
-/* Sets `ret_digest` to NULL if no field has an MD5, SHA-256 or SHA-512 digest. On any status other
- * than VARVE_OK `ret_problem` is set. Caller frees with body_digest_free. */
+/*
+ * Sets `ret_digest` to NULL if the request has no digest field. Only MD5, SHA-256 and SHA-512
+ * digests are checked. On any status other than VARVE_OK `ret_problem` is set. Caller frees with
+ * body_digest_free.
+ */
 MUST_CHECK enum varve_status body_digest_new(const struct fields *fields,
                                              struct body_digest **ret_digest,
                                              struct problem *ret_problem);

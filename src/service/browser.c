@@ -4,14 +4,15 @@
  * omitted: for images, scripts, forms and links. Pages cannot change these fields.
  *
  * After DNS rebinding the browser believes that page and server have the same origin. Only Host
- * still has the page's own name. It is checked if no token file is configured, because tokens
- * already keep such pages from reading. The server cannot tell a name of its own from an
- * attacker's, so own names have to be in server_names. An IP address cannot be rebound, so it is
+ * still has the page's own name. So Host is checked. With a token file the check is optional,
+ * because tokens already keep such pages from reading. The server cannot tell its own names from an
+ * attacker's, so they must be listed in server_names. An IP address cannot be rebound, so it is
  * accepted where other machines may connect.
  *
  * A name without a dot (`http://varve:7070`) does not exist on the Internet, but whoever runs the
  * local network may point it anywhere. So it is accepted only from programs other than browsers.
- * Browsers always send Accept-Encoding and Accept-Language, and pages cannot remove the first one.
+ * Browsers always send Accept-Encoding and Accept-Language, and pages cannot remove
+ * Accept-Encoding.
  */
 #include "service/browser.h"
 
@@ -38,8 +39,10 @@ static bool is_tls(const struct browser_request *request)
     return request->config->tls_cert_file[0] != '\0';
 }
 
-/* Sets `ret_host` to the host of Host or of an absolute request target. If both are there they must
- * be the same (RFC 9112 section 3.2). The host is empty if HTTP/1.0 has neither. */
+/*
+ * Sets `ret_host` from the Host field or from an absolute request target. If both are present they
+ * must agree (RFC 9112 section 3.2). The host is empty if an HTTP/1.0 request has neither.
+ */
 static enum varve_status find_host(const struct browser_request *request,
                                    struct authority *ret_host, struct problem *ret_problem)
 {
@@ -60,7 +63,7 @@ static enum varve_status find_host(const struct browser_request *request,
     return VARVE_OK;
 }
 
-/* Returns whether any Host is accepted, because reading needs a token or `insecure` is set. */
+/* Any Host is accepted if server_names is empty and either a token file or `insecure` is set. */
 static bool takes_any_host(const struct browser_request *request)
 {
     return request->config->server_names[0] == '\0' &&

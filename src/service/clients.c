@@ -1,6 +1,6 @@
 /*
  * A few connections over the limit are accepted, to send their clients a 503. All further ones are
- * closed at once. Half-closed connections count towards these few.
+ * closed at once. Half-closed connections count towards this allowance.
  */
 #include "service/clients.h"
 
@@ -23,8 +23,11 @@ static bool begin_tls(struct event_loop *loop, struct connection *connection,
     return info != NULL && tls_use(loop->settings->tls, info->tls_session) == VARVE_OK;
 }
 
-/* Closes an idle connection that is over the limit, so that the next client can still get a 503.
- * Takes the oldest among the newest few. Returns false if there is none. */
+/*
+ * Closes an idle connection that is over the limit, so that the next client can still get a 503.
+ * Searches only the most recent connections and picks the oldest match. Returns false if there is
+ * none.
+ */
 static bool close_refused_client(struct event_loop *loop, const struct connection *newcomer)
 {
     struct connection *idle = NULL, *c = loop->connections.first;

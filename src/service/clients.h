@@ -16,8 +16,10 @@ void clients_on_connection(void *context, struct MHD_Connection *mhd_connection,
 /* Closes connections and cancels scans that have exceeded a time limit. */
 void clients_reap(struct event_loop *loop);
 
-/* Closes idle connections, or all of them if `is_over`: the time for draining has passed. Returns
- * how many are open, including those that are being closed. */
+/*
+ * Closes idle connections, or all of them if the drain deadline has passed (`is_over`). Returns how
+ * many are open, including those that are being closed.
+ */
 size_t clients_drain(struct event_loop *loop, bool is_over);
 
 #endif

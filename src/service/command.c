@@ -101,8 +101,10 @@ enum varve_status call_put(struct call *call, struct varve_slice key, struct var
 
 /* Patterns */
 
-/* Matches one character with the first element of the pattern, and returns the length of that
- * element. */
+/*
+ * Returns whether `c` matches the first element of the pattern. Sets `ret_size` to the length of
+ * that element.
+ */
 static bool match_one(struct varve_slice pattern, uint8_t c, size_t *ret_size)
 {
     const uint8_t *p = pattern.data;

@@ -4,7 +4,8 @@
  *
  * A handler may be called again for the same command: on a worker, after it has returned
  * VARVE_WOULD_BLOCK, or because the commit has failed. So it must only change the transaction and
- * the reply, which are reset before. Handlers with COMMAND_ALONE are called only once.
+ * the reply, which are rolled back before the retry. Handlers with COMMAND_ALONE are called only
+ * once.
  */
 #ifndef SERVICE_COMMAND_H
 #define SERVICE_COMMAND_H
@@ -31,14 +32,14 @@ struct call {
 
 enum command_flag {
     COMMAND_WRITES = 1 << 0,    /* the reply is sent after the commit */
-    COMMAND_ALONE = 1 << 1,     /* it changes the session, so it runs when no run is open */
-    COMMAND_WALKS = 1 << 2,     /* it reads many keys, so it runs on a scanner, in steps */
+    COMMAND_ALONE = 1 << 1,     /* changes the session, so waits until earlier writes commit */
+    COMMAND_WALKS = 1 << 2,     /* reads many keys, so runs in steps on a scanner thread */
     COMMAND_AT_ONCE = 1 << 3,   /* runs at once after MULTI instead of being queued */
     COMMAND_STORELESS = 1 << 4, /* works while the store is being opened */
     COMMAND_OPEN = 1 << 5,      /* works without a token */
     COMMAND_LINE = 1 << 6,      /* available in the line protocol */
     COMMAND_HIDDEN = 1 << 7,    /* available only in the line protocol */
-    COMMAND_NO_MULTI = 1 << 8,  /* refused after MULTI: EXEC may run again, or on a worker */
+    COMMAND_NO_MULTI = 1 << 8,  /* refused in MULTI: EXEC may be retried or run on a worker */
 };
 
 /* VARVE_OK: there is a reply, which may be an error. VARVE_WOULD_BLOCK: the command must run on a
@@ -52,8 +53,7 @@ struct command {
     int arity; /* number of arguments, including the name; -n: at least n */
     unsigned flags;
     unsigned scopes; /* enum token_scope, or-ed; all of them are needed */
-    /* which arguments are keys: the first, the last (-1: the last argument), and the distance
-     * between them */
+    /* Positions of the keys among the arguments. A last_key of -1 means the last argument. */
     int first_key, last_key, key_step;
 };
 
@@ -80,8 +80,8 @@ void call_reply_value(struct call *call, struct varve_slice value);
 
 /* The expiry time of a key. */
 struct command_expiry {
-    bool is_past; /* the time is over: the key must be absent */
-    uint64_t at;  /* as transaction_put takes it; 0: never */
+    bool is_past; /* already expired, so the key must be deleted */
+    uint64_t at;  /* expiry time for transaction_put; 0 means never */
 };
 enum command_time { COMMAND_SECONDS, COMMAND_MILLISECONDS, COMMAND_AT_S, COMMAND_AT_MS };
 /* Returns false if the time is out of range. */

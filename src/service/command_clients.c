@@ -1,6 +1,6 @@
 /*
  * Commands that concern the connection, and those that client libraries send when they connect.
- * They report version 7.0.0, because the commands of varve behave like those of this version.
+ * They report Redis version 7.0.0, whose behaviour varve's commands follow.
  */
 #include "service/command_clients.h"
 

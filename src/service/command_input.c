@@ -112,8 +112,10 @@ static enum input_step read_argument(struct command_input *input, struct varve_s
     return add_span(input, at, size);
 }
 
-/* Parses the word that begins at *at, and moves behind it. Arguments are spans of the input, so
- * escapes cannot be decoded. They are refused, because other bytes than meant would be stored. */
+/*
+ * Parses the word at *at and advances past it. Arguments are spans of the input, so escapes cannot
+ * be decoded. Escapes in quotes are refused, because the wrong bytes would be stored.
+ */
 static enum input_step read_word(struct command_input *input, struct varve_slice line, size_t *at)
 {
     bool is_quoted = line.data[*at] == '"' || line.data[*at] == '\'';

@@ -38,7 +38,7 @@ struct input_span {
 struct command_input {
     enum input_grammar grammar;
     bool is_complete;
-    size_t at;         /* bytes that have been parsed; the size of a complete command */
+    size_t at;         /* bytes parsed so far; the command's size once it is complete */
     struct buf spans;  /* owned: struct input_span of each word */
     size_t wanted;     /* number of arguments that are still missing */
     bool has_size;     /* the size of the next argument is known */
@@ -52,8 +52,10 @@ struct input_limits {
     size_t arguments, argument_bytes, command_bytes;
 };
 
-/* Continues to parse the command at the beginning of `bytes`. Does nothing if it is already
- * complete. Without memory it returns INPUT_BROKEN. */
+/*
+ * Continues to parse the command at the beginning of `bytes`. Does nothing if it is already
+ * complete. Returns INPUT_BROKEN if an allocation fails.
+ */
 enum input_step command_input_read(struct command_input *input, struct varve_slice bytes,
                                    const struct input_limits *limits);
 
@@ -62,7 +64,7 @@ static inline size_t command_input_count(const struct command_input *input)
     return input->spans.size / sizeof(struct input_span);
 }
 
-/* Call it before the next command. */
+/* Resets the parser for the next command. */
 void command_input_next(struct command_input *input);
 /* Returns how many of the next bytes belong to a refused command and must be skipped. */
 size_t command_input_drop(struct command_input *input, struct varve_slice bytes);

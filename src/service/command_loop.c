@@ -48,7 +48,7 @@ struct command_loop {
     struct session_list ready; /* to be served in this iteration or the next */
     size_t lent;               /* sessions that workers are using */
     uint64_t ticked_ms;
-    uint64_t refused_before; /* responses refused for memory, at the last tick */
+    uint64_t refused_before; /* service->responses_refused at the last tick */
     bool accepts;            /* epoll watches the listener */
 
     struct command_runs runs;
@@ -59,7 +59,7 @@ static void make_ready(struct command_loop *loop, struct session *session)
     session_list_add_ready(&loop->ready, session);
 }
 
-/* Connections begin and end. */
+/* Opening and closing connections. */
 
 static void release_place(struct command_loop *loop, int fd, bool may_send)
 {
@@ -167,7 +167,7 @@ static void lend(struct command_loop *loop, struct session *session, bool walks)
 static void on_delivered(void *context, struct varve_write_request *request)
 {
     struct command_loop *loop = context;
-    if (request->batch != NULL) { /* a worker returns a session without a batch */
+    if (request->batch != NULL) { /* A request without a batch is a session returned by a worker. */
         command_runs_on_delivered(&loop->runs, request);
         return;
     }
@@ -304,7 +304,7 @@ static void serve(struct command_loop *loop, struct session *session)
         return;
     session->is_gone |= session->reply.failed;
     if ((session->is_gone || (session->closes && has_sent)) && !session->is_ready)
-        end_client(loop, session); /* otherwise in the next iteration */
+        end_client(loop, session); /* a session on the ready list ends in the next iteration */
 }
 
 /* The event loop. */

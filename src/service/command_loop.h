@@ -21,8 +21,10 @@ MUST_CHECK enum varve_status command_loop_new(struct service *service, unsigned 
                                               int listen_fd, struct command_loop **ret_loop);
 void command_loop_free(struct command_loop *loop); /* accepts NULL */
 
-/* Starts the thread. VARVE_IO. Drain and join work like those of struct event_loop, and do nothing
- * if there is no thread. */
+/*
+ * Starts the thread. VARVE_IO. The other two functions work like event_loop_drain and
+ * event_loop_join, and have no effect if the thread was not started.
+ */
 MUST_CHECK enum varve_status command_loop_start(struct command_loop *loop);
 void command_loop_drain(struct command_loop *loop, uint64_t patient_until_ms, uint64_t until_ms);
 void command_loop_join(struct command_loop *loop);

@@ -17,7 +17,7 @@
  * Call command_loops_free in any case. */
 MUST_CHECK enum varve_status command_loops_open(struct service *service, size_t count,
                                                 struct varve_error *ret_error);
-/* VARVE_IO. */
+/* Starts the threads of all loops. VARVE_IO. */
 MUST_CHECK enum varve_status command_loops_start(struct service *service);
 void command_loops_drain(struct service *service, uint64_t patient_until_ms, uint64_t until_ms);
 void command_loops_join(struct service *service);

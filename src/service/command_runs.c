@@ -1,12 +1,13 @@
 /*
- * Only one commit is pending at a time. Sessions that want to write meanwhile wait for it, but
- * reads do not. If a batch fails, one client may be the reason, so each of its clients gets its own
- * transaction next.
+ * Only one commit is in flight at a time. Further writes wait for it, but reads do not. A single
+ * client may cause a whole batch to fail, so the clients of a failed batch retry in separate
+ * transactions.
  *
- * A batch with hundreds of conditions would nearly always conflict with that of another loop. So a
- * transaction with many reads is committed in parts, which succeed or fail independently. A run
- * that has read an uncommitted write is in one part with that write and all runs between them. Any
- * other read is a condition of its own part. So the parts are serializable in any order.
+ * A batch with hundreds of conditions would nearly always conflict with another loop's batch. So a
+ * transaction with many reads is committed in parts, which succeed or fail independently. If a run
+ * has read another run's uncommitted write, both go into the same part, as do all runs between
+ * them. Every other read becomes a commit condition of the reader's part. So the parts are
+ * serializable in any order.
  */
 #include "service/command_runs.h"
 
@@ -17,7 +18,7 @@
 
 /* After this many consecutive conflicts each client gets its own transaction. */
 #define CONFLICTS_MAX 3u
-#define PART_CONDITIONS 16u /* a part with fewer conditions also takes the next run */
+#define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
 void command_runs_init(struct command_runs *runs, struct session_host *host,
                        struct mailbox *mailbox, struct session_list *ready)
@@ -47,7 +48,10 @@ struct transaction *command_runs_open(struct command_runs *runs)
     return transaction;
 }
 
-/* A part needs writes, because the store commits no batch without them. */
+/*
+ * Returns whether `part` can be committed separately from `before`. Both must contain writes,
+ * because the store does not commit a batch that has none.
+ */
 static bool can_split(const struct command_runs *runs, const struct command_part *before,
                       const struct command_part *part)
 {
@@ -138,7 +142,7 @@ static void finish(struct command_runs *runs)
     clear(runs);
 }
 
-/* Commits on a worker, because the keys of conditions must be read from disk. */
+/* Commits on a worker, because validating the conditions needs disk reads. */
 static void run_commit(struct thread_job *job)
 {
     struct command_part *part =
@@ -151,7 +155,10 @@ static void run_commit(struct thread_job *job)
     part->write.receiver->deliver(part->write.receiver, &part->write);
 }
 
-/* Makes the part pending, or sets its final status. */
+/*
+ * Queues the part's batch for submission. If that fails or there is nothing to write, sets the
+ * part's final status instead.
+ */
 static void gather(struct command_runs *runs, struct command_part *part)
 {
     struct varve_write_request *write = &part->write;

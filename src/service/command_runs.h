@@ -1,7 +1,8 @@
 /*
- * service/command_runs.h: commits the writes of all sessions of an event loop. Their runs are
- * executed one after the other in one transaction and committed together. So clients that
- * change the same key do not conflict with each other. It knows no socket. For the loop's thread.
+ * service/command_runs.h: commits the writes of all sessions of an event loop. A run is a session's
+ * sequence of commands since its first uncommitted write. The runs are executed one after the other
+ * in one transaction and committed together. So clients that change the same key do not conflict
+ * with each other. It knows no socket. For the loop's thread.
  */
 #ifndef SERVICE_COMMAND_RUNS_H
 #define SERVICE_COMMAND_RUNS_H
@@ -18,7 +19,7 @@
 
 /* Consecutive runs that are committed as one batch. */
 struct command_part {
-    struct varve_write_request write; /* the first member; owns its batch, which may be NULL */
+    struct varve_write_request write; /* must be first; owns its batch, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
     struct varve_db *db; /* for `job` */
@@ -46,12 +47,12 @@ void command_runs_deinit(struct command_runs *runs);
 struct transaction *command_runs_open(struct command_runs *runs);
 /* Adds a session that has begun a run in the transaction. */
 void command_runs_add(struct command_runs *runs, struct session *session);
-/* Lets the session wait until it can join a transaction. */
+/* Puts the session on the wait list until it can join a transaction. */
 void command_runs_wait(struct command_runs *runs, struct session *session);
 
 /* Call it at the end of an iteration. Commits the transaction, unless a commit is pending. */
 void command_runs_commit(struct command_runs *runs);
-/* Call it when the write of a part has been delivered. */
+/* Call it when the result of a part's write arrives in the mailbox. */
 void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);
 
 #endif

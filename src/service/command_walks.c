@@ -18,7 +18,7 @@
 #define SCAN_KEYS_MAX 10000
 #define FLUSH_KEYS 1000u
 
-/* Begins at `start`, or continues. Returns the status of the iterator. */
+/* Opens the session's iterator at `start`, or resumes it. Returns the iterator's status. */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->walk;
@@ -29,12 +29,12 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     struct varve_iterator_options options = {.start = start, .hidden_max = LIMIT_SCAN_STEP_HIDDEN};
     enum varve_status status = varve_iterator_new(call->db, &options, &walk->iterator);
     if (status != VARVE_OK)
-        /* VARVE_BUSY would ask for another step. */
+        /* The caller would take VARVE_BUSY as a request for another step. */
         return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
     return varve_iterator_seek_first(walk->iterator);
 }
 
-/* Releases what the iterator pins between two steps, because other threads may need the memory. */
+/* Unpins the iterator's memory until the next step, because other threads may need it. */
 static enum varve_status walk_rest(struct session_walk *walk)
 {
     varve_iterator_pause(walk->iterator);
@@ -229,8 +229,10 @@ enum varve_status walk_dbsize(struct call *call)
     return VARVE_OK;
 }
 
-/* Deletes the keys that existed at the beginning, in several batches, because they may exceed the
- * size of one. */
+/*
+ * Deletes the keys that existed when the command started. Uses several batches, because the deletes
+ * may not fit into one.
+ */
 enum varve_status walk_flushdb(struct call *call)
 {
     struct session_walk *walk = &call->session->walk;

@@ -18,8 +18,10 @@ static void give_back(struct session *session)
     delivery->receiver->deliver(delivery->receiver, delivery);
 }
 
-/* Commits the writes of the session's command. If that fails, resets the session so that the
- * command can be executed again. */
+/*
+ * Commits the writes of the session's command. On failure it rewinds the session, so that the next
+ * pass retries the command or replies with the error.
+ */
 static bool commit_on_worker(struct session *session, struct transaction *transaction,
                              uint64_t until_ms)
 {

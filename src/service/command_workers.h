@@ -10,8 +10,10 @@
 
 #include "service/session.h"
 
-/* Lends the session to the thread. `delivery` is delivered to `receiver` when the command has been
- * served. */
+/*
+ * Hands the session to a scanner if `walks`, otherwise to a worker. When the command has been
+ * served, that thread delivers `session->delivery` to `receiver`.
+ */
 void command_workers_serve(struct session *session, bool walks,
                            struct varve_write_receiver *receiver);
 

@@ -15,7 +15,7 @@
 #include "service/command_walks.h"
 #include "service/limits.h"
 
-#define COMMANDS_AT_ONCE 512u /* of one client, before other clients have their turn */
+#define COMMANDS_AT_ONCE 512u /* commands served for one client before yielding to others */
 #define ARGUMENTS_MAX (2 * LIMIT_BATCH_OPS + 1)
 #define STRANGER_ARGUMENTS_MAX 10u
 #define STRANGER_BYTES_MAX (16u << 10)
@@ -279,14 +279,16 @@ static enum varve_status run_unwatch(struct call *call)
     struct session_queue *queue = &call->session->queue;
     reply_ok(call->reply);
     if (queue->is_open)
-        return VARVE_OK; /* EXEC clears the watched keys once it is final */
+        return VARVE_OK; /* EXEC may be retried, so it clears the watched keys when it ends */
     buf_clear(&queue->watched);
     buf_clear(&queue->watched_keys);
     return VARVE_OK;
 }
 
-/* If a key is not in memory, a worker calls this again. So nothing is kept until all keys were
- * read. */
+/*
+ * If a key is not in memory, a worker calls this again. So on failure the watches added so far are
+ * undone.
+ */
 static enum varve_status run_watch(struct call *call)
 {
     struct session_queue *queue = &call->session->queue;
@@ -408,7 +410,7 @@ static enum varve_status run_exec(struct call *call)
     if (status == VARVE_WOULD_BLOCK)
         return status;
     if (queue->writes)
-        call->session->ends_queue = true; /* it may have to be executed again */
+        call->session->ends_queue = true; /* keep the queue until the commit, for a retry */
     else
         session_queue_clear(call->session);
     return status == VARVE_CONFLICT ? VARVE_OK : status;

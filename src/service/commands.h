@@ -15,7 +15,7 @@ enum commands_outcome {
     COMMANDS_NONE_LEFT, /* the next command is not complete */
     COMMANDS_ENOUGH,    /* other clients should have their turn */
     COMMANDS_FULL,      /* the client has to receive replies first */
-    COMMANDS_WAIT,      /* the next command needs the run's commit, or an open transaction */
+    COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
     COMMANDS_NEED_DISK, /* the next command must run on a worker */
     COMMANDS_NEED_WALK, /* the next command must run on a scanner, in steps */
     COMMANDS_BROWSER,   /* the client is a web page: close the connection */
@@ -24,8 +24,8 @@ enum commands_outcome {
 /* The thread that executes commands. */
 enum commands_place {
     COMMANDS_ON_LOOP,
-    COMMANDS_ON_WORKER,  /* one command, which the loop has checked; it may wait for the disk */
-    COMMANDS_ON_SCANNER, /* one step of a command; COMMANDS_NEED_WALK: it needs another one */
+    COMMANDS_ON_WORKER,  /* runs one command that the loop has checked; may block on disk */
+    COMMANDS_ON_SCANNER, /* runs one step; returns COMMANDS_NEED_WALK if more remain */
 };
 
 /* Executes the session's commands. Writes go to `transaction`, which all sessions of an event loop

@@ -30,7 +30,7 @@ struct unit {
     const char *text;
     uint64_t factor;
 };
-/* The first unit of each size is the one used for output. */
+/* Of the units with the same factor, the first is used for output. */
 static const struct unit size_units[] = {
     {"GiB", 1u << 30}, {"G", 1u << 30}, {"MiB", 1u << 20}, {"M", 1u << 20},
     {"KiB", 1u << 10}, {"K", 1u << 10}, {"", 1},           {NULL, 0},
@@ -366,7 +366,7 @@ void config_init(struct service_config *config)
     }
 }
 
-/* Copies values as text, the same way in which --print-config and a file do. */
+/* Copies each value by formatting it as text and parsing that text. */
 void config_take_over(struct service_config *running, const struct service_config *fresh,
                       config_change_fn each, void *context)
 {

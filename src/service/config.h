@@ -13,7 +13,7 @@
  * ignored.
  *
  * Flags override the environment, which overrides the file, which overrides the defaults. Sizes
- * have the units K, M, G (or KiB, MiB, GiB), durations ms, s, m, h (none: ms). Unknown names,
+ * have the units K, M, G (or KiB, MiB, GiB), durations ms, s, m, h (ms if omitted). Unknown names,
  * duplicate names in a file, invalid values and values out of bounds are errors; the message names
  * the setting, its source and its line. Not thread safe.
  */
@@ -36,16 +36,16 @@ enum config_log_format { CONFIG_LOG_TEXT, CONFIG_LOG_JSON };
 
 struct service_config {
     char listen[CONFIG_TEXT_BYTES];      /* address:port or [address]:port */
-    char resp_listen[CONFIG_TEXT_BYTES]; /* the same; empty: none */
+    char resp_listen[CONFIG_TEXT_BYTES]; /* same format as `listen`; empty if disabled */
     char data_dir[CONFIG_TEXT_BYTES];
-    /* empty: none */
+    /* Optional paths, empty if not set. */
     char tls_cert_file[CONFIG_TEXT_BYTES];
     char tls_key_file[CONFIG_TEXT_BYTES];
     char token_file[CONFIG_TEXT_BYTES];
     char backup_dir[CONFIG_TEXT_BYTES];
     size_t backup_interval_ms; /* 0: only on request */
     size_t backup_keep;
-    char server_names[CONFIG_TEXT_BYTES]; /* formats of both: service/authority.h */
+    char server_names[CONFIG_TEXT_BYTES]; /* service/authority.h parses this and cors_origins */
     char cors_origins[CONFIG_TEXT_BYTES];
 
     bool insecure;       /* accept other machines without TLS or tokens */
@@ -69,10 +69,12 @@ struct service_config {
     size_t drain_delay_ms;
     size_t drain_timeout_ms;
 
-    struct varve_options engine; /* `sync` is its sync_writes, `max_value_bytes` value_bytes_max */
+    struct varve_options engine; /* includes the settings `sync` and `max_value_bytes` */
 
-    /* Settings of the file that a flag or a variable overrides with another value: one bit each, at
-     * their index in config_setting_at. */
+    /*
+     * Bitmap of the file's settings that a flag or environment variable overrides with a different
+     * value. Bit i is the setting that config_setting_at returns for index i.
+     */
     uint64_t overridden;
 
     /* parsed from `listen` and `resp_listen`; hosts without brackets */
@@ -97,11 +99,13 @@ enum config_action {
     CONFIG_HELP,    /* --help: print the text of config_help and exit */
 };
 
-/* Reads the file of --config (or VARVE_CONFIG), `environment` (name=value texts up to a NULL, as
+/*
+ * Reads the file of --config (or VARVE_CONFIG), `environment` (name=value texts up to a NULL, as
  * environ; may be NULL) and the flags `arguments[1]` to `arguments[count - 1]`, and checks that all
- * settings fit together. VARVE_INVALID, VARVE_NOT_FOUND (no such file), VARVE_IO: `ret_error` has
- * the file in path (or it is empty) and the setting, line and reason in text. With --version or
- * --help nothing else is read. */
+ * settings fit together. VARVE_INVALID, VARVE_NOT_FOUND (no such file), VARVE_IO: `ret_error->path`
+ * names the file, if any, and `ret_error->text` gives the setting, line and reason. With --version
+ * or --help nothing else is read.
+ */
 MUST_CHECK enum varve_status config_load(struct service_config *ret_config, int count,
                                          char *const *arguments, char *const *environment,
                                          enum config_action *ret_action,
@@ -121,8 +125,10 @@ struct config_change {
 };
 typedef void (*config_change_fn)(void *context, const struct config_change *change);
 
-/* Copies the settings that can change while varved runs from `fresh`. Calls `each` (may be NULL)
- * for every setting that differs. */
+/*
+ * Copies the reloadable settings from `fresh` to `running`. Calls `each` (may be NULL) for every
+ * setting that differs.
+ */
 void config_take_over(struct service_config *running, const struct service_config *fresh,
                       config_change_fn each, void *context);
 
@@ -132,8 +138,10 @@ MUST_CHECK enum varve_status config_print(const struct service_config *config, s
 /* Appends the text of --help after the usage line: each flag with its default. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status config_help(struct buf *out);
 
-/* Returns a setting by its index in the table, for responses that show the configuration and for
- * tests. False: there are no more. */
+/*
+ * One setting, for tests and for responses that show the configuration. config_setting_at looks it
+ * up by table index, and returns false if the index is past the end.
+ */
 struct config_setting {
     const char *name;             /* static */
     const char *help;             /* static */

@@ -1,6 +1,6 @@
 /*
  * The sources are applied in order of precedence, the lowest first: defaults, file, environment,
- * flags. Only the path of the file must be known before. libinih splits the file into names and
+ * flags. Only the path of the file must be determined first. libinih splits the file into names and
  * values. This file reads the lines for it, so that a line that is too long is an error instead of
  * two lines, and an indented line is a setting instead of a continuation.
  */
@@ -26,7 +26,7 @@ struct loader {
     char path[CONFIG_TEXT_BYTES]; /* of the configuration file; empty: none */
     enum config_action action;
     struct varve_error *error;      /* may be NULL */
-    int set_at[CONFIG_FIELD_COUNT]; /* line of the file that sets it; 0: none */
+    int set_at[CONFIG_FIELD_COUNT]; /* line of each setting in the file; 0 if absent */
 };
 
 /* The state while libinih parses the file. */
@@ -192,7 +192,7 @@ static enum varve_status load_variable(struct loader *loader, const char *variab
     variable_setting_name(variable + prefix, size - prefix, name);
     if (strcmp(name, "config") == 0 || strcmp(name, "url") == 0 || strcmp(name, "cacert") == 0 ||
         strcmp(name, "client_token_file") == 0)
-        return VARVE_OK; /* handled before, or for the client `varve` */
+        return VARVE_OK; /* find_path reads VARVE_CONFIG; the rest are for the client */
     const struct config_field *field = config_field_find(name);
     const char *value = variable[size] == '=' ? variable + size + 1 : "";
     if (field == NULL && config_name_is_service_link(variable, environment))
@@ -416,8 +416,10 @@ enum varve_status config_check_again(int count, char *const *arguments, char *co
     return status;
 }
 
-/* Records overridden settings, so that the log can tell administrators who edit the file but do not
- * see the flags, which may be in a systemd unit or a script. */
+/*
+ * Records which of the file's settings are overridden, so that the log can report them. An
+ * administrator who edits the file may not know about flags in a systemd unit or a script.
+ */
 static void mark_overridden(struct loader *loader, const struct service_config *from_file)
 {
     _Static_assert(CONFIG_FIELD_COUNT <= 64, "a bit a setting");

@@ -16,7 +16,7 @@
 #include "service/config_table.h"
 
 #define NAME_BYTES 64u /* longer than any setting's name */
-#define EDITS_MAX 2u   /* two exchanged letters count as two */
+#define EDITS_MAX 2u   /* swapping two letters counts as two edits */
 #define HOST_KEY "_SERVICE_HOST"
 #define PORT_KEY "_SERVICE_PORT"
 
@@ -153,8 +153,10 @@ static bool is_port_variable(const char *rest, const char *value)
     return false;
 }
 
-/* Returns whether there is also an address for this Service, whose name is the first `size` bytes
- * of `variable`. */
+/*
+ * Returns whether `environment` has an address in NAME_SERVICE_HOST, where NAME is the first `size`
+ * bytes of `variable`.
+ */
 static bool has_host(const char *variable, size_t size, char *const *environment)
 {
     for (; *environment != NULL; environment++) {

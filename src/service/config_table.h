@@ -13,16 +13,16 @@
 
 enum config_kind {
     CONFIG_ADDRESS,          /* address:port; also sets listen_host and listen_port */
-    CONFIG_OPTIONAL_ADDRESS, /* the same for resp_host and resp_port; "none": empty */
+    CONFIG_OPTIONAL_ADDRESS, /* address:port or "none"; also sets resp_host and resp_port */
     CONFIG_TEXT,
     CONFIG_OPTIONAL_TEXT, /* "none" is stored as an empty text */
-    CONFIG_HOSTS,         /* host, host...; "none": empty */
-    CONFIG_ORIGINS,       /* scheme://host[:port], ...; "none": empty */
+    CONFIG_HOSTS,         /* comma-separated hosts, or "none" */
+    CONFIG_ORIGINS,       /* comma-separated scheme://host[:port], or "none" */
     CONFIG_BOOL,          /* true, false */
     CONFIG_COUNT,         /* digits */
-    CONFIG_THREADS,       /* digits, or "auto": 0 */
+    CONFIG_THREADS,       /* digits, or "auto", which is stored as 0 */
     CONFIG_SIZE,          /* digits and K, KiB, M, MiB, G, GiB */
-    CONFIG_BUDGET,        /* like CONFIG_SIZE, or "auto": 0 */
+    CONFIG_BUDGET,        /* like CONFIG_SIZE, or "auto", which is stored as 0 */
     CONFIG_MILLISECONDS,  /* digits and ms, s, m, h */
     CONFIG_CHOICE,        /* one of `choices`; stored as its index */
 };

@@ -102,8 +102,7 @@ static bool is_blank(char c)
     return c == ' ' || c == '\t';
 }
 
-/* Finds the first # with a blank or the end of the text on at least one side. NULL: there is
- * none. */
+/* Returns the first # that begins the text or is next to a blank, or NULL if there is none. */
 static const char *find_mark(const char *text)
 {
     const char *at = strchr(text, '#');
@@ -143,8 +142,11 @@ bool config_value_read(const char *text, enum config_source source, char *ret_va
                      : read_plain(text, source, ret_value, ret_reason);
 }
 
-/* One of the three forms always works: config_value_read accepts a value with a ' only if it has no
- * " and no character that needs '...'. */
+/*
+ * Tries no quotes, single quotes and double quotes. One of them always works: config_value_read
+ * accepts a value that contains a single quote only if it has no double quote and no character that
+ * needs single quoting.
+ */
 void config_value_write(const char *value, char *ret_text)
 {
     static const char *const quotes[] = {"", LITERALLY, "\""};

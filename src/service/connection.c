@@ -1,8 +1,9 @@
 /*
  * libmicrohttpd reports a request only when its whole header has been received, not when its first
- * byte arrives. So the reaper asks the kernel when the connection last received data. If that was
- * after the connection became idle, the client is sending a header, and the header timeout applies
- * from then on. In a new connection the header timeout applies from the start.
+ * byte arrives. So the reaper (clients_reap) asks the kernel when the connection last received
+ * data. If that was after the connection became idle, the client is sending a header, and the
+ * header timeout applies from then on. In a new connection the header timeout applies from the
+ * start.
  *
  * The reaper also finds clients that disconnected in the middle of a header. libmicrohttpd misses
  * them if the last bytes and the end of the connection arrive in one event.
@@ -138,8 +139,10 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
     return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
 }
 
-/* A charged response uses memory that other responses may be waiting for, so the bytes received so
- * far must keep up with the minimum rate. For a small response only the total time is limited. */
+/*
+ * A response that is charged to the memory budget may hold up other responses, so the client must
+ * keep receiving it at the minimum rate. For a small response only the total time is limited.
+ */
 static bool response_is_overdue(struct connection *connection, const struct service_config *config,
                                 uint64_t now_ms, uint64_t age_ms, bool budget_full)
 {
@@ -188,9 +191,11 @@ bool connection_peer_has_gone(const struct connection *connection)
     return poll(&polled, 1, 0) > 0;
 }
 
-/* Updates by how much time a client lags behind the minimum rate of a stream. Elapsed time
- * increases the lag while there is data to send, received bytes decrease it. A burst is credited
- * with at most `most_ms`. */
+/*
+ * Updates how many milliseconds a client lags behind a stream's minimum rate. The lag grows while
+ * data is waiting to be sent, and shrinks as the client receives bytes. A burst can put the client
+ * at most `most_ms` ahead.
+ */
 static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
                        uint64_t bytes_per_s, uint64_t most_ms)
 {

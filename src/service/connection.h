@@ -28,7 +28,7 @@ enum connection_phase {
 
 struct connection {
     struct connection *prev, *next;
-    struct settings *settings; /* a reference that keeps its certificate; NULL without TLS */
+    struct settings *settings; /* reference that keeps the TLS certificate alive; may be NULL */
     int fd;                    /* borrowed from libmicrohttpd */
     bool over_limit;           /* exceeds the connection limit: gets a 503 and is closed */
     bool shut;                 /* shut down already; libmicrohttpd will close it */
@@ -40,7 +40,7 @@ struct connection {
     uint64_t body_bytes;     /* BODY: received so far */
     uint64_t response_bytes; /* RESPONSE: its size; STREAM: passed to libmicrohttpd so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
-    uint64_t acked_before;   /* RESPONSE, if charged: acked_bytes when its first byte arrives */
+    uint64_t acked_before;   /* RESPONSE, if charged: the connection's bytes before this response */
     uint64_t acked_bytes;    /* RESPONSE, STREAM: acknowledged since the connection began */
     uint64_t acked_ms;  /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
     bool starved;       /* STREAM: there is no data to send yet */
@@ -89,8 +89,10 @@ bool connection_peer_has_gone(const struct connection *connection);
 /* Shuts the socket down. libmicrohttpd notices that in its next run and closes the connection. */
 void connection_shut(struct connection *connection);
 
-/* Returns whether no request is under way: nothing of one has been received, not even unread data.
- * A client that has just connected is expected to send one soon, so its connection is not quiet. */
+/*
+ * Returns whether the connection is idle: no request is in progress and there is no unread data. A
+ * client that has just connected does not count as idle, because a request is expected soon.
+ */
 bool connection_is_quiet(const struct connection *connection, uint64_t now_ms);
 
 #endif

@@ -4,9 +4,9 @@
  *     u8       version, 1
  *     u8       flags: 1 = reverse, 2 = the last key is a prefix, 4 = with a delimiter
  *     varint   length of the last key, then the key
- *     varint   length of the bound ahead, then the bound
- *     fixed64  hash of the bound behind
- *     fixed32  crc32c of all before
+ *     varint   length of the bound that the scan moves towards, then the bound
+ *     fixed64  hash of the other bound
+ *     fixed32  crc32c of all preceding bytes
  *
  * The checksum detects every change of up to 32 adjacent bits, and only canonical base64url without
  * padding is accepted. So every changed character is detected.

@@ -1,4 +1,6 @@
-/* A sample that hangs occupies one worker, and /health reports it like a read that hangs. */
+/*
+ * A hung statvfs call occupies one worker, and /health reports it like a hung read.
+ */
 #include "service/disk_space.h"
 
 #include <sys/statvfs.h>

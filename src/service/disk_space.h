@@ -1,6 +1,6 @@
 /*
- * service/disk_space.h: size and free space of the store's file system, as last sampled. A disk
- * that hangs blocks the sample, so workers take it, and event loops only read the result. Thread
+ * service/disk_space.h: size and free space of the store's file system, as last sampled. Sampling
+ * blocks if the disk hangs, so it runs on a worker, and event loops only read the result. Thread
  * safe.
  */
 #ifndef SERVICE_DISK_SPACE_H
@@ -11,18 +11,18 @@
 
 #include "os/thread_pool.h"
 
-/* Zero it and set `path`. */
+/* To initialize, zero the struct and set `path`. */
 struct disk_space {
     struct thread_job job;
     const char *path;                        /* borrowed */
     atomic_bool is_busy;                     /* the job is queued or runs */
-    _Atomic uint64_t size_bytes, free_bytes; /* free: available to this user; both 0: unknown */
+    _Atomic uint64_t size_bytes, free_bytes; /* total, and available to this user; 0 if unknown */
 };
 
 /* Takes a sample on this thread, and may block. */
 void disk_space_sample(struct disk_space *space);
 
-/* Lets a worker take a sample, unless one is under way. `space` must outlive `workers`. */
+/* Submits a sampling job, unless one is pending. `space` must outlive `workers`. */
 void disk_space_refresh(struct disk_space *space, struct thread_pool *workers);
 
 #endif

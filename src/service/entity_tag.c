@@ -69,8 +69,10 @@ static bool tag_is(struct varve_slice tag, const char *text)
 
 enum list_step { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
 
-/* Takes the next tag of a list, or the `*` that a list may consist of. `first` must be true for the
- * first call; it is false afterwards. */
+/*
+ * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` before the first call,
+ * and this function clears it.
+ */
 static enum list_step take_element(struct varve_slice *list, bool *first,
                                    struct varve_slice *ret_tag, bool *ret_weak)
 {
@@ -109,7 +111,7 @@ void entity_tags_deinit(struct entity_tags *tags)
     *tags = (struct entity_tags){0};
 }
 
-/* Returns the revision of a tag with its quotes; 0: the tag is not one of varve's. */
+/* Returns the revision in a quoted tag, or 0 if the tag is not in varve's format. */
 static uint64_t revision_of(struct varve_slice tag)
 {
     char text[ENTITY_TAG_BYTES];

@@ -1,9 +1,8 @@
 /*
  * service/entity_tag.h: ETag and the header fields that compare it (RFC 9110 sections 8.8.3 and
  * 13). A tag consists of a key's revision and the form of the response: "42", "42-json", "42-utf8",
- * "42-document". That of a page has a hash in place of a revision. A content coding that a proxy
- * has added ("42-gzip") is ignored. It reads no keys.
- * Thread safe.
+ * "42-document". The tag of a scan page has a hash in place of a revision. A content coding that a
+ * proxy has added ("42-gzip") is ignored. It reads no keys. Thread safe.
  */
 #ifndef SERVICE_ENTITY_TAG_H
 #define SERVICE_ENTITY_TAG_H
@@ -32,7 +31,7 @@ bool entity_tag_is_listed(struct varve_slice list, const char *tag, bool *ret_li
 struct entity_tags {
     bool given;
     bool any;             /* `*` */
-    bool has_weak;        /* a weak tag was left out because of If-Match */
+    bool has_weak;        /* If-Match contained a weak tag, which was ignored */
     struct buf revisions; /* owned: an array of uint64_t */
 };
 void entity_tags_deinit(struct entity_tags *tags);

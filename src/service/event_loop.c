@@ -1,10 +1,10 @@
 /*
- * The daemon runs in external epoll mode: its own epoll threads block forever when a wake-up brings
- * exactly as many events as their array holds. The loop polls the daemon's epoll descriptor and its
- * mailbox.
+ * The libmicrohttpd daemon runs in external epoll mode, because its own epoll threads block forever
+ * when epoll_wait returns exactly as many events as their array holds. The loop polls the daemon's
+ * epoll descriptor and its mailbox.
  *
  * Finished writes arrive through the mailbox. A resumed connection is in no epoll set, so the
- * daemon has to run at once to continue with it.
+ * daemon has to run at once to serve it.
  *
  * Lingering: suspending and resuming a connection costs three system calls, but a request and its
  * response need only two. Most commits finish soon, so the loop does not suspend their connections
@@ -17,13 +17,14 @@
  * connection until the store has delivered the commit.
  *
  * Sleeping in the daemon: a poll before the daemon's own epoll_wait is a fourth system call for
- * each request of a single client. So a busy loop that expects nothing in its mailbox lets the
- * daemon do the waiting, if it has too few connections to fill the array of events. Then the
- * daemon's first callback updates the time and the settings (event_loop_note_progress). A signal to
- * the mailbox does not end this sleep, so it is short.
+ * each request of a single client. So a busy loop that expects nothing in its mailbox skips the
+ * poll and sleeps in that epoll_wait. It does so only with too few connections to fill the daemon's
+ * event array. Then the daemon's first callback updates the time and the settings
+ * (event_loop_note_progress). A signal to the mailbox does not end this sleep, so the timeout is
+ * short.
  *
- * An iteration of the loop: sleep unless there is work, take what was delivered, run the daemon,
- * submit all writes of the iteration in one step, and call on_tick twice a second.
+ * An iteration of the loop: sleep unless there is work, empty the mailbox, run the daemon, submit
+ * all writes of the iteration in one step, and call on_tick twice a second.
  */
 #include "service/event_loop.h"
 
@@ -182,7 +183,7 @@ static void run_daemon(struct event_loop *loop, int sleep_ms)
     if (loop->is_stale)
         refresh(loop);
     mailbox_submit(&loop->mailbox);
-    /* While several requests were served, others have probably arrived: a poll would be wasted. */
+    /* If this run served several requests, more have probably arrived, so skip the next poll. */
     loop->wakes_again = loop->resumed || loop->serial - serial > 1 || has_more_to_do(loop);
 }
 
@@ -226,7 +227,7 @@ static void quiesce(struct event_loop *loop)
     loop->quiesced = true;
 }
 
-/* Ends waits for flushes, compactions and backups when their time is over. */
+/* Interrupts waits for flushes, compactions and backups once patient_until_ms has passed. */
 static void interrupt_waits(struct event_loop *loop)
 {
     struct varve_db *db = service_db(loop->service);
@@ -290,9 +291,11 @@ static void on_daemon_log(void *context, const char *format, va_list args)
     logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
 }
 
-/* libmicrohttpd's own connection timeout stays off, because clients_reap closes connections.
- * Requests that the library accepts against the standard are refused by service/wire.h. The
- * daemon's certificate is used for connections that have no other one. */
+/*
+ * libmicrohttpd's own connection timeout stays off, because clients_reap closes connections.
+ * service/wire.h refuses the non-conforming requests that the library accepts. The daemon's
+ * certificate is the fallback for connections that were not given their own.
+ */
 static enum varve_status start_daemon(struct event_loop *loop)
 {
     struct MHD_OptionItem options[] = {

@@ -1,7 +1,7 @@
 /*
  * service/event_loop.h: a thread that serves connections. It drives a libmicrohttpd daemon of its
- * own, and has a mailbox that receives the results that requests wait for. It knows connections and
- * waits, but no requests; its user handles those in callbacks.
+ * own, and has a mailbox for the results of asynchronous work. It tracks connections and pending
+ * work, and leaves request handling to callbacks.
  *
  * An event loop and everything that belongs to it are for its thread only, except for functions
  * that say otherwise.
@@ -30,12 +30,12 @@
 struct exchange;
 struct settings;
 
-/* The wait of a request for the store, a worker or a scanner. A zeroed one waits for nothing. */
+/* State of a request that waits for the store, a worker or a scanner. Zeroed means not waiting. */
 struct event_loop_wait {
-    struct varve_write_request write; /* its delivery ends the wait */
+    struct varve_write_request write; /* the wait ends when this arrives in the mailbox */
     struct lifecycle life;            /* state of the request and its connection */
     struct MHD_Connection *connection;
-    unsigned turns; /* iterations for which it has lingered */
+    unsigned turns; /* loop iterations since event_loop_linger */
 };
 
 /* Callbacks of the event loop's user, called on its thread. */
@@ -47,14 +47,18 @@ struct event_loop_calls {
     void *(*on_target)(void *loop, const char *target, struct MHD_Connection *connection);
     MHD_AccessHandlerCallback on_request;
     MHD_RequestCompletedCallback on_completed;
-    /* The write request of `wait` has been delivered. Returns the step of lifecycle_deliver; the
-     * loop does LIFECYCLE_ASK and LIFECYCLE_RESUME. After any other step the wait may have been
-     * freed. */
+    /*
+     * Called when `wait->write` arrives in the mailbox. Returns the result of lifecycle_deliver.
+     * The loop carries out LIFECYCLE_ASK and LIFECYCLE_RESUME. After any other result `wait` may
+     * have been freed.
+     */
     enum lifecycle_step (*on_delivered)(struct event_loop_wait *wait);
-    /* Twice a second. */
+    /* Called twice a second. */
     void (*on_tick)(struct event_loop *loop);
-    /* Called in every iteration while the loop drains. Closes idle connections, or all of them if
-     * `is_over`: the time limit has passed. Returns how many are open. */
+    /*
+     * Called in every iteration while the loop drains. Closes idle connections, or all of them if
+     * the drain deadline has passed (`is_over`). Returns how many are open.
+     */
     size_t (*on_drain)(struct event_loop *loop, bool is_over);
     /* Called at the end of the thread, when no connections and no waits are left. */
     void (*on_end)(struct event_loop *loop);
@@ -66,11 +70,11 @@ struct event_loop {
     unsigned index;          /* of this loop among the service's loops */
     struct MHD_Daemon *daemon;
     int listen_fd; /* owned; -1 after it was closed */
-    int epoll_fd;  /* the daemon's */
+    int epoll_fd;  /* owned by the daemon */
     pthread_t thread;
 
     /* used by any thread */
-    struct mailbox mailbox;            /* others use only its receiver */
+    struct mailbox mailbox;            /* other threads use only its receiver */
     _Atomic uint64_t drain_until_ms;   /* 0: not draining */
     _Atomic uint64_t patient_until_ms; /* while draining: when long waits are interrupted */
     _Atomic uint64_t heartbeat_ms;
@@ -83,19 +87,19 @@ struct event_loop {
     uint64_t ticked_ms;        /* when on_tick was last called */
     bool is_stale;             /* the daemon may have slept since time and settings were read */
     bool resumed;              /* a wait has ended since the last run of the daemon */
-    bool moved;                /* the daemon's last run did more than call lingering requests */
+    bool moved;                /* the daemon's last run did more than poll waiting requests */
     bool wakes_again;          /* the daemon has to run again at once */
     bool quiesced;             /* the listener is closed */
     size_t waiting;            /* write requests that have not been delivered yet */
-    size_t lingering;          /* those of them whose connections are not suspended */
+    size_t lingering;          /* waiting requests whose connections are not suspended */
 
     /* state of the files that handle connections and requests */
     struct connection_list connections;
-    struct half_closed half_closed; /* closed connections that are still read from */
-    uint64_t refused_before;        /* responses refused for memory, at the last tick */
-    uint64_t serial;                /* number of the last request */
-    struct log_limit denials[METER_DENIAL_COUNT]; /* rate limits of their log lines */
-    size_t exchanges;                             /* in use; 0 when the loop has ended */
+    struct half_closed half_closed;               /* closed connections that are still read from */
+    uint64_t refused_before;                      /* service->responses_refused at the last tick */
+    uint64_t serial;                              /* number of the last request */
+    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
+    size_t exchanges; /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
     size_t spare_exchange_count;
 };
@@ -118,23 +122,31 @@ MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 void event_loop_drain(struct event_loop *loop, uint64_t patient_until_ms, uint64_t until_ms);
 void event_loop_join(struct event_loop *loop);
 
-/* Each of libmicrohttpd's callbacks in event_loop_calls calls this before it uses the loop's time
- * or settings, except on_request for a request that lingers. */
+/*
+ * Each of libmicrohttpd's callbacks in event_loop_calls calls this before it uses the loop's time
+ * or settings, except on_request while the request waits after event_loop_linger.
+ */
 void event_loop_note_progress(struct event_loop *loop);
 
-/* Registers that the wait's write request now belongs to the store or another thread, which
- * delivers it to the loop exactly once. The loop does not end before that. */
+/*
+ * Records that `wait->write` now belongs to the store or another thread, which must deliver it to
+ * the loop's mailbox exactly once. The loop does not exit until then.
+ */
 void event_loop_lend(struct event_loop *loop, struct event_loop_wait *wait);
 /* Suspends the wait's connection until its write request is delivered. Call event_loop_lend
  * before. */
 void event_loop_suspend(struct event_loop_wait *wait);
-/* Like event_loop_suspend, for requests that are likely to be delivered soon. The connection is not
- * suspended at first: libmicrohttpd calls on_request in every iteration, which has to call
- * event_loop_linger_on until the wait is over. */
+/*
+ * Like event_loop_suspend, for requests that are likely to complete soon. The connection is not
+ * suspended at first: libmicrohttpd calls on_request in every iteration, and on_request must call
+ * event_loop_linger_on until the wait is over.
+ */
 void event_loop_linger(struct event_loop *loop, struct event_loop_wait *wait);
 void event_loop_linger_on(struct event_loop *loop, struct event_loop_wait *wait);
-/* The request of the wait's connection has ended, or the connection has closed. Returns the step of
- * lifecycle_close. */
+/*
+ * Detaches `wait` from its connection, when the request has ended or the connection has closed.
+ * Returns the result of lifecycle_close.
+ */
 enum lifecycle_step event_loop_close(struct event_loop *loop, struct event_loop_wait *wait,
                                      bool has_iterator);
 /* Submits a write at the end of this iteration, together with all others. Call event_loop_lend

@@ -1,7 +1,7 @@
 /*
  * While a request waits, its write request belongs to the store, a worker or a scanner, which
  * delivers it to the loop's mailbox when the work is done. The connection is suspended meanwhile.
- * Commits finish soon, so their connections linger first (service/event_loop.h).
+ * Commits finish soon, so suspending their connections is delayed (event_loop_linger).
  *
  * The loop submits the writes of an iteration together, and never waits for the disk. If the keys
  * of a write's conditions have to be read from disk, the write comes back as VARVE_WOULD_BLOCK, and
@@ -207,7 +207,7 @@ enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_st
 enum exchange_step exchange_go_on(struct exchange *exchange)
 {
     enum varve_status status = exchange->wait.write.status;
-    if (status == VARVE_WOULD_BLOCK) /* the keys of its conditions must be read from disk */
+    if (status == VARVE_WOULD_BLOCK) /* validating the write's conditions needs disk reads */
         return exchange_defer(exchange, run_commit, exchange->then);
     return exchange->then(exchange, status);
 }

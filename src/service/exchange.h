@@ -38,7 +38,7 @@ enum exchange_phase {
     EXCHANGE_ANSWERED, /* the response is being sent */
 };
 
-/* HTTP status codes that handlers set. The problem sets those of errors. */
+/* HTTP status codes that handlers set. The codes of errors come from struct problem. */
 enum {
     HTTP_OK = 200,
     HTTP_ACCEPTED = 202,
@@ -54,12 +54,12 @@ struct response {
     unsigned status;          /* 0: not set yet */
     const char *content_type; /* static; NULL: no body */
     struct buf body;
-    struct varve_value pinned; /* owned: a value pinned in the store, sent unless empty */
+    struct varve_value pinned; /* owned: a pinned value, sent instead of `body` unless empty */
     bool is_length_only;       /* for HEAD: no body is made or sent, only its `length` */
-    size_t length;             /* RESPONSE_LENGTH_UNKNOWN: the connection closes */
+    size_t length;             /* if RESPONSE_LENGTH_UNKNOWN, the connection is closed */
     bool has_revision;
     uint64_t revision;
-    bool has_tag; /* the response has an entity tag, made of revision or page_hash, and tag_form */
+    bool has_tag; /* send an ETag, built from tag_form and either revision or page_hash */
     enum entity_form tag_form;
     uint64_t page_hash;
     bool nosniff;
@@ -83,8 +83,10 @@ struct stream {
 };
 
 struct exchange {
-    /* Memory that is kept for the next request. Everything below it is cleared
-     * (service/exchange_pool.h). */
+    /*
+     * These buffers are reused for the next request. The members from `loop` on are cleared
+     * (service/exchange_pool.h).
+     */
     struct buf raw_target;
     struct buf header_list; /* an array of struct header */
     struct buf body;
@@ -101,7 +103,7 @@ struct exchange {
      * sent */
     const char *method_text;
     enum request_method method;
-    const char *raw_target_at; /* its address in the memory of libmicrohttpd */
+    const char *raw_target_at; /* address of the target in libmicrohttpd's memory */
     struct fields fields;      /* the fields in header_list */
     struct framing framing;
     struct request_id id;
@@ -112,7 +114,7 @@ struct exchange {
 
     /* the request's body: service/request_body.h */
     size_t body_limit;    /* maximum size in bytes */
-    size_t body_reserved; /* bytes of the service's budget that the received part uses */
+    size_t body_reserved; /* bytes charged to the service's memory budget so far */
     uint64_t body_seen;   /* bytes received so far */
     bool drops_body;
     struct body_digest *digest; /* owned; NULL: the client sent none */
@@ -141,7 +143,7 @@ struct exchange {
     bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
-    size_t response_reserved; /* bytes of the service's budget that it uses */
+    size_t response_reserved; /* bytes charged to the service's memory budget */
 };
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
@@ -163,13 +165,17 @@ MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
 /* Sets the problem for a field whose value is not a list of entity tags, and returns its status. */
 enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *name,
                                        struct varve_slice value);
-/* VARVE_CONFLICT: If-None-Match shows that the client already has this revision or page in this
- * form. On failure the problem is set. */
+/*
+ * Returns VARVE_CONFLICT if If-None-Match lists the ETag for `number` (a revision or page hash) and
+ * `form`. If the field is malformed, the problem is set.
+ */
 MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
                                                   enum entity_form form);
-/* Charges a large response of `size` bytes to the service's memory budget before it is made; the
- * rest of its size is charged when it is sent. On failure the problem is set. For the thread that
- * currently uses the exchange. */
+/*
+ * Charges a large response of `size` bytes to the service's memory budget before it is built. Any
+ * bytes beyond `size` are charged when it is sent. On failure the problem is set. For the thread
+ * that currently uses the exchange.
+ */
 MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
 /* Sends the problem, which must have been set. */
 enum exchange_step exchange_refuse(struct exchange *exchange);
@@ -183,8 +189,10 @@ MUST_CHECK enum varve_status exchange_begin_batch(struct exchange *exchange);
 
 /* The following functions make the request wait, and call `then` with the resulting status. */
 
-/* Commits `batch`. exchange_revision then returns its revision. If keys of its conditions must be
- * read from disk, a worker does that. */
+/*
+ * Commits `batch`. exchange_revision then returns its revision. If validating its conditions needs
+ * disk reads, a worker submits it.
+ */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* Runs `run` on a worker, with a job of this exchange. `run` must end with exchange_job_done. Jobs
  * that may wait for very long have the priority THREAD_JOB_LOW. */
@@ -204,7 +212,7 @@ enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_st
 /* Runs a step of the exchange's scan while its response is being sent. The request does not
  * wait. */
 void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job));
-/* For jobs, on their thread: returns the exchange of a job; ends a job with `status`. */
+/* Jobs call these on their own thread, to find their exchange and to report completion. */
 struct exchange *exchange_of_job(struct thread_job *job);
 void exchange_job_done(struct exchange *exchange, enum varve_status status);
 
@@ -212,8 +220,10 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status);
 
 /* Calls the continuation when the wait is over. */
 enum exchange_step exchange_go_on(struct exchange *exchange);
-/* Lets a scanner free the iterator of an exchange whose connection has closed, because that may
- * wait for the disk. */
+/*
+ * Frees the scan's iterator after the connection has closed. A scanner thread does this, because it
+ * may block on disk.
+ */
 void exchange_close_scan(struct exchange *exchange);
 /* Releases the request body's share of the service's memory budget. */
 void exchange_release_body(struct exchange *exchange);

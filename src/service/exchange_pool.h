@@ -1,7 +1,7 @@
 /*
- * service/exchange_pool.h: reuses the exchanges of an event loop and their memory, and returns what
- * they use of the service's budgets. It does not know how requests are received. For the event
- * loop's thread only.
+ * service/exchange_pool.h: reuses the exchanges of an event loop and their memory, and releases
+ * their reservations in the service's budgets. It does not know how requests are received. For the
+ * event loop's thread only.
  */
 #ifndef SERVICE_EXCHANGE_POOL_H
 #define SERVICE_EXCHANGE_POOL_H

@@ -73,7 +73,7 @@ struct fields {
     const struct header *list; /* borrowed: all fields, as they were sent */
     size_t count;
     field_set set;
-    uint16_t first[FIELD_COUNT]; /* index in `list` of the first one, if in `set` */
+    uint16_t first[FIELD_COUNT]; /* for each field in `set`, its first index in `list` */
 };
 
 /* Finds all known fields in one pass. Refuses with bad_framing: a name that is not a token, a value
@@ -99,7 +99,7 @@ enum field_use {
     FIELD_USE_POST = 1 << 4, /* a batch, or maintenance */
 };
 
-/* Refuses a field that asks for something that a request of this kind does not do. */
+/* Refuses header fields that request behaviour that this kind of request does not support. */
 MUST_CHECK enum varve_status fields_check(const struct fields *fields, enum field_use use,
                                           const char *method, struct problem *ret_problem);
 

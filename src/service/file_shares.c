@@ -1,7 +1,7 @@
 /*
- * Some files are set aside for the log, the manifest, outputs of compactions, backups and the event
- * loops. Of the rest, tables get what connections do not need, but at least half if they ask for
- * it.
+ * Some descriptors are reserved for the WAL, the manifest, compaction outputs, backups and the
+ * event loops. Tables get the part of the rest that connections do not need, or half of the rest if
+ * that is more, but no more than their configured number.
  */
 #include "service/file_shares.h"
 
@@ -10,7 +10,7 @@
 #define BESIDE_LEAST 40u
 #define BESIDE_MOST 256u
 #define FILES_A_LOOP 5u
-#define TABLES_LEAST 16u /* minimum of the option */
+#define TABLES_LEAST 16u /* smallest valid open_tables_max */
 
 struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {

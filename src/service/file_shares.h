@@ -1,7 +1,7 @@
 /*
  * service/file_shares.h: divides the process's file descriptors between the store and connections.
- * The store has priority: without files it cannot write, while a client over the limit can retry.
- * It opens and closes no files.
+ * The store has priority: without descriptors it cannot write, while a client over the limit can
+ * retry. This module opens and closes no files.
  */
 #ifndef SERVICE_FILE_SHARES_H
 #define SERVICE_FILE_SHARES_H
@@ -16,13 +16,13 @@ struct file_shares {
     size_t connections; /* including those over the limit */
 };
 
-/* Divides `files` descriptors. `loops`: number of event loops. `connections`, `tables`: the
- * configured numbers. */
+/* Divides `files` descriptors for a server with `loops` event loops. `connections` and `tables` are
+ * the configured limits. */
 struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections,
                                       size_t tables);
 
 /* Returns how many connections can be served if `asked` are configured and `files` descriptors are
- * available; 0: any number. */
+ * available. If `files` is 0, descriptors are unlimited. */
 size_t file_shares_served(size_t files, size_t asked);
 /* Returns how many connections are accepted in addition to `served`, only to send them a 503. */
 size_t file_shares_refused(size_t files, size_t served);

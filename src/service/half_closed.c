@@ -10,9 +10,9 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define QUIET_MS 5000u /* a client that is silent this long waits for the close */
+#define QUIET_MS 5000u /* a socket is closed after this long without input */
 #define READ_BYTES (64u << 10)
-#define READS_A_TURN 16u /* of one socket per iteration */
+#define READS_A_TURN 16u /* maximum reads of one socket per loop iteration */
 
 enum input {
     INPUT_ENDED,   /* the client has closed its side, or the connection is broken */

@@ -2,8 +2,8 @@
  * service/half_closed.h: the lingering close of connections whose response was sent before the
  * whole request was read. Closing a socket with unread data resets the connection, and then the
  * client may lose a response that it has not read yet. So these sockets are closed only for
- * writing, and further data is read and discarded until the client stops. It knows sockets, but
- * neither requests nor libmicrohttpd. For the event loop's thread only.
+ * writing, and further data is read and discarded until the client stops. This module is
+ * independent of requests and of libmicrohttpd. For the event loop's thread only.
  */
 #ifndef SERVICE_HALF_CLOSED_H
 #define SERVICE_HALF_CLOSED_H
@@ -14,14 +14,14 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define HALF_CLOSED_MAX 64u /* per event loop; another one replaces the oldest */
+#define HALF_CLOSED_MAX 64u /* per event loop; at the limit, a new socket replaces the oldest */
 
 struct half_closed {
-    _Atomic size_t *connections; /* borrowed: decremented when one of them is closed */
+    _Atomic size_t *connections; /* borrowed: decremented when a socket is closed */
     size_t count;
     struct half_closed_socket {
         int fd;                      /* owned */
-        uint64_t since_ms, heard_ms; /* closed for writing; last data received */
+        uint64_t since_ms, heard_ms; /* times of the half-close and of the last input */
     } sockets[HALF_CLOSED_MAX];      /* oldest first */
 };
 
@@ -36,7 +36,8 @@ size_t half_closed_watch(const struct half_closed *list, struct pollfd *ret_poll
  * have sent nothing for some seconds, and those older than `timeout_ms`. */
 void half_closed_read(struct half_closed *list, uint64_t now_ms, uint64_t timeout_ms);
 
-/* Closes the oldest socket, so that another connection can be accepted. False: there is none. */
+/* Closes the oldest socket, so that another connection can be accepted. Returns false if the list
+ * is empty. */
 bool half_closed_drop_oldest(struct half_closed *list);
 void half_closed_drop_all(struct half_closed *list);
 

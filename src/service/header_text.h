@@ -1,6 +1,6 @@
 /*
- * service/header_text.h: the syntax of header fields: names, values and lists. It knows no field.
- * Thread safe.
+ * service/header_text.h: the syntax of header fields: names, values and lists. It does not
+ * interpret any particular field. Thread safe.
  */
 #ifndef SERVICE_HEADER_TEXT_H
 #define SERVICE_HEADER_TEXT_H

@@ -49,7 +49,7 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
     if (encoding != NULL && length != NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "Transfer-Encoding and Content-Length cannot be combined");
-    /* libmicrohttpd does not recognise "chunked" with white space behind it. */
+    /* libmicrohttpd does not recognise "chunked" with trailing white space. */
     if (encoding != NULL && (!header_value_is(header_trim(encoding->value), "chunked") ||
                              ends_in_space(encoding->value)))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
@@ -79,8 +79,8 @@ static bool parse_quality(struct varve_slice text, int *ret_quality)
     return quality <= QUALITY_MAX;
 }
 
-/* Returns how specifically a media range matches: 3: it is the type itself, 2: any subtype, 1: any
- * type, 0: it does not match. */
+/* Returns how specifically a media range matches `type`: 3 for an exact match, 2 for a wildcard
+ * subtype, 1 for the full wildcard, and 0 for no match. */
 static int range_fit(struct varve_slice range, const char *type)
 {
     if (header_value_is(range, type))
@@ -110,8 +110,8 @@ static bool parse_range(struct varve_slice element, struct varve_slice *ret_rang
     return true;
 }
 
-/* Returns the q of the most specific range that matches `type`; 0 if none does. Counts the
- * elements. */
+/* Returns the q of the most specific range that matches `type`; 0 if none does. Sets `ret_elements`
+ * to the number of elements in all Accept fields. */
 static int accept_quality(const struct fields *fields, const char *type, size_t *ret_elements)
 {
     int best_fit = 0, best_quality = 0;
@@ -136,7 +136,7 @@ static int accept_quality(const struct fields *fields, const char *type, size_t 
     return best_quality;
 }
 
-/* Returns whether there is no Accept, or only the one that most clients send. */
+/* Returns whether Accept is missing or is just the full wildcard, which most clients send. */
 static bool accepts_anything(const struct fields *fields)
 {
     const struct header *first = fields_find(fields, FIELD_ACCEPT);

@@ -1,7 +1,7 @@
 /*
  * service/headers.h: interprets the header fields that service/fields.h has found: framing, Accept,
  * Content-Type and X-Request-Id. On any status other than VARVE_OK `ret_problem` is set. This file
- * knows no handler. Thread safe.
+ * does not depend on any handler. Thread safe.
  */
 #ifndef SERVICE_HEADERS_H
 #define SERVICE_HEADERS_H
@@ -36,8 +36,8 @@ MUST_CHECK enum varve_status accept_choose(const struct fields *fields, const ch
                                            size_t offer_count, size_t *ret_choice,
                                            struct problem *ret_problem);
 
-/* The formats of request and response bodies. The first REPRESENTATION_KEY_COUNT are those of a
- * key's response, in the order for accept_choose. */
+/* The formats of request and response bodies. The first REPRESENTATION_KEY_COUNT are offered for
+ * GET of a single key, in order of preference (see accept_choose). */
 enum representation {
     REPRESENTATION_JSON,
     REPRESENTATION_RAW,
@@ -47,11 +47,11 @@ enum representation {
 #define REPRESENTATION_KEY_COUNT 2
 extern const char *const representation_types[REPRESENTATION_COUNT];
 
-/* Chooses the format of the request body by Content-Type. JSON: no Content-Type, application/json,
- * or curl's default application/x-www-form-urlencoded. `other` is accepted too, by its own type, or
- * for raw bytes as text/plain, which browsers use for strings; REPRESENTATION_JSON means that there
- * is no other. Other types, and JSON in a charset other than UTF-8, are refused with 415 and a
- * hint. Other parameters are ignored. */
+/* Chooses the format of the request body by Content-Type. The body is JSON if the type is missing,
+ * application/json, or curl's default application/x-www-form-urlencoded. `other` is a second
+ * accepted format; pass REPRESENTATION_JSON for none. Raw bytes may also be sent as text/plain,
+ * which browsers use for strings. Other types, and JSON in a charset other than UTF-8, are refused
+ * with 415 and a hint. Other parameters are ignored. */
 MUST_CHECK enum varve_status content_type_choose(const struct fields *fields,
                                                  enum representation other,
                                                  enum representation *ret_representation,

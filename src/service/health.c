@@ -64,7 +64,7 @@ static void store_read(const struct varve_stats *stats, struct health *health)
 }
 
 /* Reports a stalled disk. Workers and scanners wait only for the disk and do a bounded amount of
- * work at a time, so a job that takes this long waits for it. */
+ * work at a time, so a job that runs for HEALTH_WAIT_MS_MAX must be blocked on the disk. */
 static void reads_read(struct service *service, struct health *health)
 {
     uint64_t work_ms = thread_pool_busy_ms(service->workers);

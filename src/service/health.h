@@ -14,7 +14,7 @@
 /* X(constant, name, whether requests are served). /health responds with 200 or 503 accordingly. */
 #define HEALTH_STATES(X)                                                                           \
     X(OK, "ok", true)                                                                              \
-    X(DAMAGED, "damaged", true) /* except for some keys */                                         \
+    X(DAMAGED, "damaged", true) /* reads of some keys fail */                                      \
     X(RECOVERING, "recovering", false)                                                             \
     X(DRAINING, "draining", false)                                                                 \
     X(READ_ONLY, "read_only", false)                                                               \

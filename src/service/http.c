@@ -4,9 +4,9 @@
  * end, and, if the handler waited, again when the wait is over.
  *
  * libmicrohttpd closes the connection after a response that is queued in the call with the header.
- * So a request with a body is refused in that call, before its body is sent, and a refused request
- * without a body gets its response in the next call, which keeps the connection open. If the client
- * sends the body nevertheless, service/half_closed.h discards it.
+ * A refused request with a body gets its response in that call, before the body is sent. A refused
+ * request without a body gets its response in the next call, which keeps the connection open. If
+ * the client sends the body nevertheless, service/half_closed.h discards it.
  *
  * A request ends when its connection no longer needs it and no other thread works for it
  * (service/lifecycle.h).
@@ -137,8 +137,8 @@ static enum MHD_Result take_step(struct exchange *exchange, enum exchange_step s
 /* Requests */
 
 /* libmicrohttpd copies the value of the first Cookie field into the connection's memory to parse
- * it, and responds with 431 if it does not fit. varve does not use cookies, but browsers send it
- * those of every service on localhost. So an empty Cookie field is inserted, which libmicrohttpd
+ * it, and responds with 431 if it does not fit. varve does not use cookies, but browsers send the
+ * cookies of every service on localhost. So an empty Cookie field is inserted, which libmicrohttpd
  * finds first. */
 static const char no_cookies[] = "";
 
@@ -194,7 +194,7 @@ static bool collect_headers(struct exchange *exchange)
 {
     int count = MHD_get_connection_values_n(exchange->wait.connection, MHD_HEADER_KIND,
                                             collect_header, exchange);
-    return count > 0 && (size_t)count == header_count(exchange) + 1; /* the inserted Cookie field */
+    return count > 0 && (size_t)count == header_count(exchange) + 1; /* + 1: the inserted Cookie */
 }
 
 static enum varve_status check_wire(struct exchange *exchange, const char *version)
@@ -282,7 +282,7 @@ static bool has_iterator(const struct exchange *exchange)
     return exchange->scan != NULL && exchange->scan->iterator != NULL;
 }
 
-/* Frees what `step` says. Returns `step`. */
+/* Closes the scan or releases the exchange, if `step` asks for that. Returns `step`. */
 static enum lifecycle_step release(struct exchange *exchange, enum lifecycle_step step)
 {
     if (step == LIFECYCLE_CLOSE_SCAN)

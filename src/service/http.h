@@ -1,6 +1,6 @@
 /*
  * service/http.h: the callbacks for libmicrohttpd. They receive requests, pass them to handlers and
- * send the responses. This file knows no particular handler.
+ * send the responses. This file does not depend on any particular handler.
  */
 #ifndef SERVICE_HTTP_H
 #define SERVICE_HTTP_H

@@ -1,8 +1,8 @@
 /*
  * service/json_body.h: parses JSON bodies that are one small object. It is strict: one object and
- * nothing behind it, no duplicate and no unknown members, valid UTF-8, at most LIMIT_JSON_DEPTH
- * levels. VARVE_INVALID, VARVE_TOO_LARGE, VARVE_NO_MEMORY: `ret_problem` is set. Thread safe once
- * json_body_setup has been called.
+ * nothing after it, no duplicate and no unknown members, valid UTF-8, at most LIMIT_JSON_DEPTH
+ * levels. On VARVE_INVALID, VARVE_TOO_LARGE or VARVE_NO_MEMORY, `ret_problem` is set. Thread safe
+ * once json_body_setup has been called.
  */
 #ifndef SERVICE_JSON_BODY_H
 #define SERVICE_JSON_BODY_H

@@ -2,8 +2,8 @@
  * Simple members are parsed in place. Nearly all bodies that programs send contain only simple
  * strings and numbers, and building a tree would cost three times as much as everything else that a
  * PUT does here. jansson parses all other values, and explains what is wrong with invalid JSON. It
- * is recursive and allocates memory for every value, so levels and values are limited before it is
- * called. tests/show/codecs.sh compares both ways.
+ * is recursive and allocates memory for every value, so the nesting depth and the number of values
+ * are checked before it is called. tests/show/codecs.sh compares the two parsers.
  */
 #include "service/json_reader.h"
 
@@ -158,7 +158,8 @@ struct json_member *json_members_find(struct json_members *members, struct varve
     return NULL;
 }
 
-/* Without branches in the loop, so that compilers vectorise it. */
+/* Returns whether the text is ASCII without escapes or bytes below 0x20. The loop has no branches,
+ * so that compilers vectorise it. */
 static bool is_plain(struct varve_slice text)
 {
     uint8_t other = 0;
@@ -205,7 +206,7 @@ static bool read_member(struct varve_slice text, struct json_member *member)
     if (read_plain(text, member))
         return true;
     *member = (struct json_member){.kind = JSON_MEMBER_OTHER, .json = text};
-    if (json_string_has_nul(text)) /* jansson ignores it */
+    if (json_string_has_nul(text)) /* jansson would not report a NUL byte */
         return false;
     member->owned = load(text);
     if (json_is_string(member->owned)) {
@@ -286,7 +287,7 @@ enum varve_status json_reader_read_members(struct json_reader *reader, struct va
     json_t *value = NULL;
     if (take_object(reader, text, parent, is_operation, ret_members))
         return VARVE_OK;
-    /* Finds out what is wrong. */
+    /* Parse the text again with jansson, to find out what is wrong. */
     enum varve_status status = json_reader_parse(reader, text, &value);
     if (status != VARVE_OK)
         return status;
@@ -297,7 +298,7 @@ enum varve_status json_reader_read_members(struct json_reader *reader, struct va
     const uint8_t *nul = memchr(text.data, 0, text.size);
     if (nul != NULL)
         return json_reader_refuse(reader, nul, "unexpected NUL character");
-    /* The first attempt ran out of memory, but this one did not. */
+    /* The object is valid, so take_object must have run out of memory. */
     json_reader_fail(reader, status_raise(VARVE_NO_MEMORY));
     return reader->status;
 }

@@ -1,6 +1,7 @@
 /*
  * service/json_reader.h: the common part of the parsers for JSON bodies. It parses the members of
- * an object, checks each one and collects all errors. It knows no handler. Not thread safe.
+ * an object, checks each one and collects all errors. It does not depend on any handler. Not thread
+ * safe.
  */
 #ifndef SERVICE_JSON_READER_H
 #define SERVICE_JSON_READER_H
@@ -29,7 +30,8 @@ struct json_reader {
     size_t value_bytes_max;
 };
 
-/* Checks the limits of levels and values by counting brackets and commas outside strings. */
+/* Checks the nesting depth and the number of values against their limits, by counting brackets and
+ * commas outside strings. */
 MUST_CHECK enum varve_status json_reader_check_shape(struct json_reader *reader,
                                                      struct varve_slice text);
 
@@ -58,7 +60,7 @@ enum json_member_kind {
     JSON_MEMBER_INTEGER,
     JSON_MEMBER_OTHER, /* any other type */
 };
-/* A zeroed one is absent. */
+/* A zeroed struct stands for an absent member. */
 struct json_member {
     enum json_member_kind kind;
     struct varve_slice json; /* its JSON text; borrowed */
@@ -82,8 +84,8 @@ struct json_member *json_members_find(struct json_members *members, struct varve
 void json_members_deinit(struct json_members *members); /* accepts zeroed ones */
 
 /* Parses an object and reports unknown members. The members borrow `text`. VARVE_END: the text is a
- * value of another type. Other statuses: it is invalid JSON, or there is no memory. `ret_members`
- * must be zeroed; deinit it in any case. */
+ * value of another type. Any other failure means invalid JSON or no memory. `ret_members` must be
+ * zeroed; deinit it in any case. */
 MUST_CHECK enum varve_status json_reader_read_members(struct json_reader *reader,
                                                       struct varve_slice text, const char *parent,
                                                       bool is_operation,

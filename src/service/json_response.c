@@ -39,7 +39,8 @@ static void write_encoding(struct json_writer *w, enum value_encoding encoding)
     json_member_text(w, "encoding", value_encoding_name(encoding));
 }
 
-/* A line feed would end the line, and an import would drop the blanks around a document. */
+/* Returns whether a JSON value can be embedded unchanged in an NDJSON line. A line feed would end
+ * the line, and an import would drop leading and trailing white space. */
 static bool fits_into_line(struct varve_slice value)
 {
     return value.size > 0 && value.data[0] > ' ' && value.data[value.size - 1] > ' ' &&
@@ -168,7 +169,7 @@ enum varve_status json_page_begin(struct json_page *page, struct buf *out)
     return json_writer_status(&w);
 }
 
-/* Keeps the item that was written from `from` on, or removes it if the page is too large. */
+/* Keeps the item that was written at offset `from`, or removes it if the page is too large. */
 static enum varve_status finish_item(struct json_page *page, const struct json_writer *w,
                                      size_t from)
 {

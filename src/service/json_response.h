@@ -1,7 +1,7 @@
 /*
- * service/json_response.h: the JSON bodies of key-value responses. It knows values and revisions,
- * but neither the store nor the request. All functions append to a buf; after a failure
- * (VARVE_NO_MEMORY) it contains incomplete JSON. Not thread safe.
+ * service/json_response.h: the JSON bodies of key-value responses. It accesses neither the store
+ * nor the request. All functions append to a buf; after a failure (VARVE_NO_MEMORY) it contains
+ * incomplete JSON. Not thread safe.
  */
 #ifndef SERVICE_JSON_RESPONSE_H
 #define SERVICE_JSON_RESPONSE_H
@@ -27,7 +27,8 @@ MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_sl
                                                 enum value_encoding encoding,
                                                 struct json_stamp stamp);
 
-/* Computes the size of the item if its value has `value_bytes` bytes in base64. VARVE_NO_MEMORY. */
+/* Computes the size of an item whose value of `value_bytes` bytes is encoded in base64.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status json_response_item_bytes(struct varve_slice key, size_t value_bytes,
                                                       struct json_stamp stamp, size_t *ret_bytes);
 
@@ -52,7 +53,8 @@ MUST_CHECK enum varve_status json_page_add(struct json_page *page, struct varve_
                                            struct json_stamp stamp);
 MUST_CHECK enum varve_status json_page_add_key(struct json_page *page, struct varve_slice key,
                                                size_t value_bytes, struct json_stamp stamp);
-/* {"prefix":…}, or "prefix64": stands for all keys that begin with it. */
+/* Adds {"prefix":…}, an item that stands for all keys with that prefix. The member is "prefix64" if
+ * the prefix is not text. */
 MUST_CHECK enum varve_status json_page_add_prefix(struct json_page *page,
                                                   struct varve_slice prefix);
 /* `next_cursor` is text. If it is empty, the range has no more items, and "truncated" is false. */
@@ -81,7 +83,7 @@ MUST_CHECK enum varve_status json_item_parts_write(struct json_item_parts *parts
                                                    size_t room);
 
 /* The last line of a stream: {"count":…,"revision":…,"truncated":…,"next_cursor":…,"damaged":…}.
- * The cursor is that of json_page_end. `damaged` is omitted if it is 0. */
+ * `next_cursor` has the same meaning as in json_page_end. `damaged` is omitted if it is 0. */
 MUST_CHECK enum varve_status json_response_stream_end(struct buf *out, uint64_t count,
                                                       uint64_t revision,
                                                       struct varve_slice next_cursor,

@@ -1,5 +1,5 @@
-/* jansson checks the syntax. Levels and values are counted first, since it would allocate memory
- * for each. */
+/* jansson checks the syntax. The nesting depth and the number of values are checked first, because
+ * jansson allocates memory for every level and value. */
 #include "service/json_text.h"
 
 #include <string.h>
@@ -27,8 +27,8 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
     return true;
 }
 
-/* An item wraps a document in one level and five values. The document must leave room for them, so
- * that it can be imported again. */
+/* The item around a document adds one nesting level and five values. The whole item must stay
+ * within the request limits, so that it can be imported again. */
 #define LEVELS_AROUND 1u
 #define VALUES_AROUND 5u
 

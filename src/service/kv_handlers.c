@@ -111,8 +111,8 @@ static size_t encoded_bytes(const struct exchange *exchange, size_t value_bytes)
     return plain ? value_bytes : value_bytes / 3 * 4;
 }
 
-/* Returns whether a response that pins the value would use much more memory than the budget for
- * responses counts, such as a whole memtable. */
+/* Returns whether the value pins much more memory than its own size, such as a whole memtable. The
+ * response budget would count only the value's size. */
 static bool pins_much_memory(const struct varve_value *value)
 {
     return varve_value_pinned_bytes(value) / 2 > value->data.size;
@@ -278,7 +278,7 @@ static enum exchange_step fail_write(struct exchange *exchange, enum varve_statu
     if (status != VARVE_CONFLICT)
         return exchange_fail(exchange, status);
     uint64_t revision = 0;
-    (void)varve_batch_check_held(exchange->batch, 0, &revision); /* the only key */
+    (void)varve_batch_check_held(exchange->batch, 0, &revision); /* all checks use the same key */
     (void)refuse_condition(exchange, revision,
                            "If-Match or If-None-Match does not hold; nothing was written");
     return exchange_refuse(exchange);

@@ -4,12 +4,13 @@
  *                         ^   <- deliver: ASK -'                 |
  *                         '------------- deliver: RESUME --------'
  *
- * A connection may close while it runs or lingers. If the exchange is lent at that moment, the
- * delivery frees it; otherwise closing does. Freeing an iterator may wait for the disk, so the
- * exchange is then lent to a scanner once more, without a connection.
+ * A connection may close in state RUNS or LINGERS. If the exchange is lent at that moment, it is
+ * freed when it is delivered back; otherwise it is freed on close. Freeing an iterator may wait for
+ * the disk, so an exchange with an open iterator is first lent to a scanner once more, without a
+ * connection.
  *
- * The delivery changes the state, not the handler that uses the result: if the connection has
- * closed before it is resumed, no handler is called.
+ * The state changes on delivery rather than in the handler that uses the result, because no handler
+ * is called if the connection has already closed.
  */
 #include "service/lifecycle.h"
 

@@ -1,9 +1,9 @@
 /*
- * service/lifecycle.h: decides when a request's memory is freed. Two parties can use it at the same
- * time: its connection, and the store, a worker or a scanner that works for it. The exchange is
- * lent to the latter, which delivers it back to the event loop exactly once. Either party may
- * finish first, so both ends ask here what to do. It is a state machine without side effects. For
- * the event loop's thread only.
+ * service/lifecycle.h: decides when an exchange (the state of a request) is freed. Two parties can
+ * use an exchange at the same time: its connection, and another thread (the store, a worker or a
+ * scanner). The exchange is "lent" until that thread delivers it back to the event loop, which
+ * happens exactly once. Either party may finish first. This state machine tells the caller what to
+ * do in each case and has no side effects. For the event loop's thread only.
  */
 #ifndef SERVICE_LIFECYCLE_H
 #define SERVICE_LIFECYCLE_H
@@ -13,11 +13,11 @@
 enum lifecycle_peer {
     LIFECYCLE_GONE,      /* the connection has closed */
     LIFECYCLE_RUNS,      /* libmicrohttpd is processing the request */
-    LIFECYCLE_LINGERS,   /* waits for the delivery; may close */
-    LIFECYCLE_SUSPENDED, /* waits for the delivery; cannot close before it is resumed */
+    LIFECYCLE_LINGERS,   /* the connection waits for delivery without suspending; it may close */
+    LIFECYCLE_SUSPENDED, /* the connection waits for delivery; it cannot close until resumed */
 };
 
-/* The users of an exchange. A zeroed one has none. */
+/* Tracks who uses an exchange. A zeroed struct means that it is unused. */
 struct lifecycle {
     enum lifecycle_peer peer;
     bool lent;
@@ -26,21 +26,28 @@ struct lifecycle {
 /* What the caller has to do. */
 enum lifecycle_step {
     LIFECYCLE_KEEP,       /* nothing: the other party still uses the exchange */
-    LIFECYCLE_ASK,        /* the connection lingered: its handler is called in the next iteration */
+    LIFECYCLE_ASK,        /* the connection is not suspended: its handler runs next iteration */
     LIFECYCLE_RESUME,     /* the connection was suspended: resume it */
-    LIFECYCLE_CLOSE_SCAN, /* unused: lend it to a scanner, which frees the iterator */
-    LIFECYCLE_RELEASE,    /* unused: free everything that it holds */
+    LIFECYCLE_CLOSE_SCAN, /* the exchange is unused: pass it to a scanner to free the iterator */
+    LIFECYCLE_RELEASE,    /* the exchange is unused: free everything that it holds */
 };
 
-void lifecycle_begin(struct lifecycle *life);   /* a connection begins to use it */
-void lifecycle_lend(struct lifecycle *life);    /* also without a connection, to free an iterator */
-void lifecycle_linger(struct lifecycle *life);  /* must be lent */
-void lifecycle_suspend(struct lifecycle *life); /* must be lent, and running or lingering */
+/* A connection starts to use the exchange. */
+void lifecycle_begin(struct lifecycle *life);
+/* Another thread starts to use the exchange. To free an iterator, this also happens after the
+ * connection has closed. */
+void lifecycle_lend(struct lifecycle *life);
+/* The connection waits for the delivery without being suspended. The exchange must be lent. */
+void lifecycle_linger(struct lifecycle *life);
+/* The connection is suspended until the delivery. The exchange must be lent, and `peer` must be
+ * LIFECYCLE_RUNS or LIFECYCLE_LINGERS. */
+void lifecycle_suspend(struct lifecycle *life);
 
-/* It has been delivered back. `has_iterator`: its scan has an open iterator. */
+/* The other thread has delivered the exchange back. `has_iterator` tells whether the exchange's
+ * scan has an open iterator. */
 enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator);
-/* The request of its connection has ended, or the connection has closed. `has_iterator` is used
- * only if it is not lent. */
+/* The request has ended, or its connection has closed. `has_iterator` is ignored while the exchange
+ * is lent. */
 enum lifecycle_step lifecycle_close(struct lifecycle *life, bool has_iterator);
 
 #endif

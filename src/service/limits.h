@@ -20,18 +20,18 @@
 #define LIMIT_BATCH_ATTEMPTS 20u                  /* attempts if keys keep changing; then 503 */
 #define LIMIT_TTL_S 315360000u                    /* ten years */
 #define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies are charged to their budget */
-#define LIMIT_BODY_STEP_BYTES (64u << 10)         /* size of the steps in which they are charged */
+#define LIMIT_BODY_STEP_BYTES (64u << 10)         /* bodies are charged in steps of this size */
 #define LIMIT_FREE_RESPONSE_BYTES (64u << 10)     /* larger responses are charged to their budget */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20)    /* response to a batch; above: 413 */
 #define LIMIT_BATCH_READ_BYTES (256u << 20) /* values that a batch gets or checks; above: 413 */
-#define LIMIT_INLINE_READ_BYTES (1u << 20)  /* if a batch reads more, a worker does it */
+#define LIMIT_INLINE_READ_BYTES (1u << 20)  /* batches that read more run on a worker */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u      /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
 #define LIMIT_SCAN_STEP_ITEMS 16384u        /* per step of a count */
 #define LIMIT_SCAN_STEP_BYTES (16u << 20)   /* values per step of a scan, returned or not */
 #define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
-#define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of a stream's chunks; each has two */
+#define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
 #define LIMIT_PROBLEM_ERRORS 20u            /* entries of a problem's "errors" */
 
 #endif

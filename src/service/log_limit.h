@@ -1,7 +1,7 @@
 /*
  * service/log_limit.h: limits the rate of log lines that any client can cause. Each window allows
  * LOG_LIMIT_LINES lines of a kind; the others are counted and reported in one line. It writes no
- * lines itself. A zeroed one has counted none. For one thread.
+ * lines itself. A zeroed struct is ready for use. Not thread safe.
  */
 #ifndef SERVICE_LOG_LIMIT_H
 #define SERVICE_LOG_LIMIT_H

@@ -35,7 +35,7 @@ struct log_writer {
     pthread_t thread;
     atomic_bool stops;                         /* do not wait for the reader any more */
     atomic_bool ended;                         /* the thread has ended */
-    _Atomic uint64_t queued_bytes, done_bytes; /* so far; if equal, everything is written */
+    _Atomic uint64_t queued_bytes, done_bytes; /* totals; equal when the queue has drained */
     _Atomic uint64_t dropped;                  /* lines so far */
 
     struct {
@@ -71,7 +71,7 @@ static size_t next_part(const char *lines, size_t size)
     return end != NULL ? (size_t)(end - lines) + 1 : PIPE_BUF;
 }
 
-/* Lines that cannot be written are dropped, because requests must not fail for the log. */
+/* Lines that cannot be written are dropped, because a logging failure must not fail requests. */
 static void write_out(struct log_writer *writer, const struct half *half)
 {
     const char *at = half->bytes;
@@ -89,7 +89,8 @@ static void write_out(struct log_writer *writer, const struct half *half)
     }
 }
 
-/* Returns the next buffer to write; NULL: there is none and there will be none. */
+/* Waits for the next buffer to write. Returns NULL when the writer is stopping and nothing is
+ * left. */
 static struct half *next_half(struct log_writer *writer, uint64_t *ret_untold)
 {
     mutex_lock(&writer->mu.lock);
@@ -177,8 +178,8 @@ bool log_writer_settle(const struct log_writer *writer, uint64_t patience_ms)
     return true;
 }
 
-/* If the thread hangs in a write nevertheless (because another process has filled the pipe), it is
- * left running and its memory is not freed. */
+/* Despite poll, the thread can block in a write if another process has filled the pipe. The thread
+ * is then left running and its memory is not freed. */
 void log_writer_free(struct log_writer *writer, uint64_t patience_ms)
 {
     if (writer == NULL)

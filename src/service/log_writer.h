@@ -2,8 +2,8 @@
  * service/log_writer.h: writes log lines on a separate thread. The reader of a log (a pager, a
  * container runtime, a terminal) may stop reading at any time, and no thread that serves requests
  * or holds a lock of the store may wait for it. So lines are queued in bounded memory. Those that
- * do not fit are dropped, counted, and reported when the log can be written again. It knows bytes,
- * not their format. Thread safe.
+ * do not fit are dropped, counted, and reported when the log can be written again. The writer does
+ * not format lines. Thread safe.
  */
 #ifndef SERVICE_LOG_WRITER_H
 #define SERVICE_LOG_WRITER_H
@@ -18,8 +18,8 @@
 
 struct log_writer;
 
-/* Called on the writer's thread when there is space again after lines were dropped. `count` is
- * their number since the last call. It may log. */
+/* Called on the writer's thread when there is space again after lines were dropped. `count` is the
+ * number of lines dropped since the last call. The callback may log. */
 typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
 
 /* Writes to `fd`, which is borrowed. VARVE_NO_MEMORY, VARVE_IO. Caller frees with log_writer_free.

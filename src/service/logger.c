@@ -1,7 +1,7 @@
 /*
  * A line is assembled on the stack and written with one call, or queued for the writer thread, so
  * lines of several threads never mix. Text from outside is escaped with base/escape.h. A failure to
- * write the log is ignored, because requests must not fail for it.
+ * write the log is ignored, because it must not fail requests.
  */
 #include "service/logger.h"
 

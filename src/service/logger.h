@@ -1,7 +1,7 @@
 /*
  * service/logger.h: the log of varved, one line per event, as text or as JSON objects. Control
- * characters are escaped, so that nothing in a request can forge a line. It knows the format of
- * lines, not how they are written. Thread safe after setup.
+ * characters are escaped, so that nothing in a request can forge a line. This module formats the
+ * lines; service/log_writer.h queues them. Thread safe after setup.
  */
 #ifndef SERVICE_LOGGER_H
 #define SERVICE_LOGGER_H
@@ -58,12 +58,12 @@ struct logger_request {
 };
 void logger_request(const struct logger *logger, const struct logger_request *request);
 
-/* Writes one line about a client's access, at every level. */
+/* Writes one line about a client's access, regardless of the logger's level. */
 struct logger_audit {
     struct varve_slice id, target; /* a long target is truncated */
     const char *method, *token, *peer, *outcome;
     unsigned status;
-    bool is_refusal; /* level: true: warning, false: info */
+    bool is_refusal; /* a refusal is logged as a warning, anything else as info */
 };
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
 

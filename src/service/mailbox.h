@@ -23,7 +23,7 @@ struct mailbox {
     struct varve_write_request *gathered, **gathered_end;
 };
 
-/* VARVE_NO_FILES. Call mailbox_deinit in any case. */
+/* May fail with VARVE_NO_FILES. Call mailbox_deinit in any case. */
 MUST_CHECK enum varve_status mailbox_init(struct mailbox *mailbox);
 void mailbox_deinit(struct mailbox *mailbox);
 
@@ -32,7 +32,7 @@ void mailbox_signal(struct mailbox *mailbox);
 /* Resets `wake_fd`, so that it is not readable any more. */
 void mailbox_clear_signal(struct mailbox *mailbox);
 
-/* Adds a write to those of this iteration. */
+/* Queues a write for this iteration's mailbox_submit. */
 void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,
                     struct varve_write_request *request);
 void mailbox_submit(struct mailbox *mailbox);

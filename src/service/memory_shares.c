@@ -1,5 +1,5 @@
 /*
- * A limit also applies to all groups below the one that has it, so each group on the way up to the
+ * The memory limit of a cgroup also applies to its descendants, so each group on the way up to the
  * root is read. Within a container the listed path may begin above the mounted directory. Missing
  * groups are skipped, and the mounted directory itself is then the container's group.
  */
@@ -15,16 +15,17 @@
 
 #define LINE_BYTES (PATH_MAX + 256)
 
-/* Divisors of the store's share, which is half of the memory. Four memtables use half of that
- * share. */
+/* The store gets half of the memory. A memtable and the block cache get at most that share divided
+ * by these numbers, so four memtables use half of the share. */
 #define MEMTABLE_PART 8u
 #define CACHE_PART 4u
 #define BUDGET_MIN ((uint64_t)8 << 20)
-/* Part of the limit that bodies in flight may use, and responses as well. */
+/* Request bodies in flight may use the memory limit divided by this number, and so may
+ * responses. */
 #define IN_FLIGHT_PART 8u
 #define IN_FLIGHT_DEFAULT ((size_t)256 << 20)
 
-/* The file has one number, or "max". */
+/* Reads the limit file of a cgroup, which contains one number or "max". */
 static uint64_t limit_of_group(const char *root, const char *group, const char *name)
 {
     char path[2 * PATH_MAX];

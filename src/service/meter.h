@@ -14,7 +14,7 @@
 #include "service/scan.h"
 #include "service/target.h"
 
-/* name, path as the metrics label it */
+/* X(name, the route's label in the metrics) */
 #define METER_ROUTE_MAP(X)                                                                         \
     X(KEY, "/kv/:key")                                                                             \
     X(RANGE, "/kv/range")                                                                          \
@@ -42,7 +42,7 @@ enum meter_op {
     METER_OP_DELETE,
     METER_OP_RANGE,
     METER_OP_BATCH,
-    METER_OP_SCAN, /* of a whole range */
+    METER_OP_SCAN, /* a count or stream of a whole range */
     METER_OP_COUNT,
     METER_OP_NONE = METER_OP_COUNT
 };
@@ -125,7 +125,7 @@ struct meter_event {
     enum request_method method;
     unsigned status;
     uint64_t bytes_in, bytes_out, duration_us;
-    bool is_scan; /* of a whole range */
+    bool is_scan; /* the request counted or streamed a whole range */
 };
 void meter_record(struct meter *meter, const struct meter_event *event);
 
@@ -139,7 +139,7 @@ static inline void meter_add(_Atomic uint64_t *counter, uint64_t amount)
     atomic_store_explicit(counter, now + amount, memory_order_relaxed);
 }
 
-/* Adds `from` to `into`, which only the caller may use. */
+/* Adds `from` to `into`. No other thread may use `into`. */
 void meter_merge(struct meter *into, const struct meter *from);
 
 const char *meter_route_path(enum meter_route route);

@@ -25,20 +25,20 @@ struct metrics {
     struct varve_latency_stats latency[VARVE_LATENCY_COUNT];
 };
 
-/* A number of struct varve_stats in /stats and /metrics. A new one needs only a row in metrics.c.
- * Figures with labels or calculations are written by each format itself. */
+/* Describes how /stats and /metrics export a field of struct varve_stats. A new field needs only a
+ * row in metrics.c. Each format has its own code for labelled or derived figures. */
 struct metrics_figure {
     const char *group, *member;     /* names in /stats */
     const char *name, *type, *help; /* names in /metrics */
     size_t offset;                  /* of the uint64_t in struct varve_stats */
-    double unit;                    /* factor from the number to the unit of /metrics */
+    double unit;                    /* factor that converts the value to the unit of /metrics */
 };
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;
-/* Numbers of struct meter about the commands of resp_listen. */
+/* The counters in struct meter for commands received on resp_listen. */
 extern const struct metrics_figure metrics_command_figures[];
 extern const size_t metrics_command_figure_count;
-/* `counted` is the struct that contains the number. */
+/* `counted` points to the struct varve_stats or struct meter that contains the figure. */
 uint64_t metrics_figure_value(const struct metrics_figure *figure, const void *counted);
 
 /* Caller frees with metrics_free. VARVE_NO_MEMORY. */

@@ -200,7 +200,7 @@ struct distribution {
     const uint64_t *bounds, *cumulative; /* upper bounds; number of values up to each bound */
     size_t bound_count;
     uint64_t count, sum;
-    double unit; /* factor from the values to the unit of the metric */
+    double unit; /* factor that converts the values to the unit of the metric */
 };
 
 #define MICROSECOND 1e-6
@@ -216,7 +216,7 @@ static void add_distribution(struct text *text, const char *name, const char *la
         uint64_t up_to = values->cumulative[i];
         snprintf(labels, sizeof labels, "{%s%sle=\"%g\"}", label, comma,
                  (double)values->bounds[i] * values->unit);
-        /* the counters were not read at the same moment */
+        /* Cap each bucket at the total count, because the counters are not read atomically. */
         add_uint(text, full, labels, up_to < values->count ? up_to : values->count);
     }
     snprintf(labels, sizeof labels, "{%s%sle=\"+Inf\"}", label, comma);
@@ -306,7 +306,7 @@ static void add_request_times(struct text *text, const char *name, const char *l
     add_distribution(text, name, label, &times);
 }
 
-/* Calls `add` for each combination that has occurred. */
+/* Calls `add` for each combination of route, method and status that has occurred. */
 static void add_requests(struct text *text, const char *name, const struct meter *meter,
                          void (*add)(struct text *text, const char *name, const char *label,
                                      const struct meter_requests *requests))

@@ -1,6 +1,6 @@
 /*
- * Also checks the files that every store has, because a copy made by root often has a directory of
- * the right owner with files of root in it.
+ * The files that every store has are checked as well as the directory. After a copy by root, the
+ * directory often has the right owner while the files in it belong to root.
  */
 #include "service/ownership.h"
 
@@ -20,8 +20,8 @@ static bool is_open_to_us(const char *path, int mode)
     return faccessat(AT_FDCWD, path, mode, AT_EACCESS) == 0 || errno != EACCES;
 }
 
-/* Returns whether `dir` is a file, or a directory with other content than a store, such as
- * /var/lib. Changing the owner of these would do harm. */
+/* Returns whether `dir` is a file, or a non-empty directory that is not a store, such as /var/lib.
+ * Changing the owner of these would do harm. */
 static bool is_no_store(const char *dir, const struct stat *info)
 {
     DIR *listing = opendir(dir);

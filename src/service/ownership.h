@@ -8,7 +8,7 @@
 #include "service/logger.h"
 
 /* If the store in `dir`, or a file in it, is inaccessible because it belongs to another user, as
- * after a restore by root, writes to the log what to do. */
+ * after a restore by root, logs how to fix the ownership. */
 void ownership_report(const struct logger *logger, const char *dir);
 
 #endif

@@ -191,7 +191,7 @@ const char *problem_code_text(enum problem_code code)
     return kind_of(code)->code;
 }
 
-/* "/errors/value-too-large" */
+/* Writes the member "type", such as "/errors/value-too-large". */
 static void write_type(struct json_writer *w, const char *code)
 {
     char type[64];

@@ -114,8 +114,8 @@ enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_co
 /* Sets code and detail for a failure of the store. Returns `status`. */
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status);
 
-/* Adds an entry to "errors", up to LIMIT_PROBLEM_ERRORS. Further entries, or entries without
- * memory, are omitted. Returns false if no more can be added. */
+/* Adds an entry to "errors", up to LIMIT_PROBLEM_ERRORS. The entry is omitted if that limit is
+ * reached or allocation fails. Returns false if no more can be added. */
 bool problem_add_error(struct problem *problem, const char *pointer, const char *format, ...)
     PRINTF_LIKE(3, 4);
 

@@ -20,7 +20,7 @@ static uint64_t count_fds(void)
     for (struct dirent *entry = readdir(dir); entry != NULL; entry = readdir(dir))
         count += entry->d_name[0] != '.';
     closedir(dir);
-    return count > 0 ? count - 1 : 0; /* the descriptor of the directory itself */
+    return count > 0 ? count - 1 : 0; /* exclude the descriptor of `dir` itself */
 }
 
 void process_info_read(struct process_info *ret_info)

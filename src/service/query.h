@@ -1,8 +1,8 @@
 /*
  * service/query.h: percent decoding and query parameters. Decoded text is in one buffer that is
- * never reallocated; text without escapes is borrowed from the raw query. It knows the types of
- * parameters, not their meaning. On any status other than VARVE_OK `ret_problem` is set. Not thread
- * safe.
+ * never reallocated; text without escapes is borrowed from the raw query. This module checks the
+ * types of parameters; callers interpret them. On any status other than VARVE_OK `ret_problem` is
+ * set. Not thread safe.
  */
 #ifndef SERVICE_QUERY_H
 #define SERVICE_QUERY_H

@@ -35,8 +35,8 @@ static enum varve_status prepare_range(struct exchange *exchange)
     return status;
 }
 
-/* Acquires a slot for long scans. On failure the problem is set. For the thread that currently uses
- * the exchange. */
+/* Acquires a slot for long scans. On failure the problem is set. Only the thread that currently
+ * uses the exchange may call this. */
 static enum varve_status take_slot(struct exchange *exchange)
 {
     struct scan *scan = exchange->scan;
@@ -103,8 +103,8 @@ static void run_page(struct thread_job *job)
         exchange_job_done(exchange, status);
 }
 
-/* Sends the page, or a 304 if the client has it already. The tag is that of the content, so writes
- * outside the page do not change it. */
+/* Sends the page, or a 304 if the client has it already. The ETag is a hash of the content, so
+ * writes outside the page do not change it. */
 static enum exchange_step respond_page(struct exchange *exchange)
 {
     const char *type = representation_types[REPRESENTATION_JSON];
@@ -123,7 +123,7 @@ static enum exchange_step respond_page(struct exchange *exchange)
     return exchange_respond(exchange, HTTP_NOT_MODIFIED, type);
 }
 
-/* The continuation of counts and pages. */
+/* Continues a count or page request on the event loop after its scan has ended. */
 static enum exchange_step finish_scan(struct exchange *exchange, enum varve_status status)
 {
     struct scan *scan = exchange->scan;

@@ -1,6 +1,6 @@
 /*
  * service/range.h: the handler of GET /kv/range, which returns a page, a count or a stream. It
- * knows the forms of the response, not how the range is read (service/scan.h).
+ * builds the response; service/scan.h reads the range.
  */
 #ifndef SERVICE_RANGE_H
 #define SERVICE_RANGE_H

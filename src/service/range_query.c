@@ -1,6 +1,6 @@
 /*
- * A prefix is converted into bounds, and a cursor moves a bound behind the last key of its page, so
- * a scan only needs a start, an end and a direction. The successor of a key, or of all keys with a
+ * A prefix is converted into bounds, and a cursor moves a bound past the last key of its page, so a
+ * scan only needs a start, an end and a direction. The successor of a key, or of all keys with a
  * prefix, is chosen such that it never exceeds the maximum key length.
  */
 #include "service/range_query.h"
@@ -30,8 +30,8 @@ void range_query_deinit(struct range_query *range)
     *range = (struct range_query){0};
 }
 
-/* Sets `ret` to the smallest key that is greater than all keys with this prefix; empty: there is
- * none. */
+/* Sets `ret` to the smallest key that is greater than all keys with this prefix. `ret` is empty if
+ * there is no such key. */
 static enum varve_status prefix_successor(struct varve_slice prefix, struct buf *ret)
 {
     while (prefix.size > 0 && prefix.data[prefix.size - 1] == 0xff)
@@ -42,7 +42,7 @@ static enum varve_status prefix_successor(struct varve_slice prefix, struct buf 
     return status;
 }
 
-/* Sets `ret` to the smallest key that is greater than `key`; empty: there is none. */
+/* Sets `ret` to the smallest key that is greater than `key`, or clears it if there is none. */
 static enum varve_status key_successor(struct varve_slice key, struct buf *ret)
 {
     if (key.size >= VARVE_KEY_BYTES_MAX)
@@ -51,7 +51,7 @@ static enum varve_status key_successor(struct varve_slice key, struct buf *ret)
     return status == VARVE_OK ? buf_append_byte(ret, 0) : status;
 }
 
-/* Sets `ret` to the greatest key that is less than `key`; empty: there is none. */
+/* Sets `ret` to the greatest key that is less than `key`, or clears it if there is none. */
 static enum varve_status key_predecessor(struct varve_slice key, struct buf *ret)
 {
     uint8_t last = key.data[key.size - 1];

@@ -20,12 +20,12 @@
 /* The form of the response. It decides which limits are valid. */
 enum range_form {
     RANGE_PAGE,
-    RANGE_STREAM, /* the whole range, or any number of items with a limit */
+    RANGE_STREAM, /* the whole range, or up to a limit of any size */
     RANGE_COUNT,  /* only the number of keys: no limit, no cursor */
 };
 
 struct range_query {
-    /* The remaining range. With a cursor, it begins behind the last key of the previous page. */
+    /* The remaining range. With a cursor, it begins after the last key of the previous page. */
     struct varve_slice start; /* inclusive; empty: no bound */
     struct varve_slice end;   /* exclusive; empty: no bound */
     bool none;                /* the range is always empty, so no key is read */
@@ -34,9 +34,9 @@ struct range_query {
     enum value_encoding encoding;
     bool skip_damaged;            /* streams only */
     struct varve_slice delimiter; /* pages only; empty: none */
-    size_t level;                 /* length of the prefix in which delimiters are ignored */
+    size_t level;                 /* length of the prefix; delimiters within it are ignored */
     uint64_t limit;
-    uint64_t behind_hash;                  /* of the bound behind the scan, for cursors */
+    uint64_t behind_hash;                  /* for cursors: hash of the bound where the scan began */
     struct buf bound, after, cursor_bytes; /* owned: memory that the slices may point to */
 };
 
@@ -47,15 +47,16 @@ MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, st
 void range_query_deinit(struct range_query *range); /* accepts a zeroed one */
 
 /* Returns the part of the key up to and including the first delimiter after the requested prefix.
- * All keys that begin with it are shown as one item. Empty: the key itself is shown. */
+ * All keys that begin with that part are listed as one item. Returns an empty slice if there is no
+ * such delimiter; the key is then listed on its own. */
 struct varve_slice range_query_group(const struct range_query *range, struct varve_slice key);
 /* Sets `ret` to the key at which the scan continues after all keys with this prefix. In reverse it
- * is the greatest key before them. Empty: there is none. VARVE_NO_MEMORY. */
+ * is the greatest key before them. `ret` is empty if there is no such key. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status range_query_pass_group(const struct range_query *range,
                                                     struct varve_slice prefix, struct buf *ret);
 
-/* Appends the cursor of the next page, which begins behind `last_key`, or behind all keys with that
- * prefix. VARVE_NO_MEMORY. */
+/* Appends the cursor of the next page, which begins after `last_key`. If `is_prefix` is set, the
+ * page begins after all keys with that prefix. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status range_query_next_cursor(const struct range_query *range,
                                                      struct varve_slice last_key, bool is_prefix,
                                                      struct buf *out);

@@ -1,7 +1,7 @@
 /*
  * The whole configuration is loaded and checked first, and then replaces the old one by exchanging
- * one pointer. The paths of the token file and the certificate need a restart, so that a reload
- * cannot remove the protection with which the server was allowed to listen on its address.
+ * one pointer. Changing the path of the token file or the certificate needs a restart, so that a
+ * reload cannot remove the protection with which the server was allowed to listen on its address.
  */
 #include "service/reload.h"
 

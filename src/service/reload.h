@@ -22,7 +22,7 @@ struct reload_sources {
 void reload_run(struct service *service, const struct reload_sources *sources,
                 struct logger *logger);
 
-/* Logs the settings of the file that a flag or a variable overrides. */
+/* Logs the settings of the configuration file that a flag or an environment variable overrides. */
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);
 
 /* Logs the number of tokens and when the certificate expires. */

@@ -8,7 +8,7 @@
 
 #include "json/digits.h"
 
-#define HEAD_BYTES 32u /* a type, a number and the end of the line */
+#define HEAD_BYTES 32u /* room for a type byte, a number and CRLF */
 
 static void append(struct reply *reply, const char *text, size_t size)
 {

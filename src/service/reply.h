@@ -19,7 +19,7 @@ enum reply_form { REPLY_RESP2, REPLY_RESP3, REPLY_LINE };
 struct reply {
     struct buf out; /* owned */
     enum reply_form form;
-    bool failed;   /* out of memory: a part is missing */
+    bool failed;   /* out of memory: `out` is incomplete */
     size_t errors; /* error replies so far */
 };
 

@@ -20,7 +20,7 @@ static bool add_header(struct MHD_Response *out, const char *name, const char *v
 static bool add_revision_headers(struct MHD_Response *out, const struct response *response)
 {
     if (response->has_tag) {
-        /* Weak for pages, because their "revision" grows even if nothing else changes. */
+        /* A page has a weak ETag, because its "revision" grows even if its items do not change. */
         bool is_page = response->tag_form == ENTITY_PAGE;
         char tag[2 + ENTITY_TAG_BYTES] = "W/";
         entity_tag_format(is_page ? response->page_hash : response->revision, response->tag_form,
@@ -94,8 +94,8 @@ static ssize_t read_nothing(void *context, uint64_t offset, char *data, size_t s
     return MHD_CONTENT_READER_END_WITH_ERROR;
 }
 
-/* Makes a response to HEAD. Without a known length libmicrohttpd 0.9.75 would send a last chunk
- * even here. The strict HTTP/1.0 mode makes it close the connection instead. */
+/* Makes a response to HEAD. Without a known length libmicrohttpd 0.9.75 would send a terminating
+ * chunk even for HEAD. The strict HTTP/1.0 mode makes it close the connection instead. */
 static struct MHD_Response *make_length(size_t length)
 {
     bool is_known = length != RESPONSE_LENGTH_UNKNOWN;

@@ -1,6 +1,6 @@
 /*
  * service/route.h: the description of a handler: which requests it accepts and the functions that
- * serve them. It knows neither handlers nor paths; service/router.h does.
+ * serve them. service/router.h maps paths to handlers.
  */
 #ifndef SERVICE_ROUTE_H
 #define SERVICE_ROUTE_H
@@ -24,12 +24,13 @@ typedef enum exchange_step exchange_then_fn(struct exchange *exchange, enum varv
 
 struct route {
     enum meter_route meter;
-    bool is_open;              /* needs no token */
-    unsigned scopes;           /* otherwise: enum token_scope, or-ed; one of them is enough */
-    bool needs_store;          /* respond with 503 until the store is open */
-    bool takes_body;           /* otherwise a body is read and discarded */
-    bool needs_body;           /* respond with 411 if the length is missing */
-    const char *const *params; /* query parameters, up to a NULL; NULL: prepare checks them */
+    bool is_open;     /* needs no token */
+    unsigned scopes;  /* mask of enum token_scope; a token needs any one of them */
+    bool needs_store; /* respond with 503 until the store is open */
+    bool takes_body;  /* if false, a body is read and discarded */
+    bool needs_body;  /* respond with 411 if the length is missing */
+    /* allowed query parameters, NULL-terminated; if NULL, the route checks them itself */
+    const char *const *params;
 
     /* Called before the body is received, to refuse invalid requests early. May be NULL. On any
      * status other than VARVE_OK the exchange's problem is set. */

@@ -96,8 +96,8 @@ static enum varve_status begin(struct scan *scan, bool is_page)
                                            : varve_iterator_seek_first(scan->iterator));
 }
 
-/* Begins a step. VARVE_OK: the iterator is on an item. VARVE_END: there are no more. VARVE_BUSY:
- * reaching the next item needs another step. */
+/* Begins a step. Returns VARVE_OK if the iterator is on an item, VARVE_END if the range is
+ * exhausted, and VARVE_BUSY if reaching the next item needs another step. */
 static enum varve_status begin_step(struct scan *scan, bool is_page)
 {
     scan->step_bytes = 0;
@@ -195,7 +195,7 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     return status == VARVE_OK && !*ret_full ? buf_append_byte(out, '\n') : status;
 }
 
-/* Moves to the next item. VARVE_END: there are no more. */
+/* Moves to the next item. Returns VARVE_END if the range is exhausted. */
 static enum varve_status leave_item(struct scan *scan)
 {
     enum varve_status status = VARVE_OK;
@@ -239,7 +239,7 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         if (status == VARVE_OK && !full && !has_more)
             status = leave_item(scan);
     }
-    if (status == VARVE_OK && full) { /* wait until the client has received it */
+    if (status == VARVE_OK && full) { /* pause until the client has received the chunk */
         varve_iterator_pause(scan->iterator);
         scan->paused = true;
     }
@@ -265,8 +265,8 @@ static enum varve_status pass_group(struct scan *scan)
                                 : varve_iterator_seek(scan->iterator, target));
 }
 
-/* `group` is the prefix that stands for the current key; empty: the key itself is shown. VARVE_END:
- * the item does not fit into the page. */
+/* Adds the current key to the page, or instead its common prefix `group` if that is not empty.
+ * Returns VARVE_END if the item does not fit into the page. */
 static enum varve_status add_page_item(struct scan *scan, struct varve_slice group)
 {
     const struct range_query *range = &scan->range;

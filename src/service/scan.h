@@ -1,7 +1,7 @@
 /*
  * service/scan.h: a scan over a range for a page, a count or a stream. Scanners (the threads of a
- * pool) run it in steps, so that many scans share them. It knows the store, but no request. One
- * thread at a time may use a scan; scan_cut and scan_cut_reason are thread safe.
+ * pool) run it in steps, so that many scans share them. A scan accesses the store, but not the
+ * request. One thread at a time may use a scan; scan_cut and scan_cut_reason are thread safe.
  */
 #ifndef SERVICE_SCAN_H
 #define SERVICE_SCAN_H
@@ -30,7 +30,7 @@
     X(FAILED, "error")
 
 enum scan_cut {
-    SCAN_RUNS, /* it has not been cancelled */
+    SCAN_RUNS, /* the scan has not been cancelled */
 #define SCAN_CUT_ENUM(name, label) SCAN_##name,
     SCAN_CUT_MAP(SCAN_CUT_ENUM)
 #undef SCAN_CUT_ENUM
@@ -43,15 +43,15 @@ struct scan {
     struct varve_db *db;             /* borrowed */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
     bool paused;                     /* the iterator has paused on its way to the next item */
-    size_t step_bytes;               /* size of the values that this step has passed */
+    size_t step_bytes;               /* bytes of values read in this step */
     size_t slots;                    /* number of slots that the service has for scans */
-    bool is_slotted;                 /* it occupies a slot */
+    bool is_slotted;                 /* the scan occupies a slot */
     uint64_t revision;               /* of the snapshot; valid once the iterator was created */
     uint64_t count;                  /* items of a count or stream so far */
-    struct buf last_key;             /* owned: key of the item that may be the last one */
+    struct buf last_key;             /* owned: last key returned, for the next cursor */
     bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
-    struct buf target;           /* owned: the key to seek to, behind these keys */
-    uint64_t page_hash;          /* of a page's content, without the revision of the snapshot */
+    struct buf target;           /* owned: seek target that skips the keys with that prefix */
+    uint64_t page_hash;          /* hash of a page's content, without the snapshot's revision */
     struct json_page page;       /* zeroed before the page begins */
     struct json_item_parts item; /* an item of a stream that is sent in parts */
     bool in_item;
@@ -71,7 +71,7 @@ enum scan_cut scan_cut_reason(const struct scan *scan);
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem);
 
-/* A step passes at most LIMIT_SCAN_STEP_HIDDEN deleted or expired keys, and ends after
+/* A step skips at most LIMIT_SCAN_STEP_HIDDEN deleted or expired keys, and ends after
  * LIMIT_SCAN_STEP_BYTES of values. Values count even if only keys are wanted, because their blocks
  * must be read and decompressed. */
 

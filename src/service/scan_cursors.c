@@ -1,6 +1,6 @@
 /*
- * The cursors are a ring buffer: a new one replaces the oldest. If that has not been used yet, it
- * moves to a second ring, so that a fast scan does not end a slow one.
+ * The cursors are a ring buffer: a new cursor replaces the oldest. If the oldest has not been used
+ * yet, it moves to a second ring, so that a fast scan does not evict the cursor of a slow scan.
  */
 #include "service/scan_cursors.h"
 

@@ -20,10 +20,11 @@ struct scan_cursors;
 MUST_CHECK enum varve_status scan_cursors_new(uint64_t random, struct scan_cursors **ret_cursors);
 void scan_cursors_free(struct scan_cursors *cursors); /* accepts NULL */
 
-/* Returns a number below 2^53, which every client can represent, and never 0. VARVE_NO_MEMORY. */
+/* Creates a cursor for `key`. Its number is never 0 and is below 2^53, so that every client can
+ * represent it. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scan_cursors_add(struct scan_cursors *cursors, struct varve_slice key,
                                               uint64_t *ret_number);
-/* VARVE_NOT_FOUND, VARVE_NO_MEMORY. */
+/* Copies the key of cursor `number` to `ret_key`. VARVE_NOT_FOUND, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t number,
                                                struct buf *ret_key);
 

@@ -1,7 +1,7 @@
 /*
  * The server listens before the store is open. A separate thread opens the store, which takes as
- * long as the replay of the log, while the event loops respond to /health and refuse other requests
- * with 503. The main thread waits for the store, for signals and for the watchdog.
+ * long as the WAL replay, while the event loops respond to /health and refuse other requests with
+ * 503. The main thread waits for the store, for signals and for the watchdog.
  *
  * The order of a shutdown: report not ready but still accept connections, for load balancers that
  * check /health; close the listener; finish requests; end the threads of the event loops; end the
@@ -48,7 +48,7 @@
 #define SCANNERS_MIN 2u
 #define WAIT_MS_MAX 5000
 #define RECOVERY_NOTICE "EXTEND_TIMEOUT_USEC=30000000\nSTATUS=recovering"
-#define FILES_MOST ((size_t)1 << 30) /* higher limits count as this */
+#define FILES_MOST ((size_t)1 << 30) /* cap on the limit of open files */
 
 struct server {
     struct service service;
@@ -118,7 +118,7 @@ static size_t raise_file_limit(void)
     return limit.rlim_cur < FILES_MOST ? (size_t)limit.rlim_cur : FILES_MOST;
 }
 
-/* The store gets its share first, connections the rest. */
+/* Divides the file descriptors: the store gets its share first, and connections get the rest. */
 static void divide_files(struct server *server)
 {
     struct service *service = &server->service;
@@ -397,16 +397,17 @@ static bool handle_signal(struct server *server)
     return true;
 }
 
-/* Recovery can be interrupted at any time, like by a crash, so a shutdown waits for it only as long
- * as for requests. */
+/* Interrupting recovery is as safe as a crash, so a shutdown waits for recovery only as long as it
+ * waits for requests (drain_timeout_ms). */
 static struct stop_limit *open_limit_begin(struct server *server)
 {
     uint64_t limit_ms = server->service.mu.settings->config.drain_timeout_ms;
     return stop_limit_begin(server->logger, "opened", limit_ms, SERVER_EXIT_OK);
 }
 
-/* The buffers of closed connections lie between longer-lived objects, where the allocator keeps
- * them. So the heap is trimmed when at least half of the connections, and this many, have gone. */
+/* The freed buffers of closed connections lie between longer-lived objects, so the allocator does
+ * not return them to the kernel. The heap is therefore trimmed when the peak number of connections
+ * exceeds twice the current number by at least this much. */
 #define TRIM_CONNECTIONS_MIN 128u
 
 static void trim_after_burst(struct server *server)

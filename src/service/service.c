@@ -1,4 +1,4 @@
-/* A budget is an atomic number that all threads change. A reservation that exceeds the limit is
+/* A budget is an atomic counter that all threads change. A reservation that exceeds the limit is
  * undone. */
 #include "service/service.h"
 

@@ -1,7 +1,7 @@
 /*
  * service/service.h: the state that all event loops and handlers share: the store, the settings,
- * the memory budgets. It knows no request. The server owns it. Fields that are not atomic do not
- * change while an event loop runs.
+ * the memory budgets. It has no per-request state. The server owns it. Fields that are not atomic
+ * do not change while an event loop runs.
  */
 #ifndef SERVICE_SERVICE_H
 #define SERVICE_SERVICE_H
@@ -34,26 +34,26 @@ enum service_state {
 struct service {
     const struct service_config *config; /* borrowed: the configuration at the start */
     const struct logger *logger;         /* borrowed */
-    struct event_loop **loops;           /* complete before an event loop runs */
+    struct event_loop **loops;           /* filled in before any event loop runs */
     size_t loop_count;
-    struct command_loop **command_loops; /* of resp_listen; complete before a loop runs */
-    const struct meter **command_meters; /* one of each of command_loops */
+    struct command_loop **command_loops; /* for resp_listen; filled in before any loop runs */
+    const struct meter **command_meters; /* the meter of each command loop */
     size_t command_loop_count;
     struct scan_cursors *scan_cursors; /* shared by command_loops */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* for steps of scans */
-    size_t connection_files;           /* for connections (file_shares.h); 0: any number */
-    uint64_t random;                   /* identifies this process */
-    bool on_local_socket;              /* the server listens on a Unix socket */
-    time_t started_at;                 /* wall clock */
+    size_t connection_files; /* descriptors for connections (file_shares.h); 0: unlimited */
+    uint64_t random;         /* identifies this process */
+    bool on_local_socket;    /* the server listens on a Unix socket */
+    time_t started_at;       /* wall clock */
 
     struct {
         struct mutex lock;
         struct settings *settings; /* a reference */
     } mu;
-    _Atomic(struct settings *) settings_now; /* the same, to detect changes */
+    _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
 
-    _Atomic(struct varve_db *) db; /* NULL until it is open; outlives the event loops */
+    _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
 
     _Atomic uint64_t reloads, reloads_failed;
@@ -61,13 +61,13 @@ struct service {
 
     struct {
         struct thread_job job;
-        struct env_lock *lock;      /* owned: of the folder; NULL before the first due backup */
-        uint64_t rest_until_ms;     /* after a failure; event_loop_clock_ms */
+        struct env_lock *lock;      /* owned: locks the folder; NULL until a backup is first due */
+        uint64_t rest_until_ms;     /* earliest retry after a failure (event_loop_clock_ms) */
         _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
-        _Atomic uint64_t newest_ms; /* wall clock; 0: there is no backup */
+        _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
     } backups;                      /* for backup_folder.c */
 
-    uint64_t memory_limit; /* of the process; 0: unknown; must be set before the settings */
+    uint64_t memory_limit; /* of the process; 0: unknown; set it before service_set_settings */
 
     _Atomic size_t connections;         /* open connections of all event loops */
     _Atomic size_t scans;               /* running counts, and pages that take long */
@@ -76,7 +76,7 @@ struct service {
     _Atomic size_t body_bytes_max;      /* from the current settings */
     _Atomic size_t response_bytes;      /* bytes reserved for large responses */
     _Atomic size_t response_bytes_max;  /* from the current settings */
-    _Atomic uint64_t responses_refused; /* because their memory budget was used up */
+    _Atomic uint64_t responses_refused; /* refused because the response budget was used up */
 };
 
 /* Replaces the current settings. Takes ownership of the reference. */

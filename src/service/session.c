@@ -166,7 +166,7 @@ static void drop_input(struct session *session)
 static void pack_input(struct session *session)
 {
     size_t rest = session->in.size - session->in_at;
-    session->refusal = VARVE_OK; /* all commands of that run have been parsed */
+    session->refusal = VARVE_OK; /* all commands of a refused run have been parsed by now */
     if (session->in_at == 0)
         return;
     if (rest > 0)
@@ -216,8 +216,9 @@ enum varve_status session_receive(struct session *session)
     return append_input(session);
 }
 
-/* The input is not packed: that would move much of it for each read, and forget a refusal. Without
- * memory the rest stays in the socket, until session_receive reads it or reports the failure. */
+/* This does not call pack_input, which would move much of the buffer for each read and clear
+ * `refusal`. If memory runs out, further input stays in the socket until session_receive reads it
+ * or reports the failure. */
 bool session_receive_ahead(struct session *session)
 {
     return session->is_readable && !session->has_ended && session_is_known(session) &&
@@ -260,7 +261,8 @@ static void forget_sent(struct session *session)
     session->out_reserved = 0;
 }
 
-/* Removes sent replies, for clients that receive replies while others are added. */
+/* Removes sent replies from the buffer, which never becomes empty if new replies keep being
+ * added. */
 static void pack_replies(struct session *session)
 {
     struct buf *out = &session->reply.out;
@@ -294,7 +296,7 @@ bool session_send(struct session *session)
     return true;
 }
 
-/* Runs. */
+/* Runs: write commands that are committed together. */
 
 void session_join(struct session *session)
 {
@@ -317,7 +319,7 @@ void session_go_back(struct session *session)
     session->reply.out.size = session->run_out;
     session->served = session->run_served;
     session->reply.errors = session->run_errors;
-    session->closes = false; /* set by invalid input after the run's first command */
+    session->closes = false; /* may have been set by invalid input later in the run */
     session->input.drop_bytes = 0;
     session->input.drops_line = false;
     command_input_next(&session->input);

@@ -1,11 +1,11 @@
 /*
  * service/session.h: a client that sends commands: its connection, access rights, input and
- * replies. It knows no command. A session is used by its loop's thread, or by the worker to which
- * it is lent.
+ * replies. It implements no commands. A session is used by its loop's thread, or by the worker that
+ * executes its command.
  *
- * Writing commands of a client that arrive together form a run: they are committed together, and
- * their replies wait for the commit. If the commit fails, the run is reset to its beginning and
- * executed again. After a failure that would repeat itself, its writes are refused instead.
+ * A client's write commands that arrive together form a run: they are committed together, and their
+ * replies wait for the commit. If the commit fails, the run is reset to its beginning and executed
+ * again. If a retry would fail in the same way, the run's writes are refused instead.
  */
 #ifndef SERVICE_SESSION_H
 #define SERVICE_SESSION_H
@@ -43,7 +43,7 @@ struct session_host {
     uint64_t now_ms;
     uint64_t session_serial; /* counts sessions, for their ids */
     struct meter meter;
-    struct log_limit denials[METER_DENIAL_COUNT]; /* rate limits of their log lines */
+    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
 };
 
 /* The commands between MULTI and EXEC. `bytes` has for each command its number of arguments, and
@@ -65,7 +65,7 @@ struct session_watch {
     uint64_t revision;
 };
 
-/* A command that reads many keys in steps. A zeroed one has not begun. */
+/* The state of a command that reads many keys in steps. It is zeroed before the first step. */
 struct session_walk {
     struct varve_iterator *iterator; /* owned */
     uint64_t count;
@@ -83,17 +83,17 @@ struct session {
     bool is_known; /* authenticated, with the rights in `access` */
     struct access access;
     struct token token;            /* the client's token, if tokens are configured */
-    uint64_t settings_serial;      /* settings with which the token was checked */
+    uint64_t settings_serial;      /* the host's settings_serial when the token was last checked */
     char name[SESSION_NAME_BYTES]; /* set by CLIENT SETNAME */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    size_t in_reserved; /* of the service's budget for bodies */
+    size_t in_reserved; /* bytes of the service's budget for request bodies */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
-    bool has_hung_up;     /* the client has closed its sending side, which is not read yet */
+    bool has_hung_up;     /* the client has half-closed, but input may remain to be read */
     bool has_ended;       /* the end of the input has been read */
 
     /* output; unsent replies begin at out_at */
@@ -106,11 +106,12 @@ struct session {
     /* the current run */
     bool is_joined;                /* a run is open; its writes are in a transaction */
     bool ends_queue;               /* the run is an EXEC */
-    size_t run_in, run_out;        /* its beginning in `in` and `reply.out` */
-    size_t run_served, run_errors; /* values of `served` and `reply.errors` at its beginning */
-    enum varve_status refusal; /* status for all writes before refused_in; VARVE_OK: execute them */
+    size_t run_in, run_out;        /* offsets in `in` and `reply.out` where the run begins */
+    size_t run_served, run_errors; /* `served` and `reply.errors` when the run began */
+    /* unless VARVE_OK, writes before offset refused_in fail with this status */
+    enum varve_status refusal;
     size_t refused_in;
-    uint64_t conflicts_since_ms; /* 0: no conflict */
+    uint64_t conflicts_since_ms; /* time of the first consecutive conflict; 0: none */
     unsigned conflicts;          /* consecutive conflicts */
 
     struct session_queue queue;
@@ -118,7 +119,7 @@ struct session {
 
     /* while a worker uses the session */
     bool is_lent;
-    bool is_gone;          /* free the session when it comes back */
+    bool is_gone;          /* free the session when the worker returns it */
     atomic_bool abandoned; /* the client has disconnected */
     int outcome;           /* result of the worker: enum commands_outcome */
     struct thread_job job;
@@ -145,12 +146,11 @@ static inline struct session *session_of_connection(struct connection *connectio
     return (struct session *)(void *)connection;
 }
 
-/* Returns NULL if there is no memory. Takes ownership of `fd`. Caller frees with session_free,
- * which leaves `fd` open. */
+/* Returns NULL if there is no memory. Caller frees with session_free, which does not close `fd`. */
 struct session *session_new(struct session_host *host, int fd, uint64_t id);
 void session_free(struct session *session);
 
-/* Resets the session to the state of a new connection, except for its protocol. */
+/* Resets the session to the state of a new connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
 /* Returns whether the client is authenticated. Checks its token again after the settings have
  * changed. For the loop's thread. */
@@ -169,10 +169,12 @@ static inline struct varve_slice session_unread(const struct session *session)
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
 /* Reads commands that cannot be served yet, up to about max_body_bytes, because many clients send a
- * whole pipeline before they receive a reply. Returns whether to call it again. Not in a run. */
+ * whole pipeline before they receive a reply. Returns whether to call it again. Must not be called
+ * while a run is open. */
 bool session_receive_ahead(struct session *session);
 
-/* Sends the replies that may be sent. Returns false if some of them remain. */
+/* Sends the replies that do not wait for a commit. Returns false if the socket could not take all
+ * of them. */
 bool session_send(struct session *session);
 /* Reserves memory for `size` more bytes of replies. Returns false if the budget is used up. */
 bool session_reserve_reply(struct session *session, size_t size);
@@ -184,7 +186,7 @@ bool session_has_reply_room(struct session *session);
 void session_join(struct session *session);
 void session_go_back(struct session *session);
 void session_finish_run(struct session *session);
-/* Resets the run to its beginning, and lets its writes fail with `status`. */
+/* Resets the run to its beginning, and makes its writes fail with `status`. */
 void session_refuse_run(struct session *session, enum varve_status status);
 
 /* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and

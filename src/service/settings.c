@@ -46,7 +46,7 @@ enum varve_status settings_check(const struct service_config *config, struct var
     leave_out_hidden(seen.token_file);
     leave_out_hidden(seen.tls_key_file);
     leave_out_hidden(seen.tls_cert_file);
-    if (seen.tls_key_file[0] == '\0') /* it is checked only together with the key */
+    if (seen.tls_key_file[0] == '\0') /* the certificate cannot be checked without its key */
         seen.tls_cert_file[0] = '\0';
     enum varve_status status = settings_load(&seen, &settings, ret_error);
     settings_unref(settings);

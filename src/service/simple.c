@@ -1,5 +1,5 @@
-/* Errors are the same as for other paths. Requests have no conditions, because the key of /set is
- * in the body. */
+/* Errors are the same as for other paths. Conditional requests are not supported, because the key
+ * of /set is in the body. */
 #include "service/simple.h"
 
 #include "base/slice.h"

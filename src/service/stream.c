@@ -5,8 +5,8 @@
  * scanner and client.
  *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
- * and its connection is closed, so clients can detect that it is incomplete. A slow client keeps
- * deleted data on disk, so streams of clients that are too slow are cancelled
+ * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
+ * keeps deleted data on disk, so streams of clients that are too slow are cancelled
  * (connection_check_scan).
  */
 #include "service/stream.h"

@@ -31,7 +31,7 @@ enum request_method request_method_parse(const char *text)
     return METHOD_OTHER;
 }
 
-/* Returns the length of the scheme of an absolute form; 0 if there is none. */
+/* Returns the length of a leading "http://" or "https://", or 0 if there is none. */
 static size_t scheme_bytes(struct varve_slice raw)
 {
     static const char *const schemes[] = {"http://", "https://"};

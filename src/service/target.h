@@ -1,7 +1,7 @@
 /*
  * service/target.h: parses a raw request target. The key in a path under /kv/ is decoded exactly
- * once; '.', '..' and '//' in it have no special meaning. It knows paths, but no handler. On any
- * status other than VARVE_OK `ret_problem` is set. Not thread safe.
+ * once; '.', '..' and '//' in it have no special meaning. This module does not choose the handler.
+ * On any status other than VARVE_OK `ret_problem` is set. Not thread safe.
  */
 #ifndef SERVICE_TARGET_H
 #define SERVICE_TARGET_H
@@ -26,7 +26,7 @@ enum request_method {
 enum request_method request_method_parse(const char *text); /* case-sensitive */
 
 enum target_kind {
-    TARGET_OTHER, /* not under /kv; `path` has it */
+    TARGET_OTHER, /* not under /kv; see `path` */
     TARGET_KEY,
     TARGET_RANGE, /* GET|HEAD /kv/range */
     TARGET_BATCH, /* POST /kv/batch */

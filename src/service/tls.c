@@ -1,6 +1,7 @@
 /*
- * libmicrohttpd requires a certificate when a daemon starts, so it gets the texts. The certificate
- * that clients see is set for each connection, so that it can change while the daemon runs.
+ * libmicrohttpd requires a certificate when a daemon starts, so it is given the PEM texts of the
+ * certificate and key. The certificate that clients see is set for each connection, so that it can
+ * change while the daemon runs.
  */
 #include "service/tls.h"
 
@@ -34,7 +35,7 @@ static gnutls_datum_t datum_of(const struct buf *text)
     return (gnutls_datum_t){.data = text->data, .size = (unsigned)text->size - 1};
 }
 
-/* The following functions return what GnuTLS does: a negative number for a failure. */
+/* The following functions return a GnuTLS result code, which is negative on failure. */
 
 static int add_key(struct tls *tls, gnutls_x509_crt_t *chain, unsigned count)
 {

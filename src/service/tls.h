@@ -1,5 +1,5 @@
 /*
- * service/tls.h: a certificate with its key, ready for use. It is immutable, and knows no
+ * service/tls.h: a certificate with its key, ready for use. It is immutable and not tied to a
  * connection. Thread safe.
  */
 #ifndef SERVICE_TLS_H

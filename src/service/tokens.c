@@ -118,8 +118,8 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
     return NULL;
 }
 
-/* Detects the digest of an empty text, which a file contains if the program that should create the
- * token has failed. */
+/* Detects the digest of the empty string. It ends up in a token file if the program that generates
+ * the token has failed. */
 static bool is_digest_of_nothing(const uint8_t digest[TOKEN_DIGEST_BYTES])
 {
     uint8_t nothing[TOKEN_DIGEST_BYTES];

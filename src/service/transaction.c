@@ -12,7 +12,7 @@
 #define WRITES_WITHOUT_INDEX 8u
 /* Short commands such as APPEND copy whole values, so the size of the input does not bound this
  * memory. */
-#define COPIED_BYTES_MAX (32u << 20) /* in addition to one value */
+#define COPIED_BYTES_MAX (32u << 20) /* in addition to value_bytes_max */
 
 struct transaction_condition {
     struct varve_slice key;
@@ -85,7 +85,7 @@ enum varve_status transaction_copy(struct transaction *transaction, struct varve
     return VARVE_OK;
 }
 
-/* Returns the entry of `key`, or the empty entry where it belongs. */
+/* Returns the hash index entry of `key`, or the empty entry where it belongs. */
 static uint32_t *find_entry(const struct transaction *transaction, struct varve_slice key)
 {
     const struct transaction_write *writes = writes_of(transaction);

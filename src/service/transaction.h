@@ -20,18 +20,18 @@ struct transaction {
     struct varve_db *db;
     size_t value_bytes_max;
     bool may_block;                        /* reads may wait for the disk */
-    bool is_own;                           /* reads see its writes and become conditions */
-    const struct varve_snapshot *snapshot; /* for other reads; NULL: the newest state */
+    bool is_own;                           /* reads see pending writes and become conditions */
+    const struct varve_snapshot *snapshot; /* for reads without is_own; NULL: the newest state */
 
     struct buf writes;               /* owned: an array of struct transaction_write, in order */
     struct buf conditions;           /* owned: an array of struct transaction_condition */
     size_t bytes;                    /* size of all written keys and values */
     struct transaction_copy *copies; /* owned */
-    size_t copied_bytes;             /* their size */
+    size_t copied_bytes;             /* total size of `copies` */
     size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
     struct {
-        uint32_t *entries;  /* owned: numbers of writes, counted from 1; 0: empty */
-        size_t size, count; /* count: number of writes in the index */
+        uint32_t *entries;  /* owned: hash table of 1-based positions in `writes`; 0: empty */
+        size_t size, count; /* number of hash slots; number of indexed writes */
     } index;
 };
 
@@ -47,7 +47,8 @@ static inline size_t transaction_write_count(const struct transaction *transacti
     return transaction->writes.size / sizeof(struct transaction_write);
 }
 
-#define TRANSACTION_BYTES (1u << 20) /* size above which further commands wait for the next one */
+/* Above this size, further commands wait for the next transaction. */
+#define TRANSACTION_BYTES (1u << 20)
 
 static inline bool transaction_is_full(const struct transaction *transaction)
 {
@@ -76,10 +77,10 @@ MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
-/* Allocates memory that stays valid until the transaction is cleared. Returns NULL if there is
- * none, or if the transaction has allocated 32 MiB more than the largest value. */
+/* Allocates memory that stays valid until the transaction is cleared. Returns NULL if allocation
+ * fails, or if the transaction's total would exceed value_bytes_max plus 32 MiB. */
 uint8_t *transaction_allocate(struct transaction *transaction, size_t size);
-/* Copies bytes to such memory. VARVE_NO_MEMORY. */
+/* Copies `bytes` into memory from transaction_allocate. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
                                               struct varve_slice bytes,
                                               struct varve_slice *ret_copy);
@@ -92,8 +93,9 @@ struct transaction_mark {
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
 
-/* For a transaction without writes, instead of a commit: checks that all its reads saw one state of
- * the store. VARVE_CONFLICT: it must be executed again. Otherwise fails like varve_get. */
+/* Replaces the commit for a read-only transaction: checks that all its reads saw the same state of
+ * the store. On VARVE_CONFLICT the transaction must be executed again. Otherwise fails like
+ * varve_get. */
 MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
 
 /* Adds the conditions and writes between two savepoints to an empty batch. Fails like

@@ -1,5 +1,5 @@
-/* A call continues the TLS handshake until it is done, because the handshake may wait for either
- * direction. */
+/* Both transport_receive and transport_send continue an unfinished TLS handshake, because the
+ * handshake may need to read or to write. */
 #include "service/transport.h"
 
 #include <errno.h>
@@ -43,7 +43,8 @@ static ssize_t result_of_call(ssize_t result)
     return errno == EAGAIN || errno == EWOULDBLOCK ? TRANSPORT_AGAIN : TRANSPORT_BROKEN;
 }
 
-/* Continues the handshake; 0: it is done. Warnings of the client do not end it. */
+/* Continues the handshake, and returns 0 once it is done. Warning alerts from the client do not
+ * abort the handshake. */
 static ssize_t greet(struct transport *transport)
 {
     int result = GNUTLS_E_WARNING_ALERT_RECEIVED;

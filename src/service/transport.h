@@ -16,7 +16,7 @@
 
 struct transport {
     int fd;                    /* borrowed */
-    struct settings *settings; /* a reference that keeps its certificate; NULL without TLS */
+    struct settings *settings; /* a reference that keeps the certificate alive; NULL without TLS */
     gnutls_session_t tls;      /* owned; NULL without TLS */
     bool has_greeted;          /* the handshake is done */
     bool is_sending;           /* TLS has not sent all bytes of the last call yet */
@@ -32,11 +32,11 @@ MUST_CHECK enum varve_status transport_init(struct transport *transport, int fd,
                                             struct settings *settings);
 void transport_deinit(struct transport *transport); /* leaves the descriptor open */
 
-/* Returns the number of bytes, 0 at the end of the input, or one of the values above. With TLS
- * there may be more data even if fewer than `size` bytes are returned. */
+/* Returns the number of bytes, 0 at the end of the input, TRANSPORT_AGAIN or TRANSPORT_BROKEN. With
+ * TLS there may be more data even if fewer than `size` bytes are returned. */
 ssize_t transport_receive(struct transport *transport, void *ret_data, size_t size);
-/* Returns the same values. After TRANSPORT_AGAIN, call it again with the same bytes; their address
- * may differ. */
+/* Returns the number of bytes sent, TRANSPORT_AGAIN or TRANSPORT_BROKEN. After TRANSPORT_AGAIN,
+ * call it again with the same bytes; their address may differ. */
 ssize_t transport_send(struct transport *transport, const void *data, size_t size);
 /* Tells a TLS client that nothing more will be sent. */
 void transport_end(struct transport *transport);

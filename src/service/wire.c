@@ -63,7 +63,7 @@ static bool is_contiguous(const struct wire_header *wire)
         if ((uintptr_t)header->name.data != at)
             return false;
         at += header->name.size + 1;
-        if ((uintptr_t)header->value.data < at) /* there may be spaces before it */
+        if ((uintptr_t)header->value.data < at) /* spaces may precede the value */
             return false;
         at = (uintptr_t)header->value.data + header->value.size + CRLF_BYTES;
     }

@@ -1,7 +1,7 @@
 /*
  * service/wire.h: checks that libmicrohttpd has interpreted a request header as it was sent. Its
  * parser accepts some malformed headers that a proxy could interpret as a different request
- * (request smuggling). This file knows no handler. Thread safe.
+ * (request smuggling). This file does not depend on any handler. Thread safe.
  */
 #ifndef SERVICE_WIRE_H
 #define SERVICE_WIRE_H
@@ -18,9 +18,9 @@
 /* Returns the version of libmicrohttpd at run time, which may differ from that of its header
  * files. */
 const char *wire_library_version(void);
-/* Returns whether libmicrohttpd itself can refuse malformed headers in strict mode, which is so
- * since version 1.0. Older versions close the connection without a response in strict mode, so
- * wire_check does it instead. */
+/* Returns whether libmicrohttpd itself can refuse malformed headers in strict mode, as it can since
+ * version 1.0. Older versions close the connection without a response in strict mode, so wire_check
+ * refuses such headers instead. */
 bool wire_library_is_strict(void);
 
 /* A parsed request header. All texts are in libmicrohttpd's memory, where their addresses are

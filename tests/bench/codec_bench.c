@@ -1,6 +1,6 @@
 /*
- * The work of a small request, done by varve's own base64 and JSON code and by the libraries.
- * tests/show/codecs.sh counts the instructions of each function that is named run_*.
+ * Encodes, decodes and parses a small request, once with varve's own base64 and JSON code and once
+ * with the libraries. tests/show/codecs.sh counts the instructions of each function named run_*.
  */
 #include <stdlib.h>
 
@@ -61,7 +61,7 @@ static void run_parse_library(void)
 
 int main(void)
 {
-    /* Volatile, so that none is inlined. */
+    /* The pointers are volatile, so that the compiler inlines none of the functions. */
     static void (*volatile runs[])(void) = {run_encode_own, run_encode_library,
                                             run_decode_own, run_decode_library,
                                             run_parse_own,  run_parse_library};

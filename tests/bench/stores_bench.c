@@ -1,7 +1,7 @@
 /*
- * stores_bench DIR STORES KEYS: opens stores in one small environment, writes KEYS values of 100
- * bytes to each, in turns, and reads them. Prints the peak of what they used together, and fails if
- * that exceeds the environment's limits.
+ * stores_bench DIR STORES KEYS: opens STORES stores in one small shared environment. Writes KEYS
+ * values of 100 bytes to each store, round-robin, and reads them back. Prints the peak resource
+ * usage of all stores together, and fails if it exceeds the environment's limits.
  */
 #include <dirent.h>
 #include <stdio.h>
@@ -99,7 +99,10 @@ int main(int argc, char **argv)
         must_ok(varve_close(dbs[s]));
     varve_shared_release(options.shared);
     free(dbs);
-    /* Each thread opens a table before it closes another, and a rotation needs a new chunk. */
+    /*
+     * The limits get some slack: each thread opens a table before it closes another, and a memtable
+     * rotation needs a new chunk.
+     */
     return peak.threads > 10 || peak.tables > limits.open_tables_max + peak.threads ||
            peak.memtables > limits.memtable_bytes + MIB ||
            peak.cache > limits.block_cache_bytes + MIB;

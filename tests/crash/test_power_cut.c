@@ -61,7 +61,7 @@ struct script {
     unsigned second_cut_stride; /* cut the power during recovery for one image in this many */
     uint64_t image_stride;      /* make images at one operation in this many */
     uint64_t images, second_images, moments;
-    struct model base; /* the state after base_commits, which every later image contains */
+    struct model base; /* the state after base_commits commits; no later image has fewer */
     size_t base_commits;
 };
 

@@ -71,7 +71,7 @@ static uint8_t *copy(const struct buf *from)
     return bytes;
 }
 
-/* An index beyond the array is the end, and so is an index before it, which wraps around. */
+/* An index outside the array makes the iterator invalid. That includes -1, which wraps around. */
 static void set_position(struct array_iterator *it, size_t at)
 {
     free(it->key);

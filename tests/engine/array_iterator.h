@@ -32,7 +32,7 @@ struct array_iterator {
     struct entry_iterator base;
     const struct array *array;
     size_t at;
-    uint8_t *key, *value; /* copies that the current position returns */
+    uint8_t *key, *value; /* copies of the current entry's key and value */
     uint64_t *moves;      /* counts the moves; may be NULL */
     uint64_t *fail_after; /* number of moves until one fails with VARVE_IO; may be NULL */
 };

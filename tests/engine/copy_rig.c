@@ -1,7 +1,6 @@
 /*
- * Each log entry of a write is only a number, from which the key and the value are derived. Each
- * thread has its own keys and its own log, so only the store orders the writes of different
- * threads.
+ * A thread logs each write as a seed, from which the keys and values are derived. Each thread has
+ * its own keys and its own log, so only the store orders the writes of different threads.
  */
 #include "copy_rig.h"
 
@@ -25,7 +24,7 @@
 #define LOAD_KEYS 300u /* per thread */
 #define LOAD_BATCH_MAX 4u
 #define LOAD_VALUE_MAX 200u
-#define LOAD_AHEAD 6000u /* writes that the threads may do before a test waits for more */
+#define LOAD_AHEAD 6000u /* how many writes the threads may run ahead of copy_load_advance */
 
 void copy_expect(struct env *env, const char *path, const struct model *model, uint64_t revision)
 {
@@ -46,7 +45,7 @@ void copy_expect(struct env *env, const char *path, const struct model *model, u
             break;
         rig_expect_model(db, NULL, model, true);
         varve_stats_read(db, &stats);
-        ck_assert_uint_gt(stats.revision, revision); /* copies may have used the next one */
+        ck_assert_uint_gt(stats.revision, revision); /* a new copy skips ahead in revisions */
         history = stats.history;
         ck_assert_uint_ne(history, 0);
         rig_put(db, "behind", "it", VARVE_SYNC_ON);

@@ -41,8 +41,8 @@ bool copy_exists(struct env *env, const char *path);
 unsigned copy_count_files(struct env *env, const char *dir, const char *ending);
 
 /*
- * A store to which threads write as fast as they can. The log contains all their writes with their
- * revisions, so the model of any revision can be built from it.
+ * A load: threads that write to a store as fast as they can. They log every write with its
+ * revision, so that a model of the store can be built for any revision.
  */
 #define COPY_LOAD_THREADS 3
 

@@ -22,7 +22,7 @@ enum varve_status number_put(struct fixture *f, unsigned number, enum varve_sync
 /* Puts new keys until a put is refused for lack of space. Returns the next unused number. */
 unsigned fill(struct fixture *f, unsigned number, enum varve_sync sync, struct model *model);
 
-/* Background jobs are retried after a delay. This clock skips the delay. */
+/* Installs a fake clock, so that tests can skip the delay before a background job is retried. */
 void clock_take(struct env *env);
 
 void disk_init(struct fixture *f, enum varve_compaction policy);

@@ -1,7 +1,7 @@
 /*
- * get_cost DIRECTORY KEYS GETS: loads keys of 16 bytes with values of 100 in random order, and
- * prints what a get costs with as much cache per key as much larger stores have by default.
- * For tests/show/14-partitions.sh.
+ * get_cost DIRECTORY KEYS GETS: loads 16-byte keys with 100-byte values in random order, and prints
+ * the cost of a get. The cache is scaled down to the bytes per key that much larger stores have by
+ * default. Used by tests/show/14-partitions.sh.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -26,8 +26,10 @@ struct store {
     struct prng prng;
 };
 
-/* Without background threads. The memtables could fill the budget, so tables get nothing beyond the
- * cache. */
+/*
+ * Opens the store without background threads. The memtables could fill the memory budget, so
+ * indexes and filters get no memory beyond the block cache.
+ */
 static void store_open(struct store *store, size_t cache_bytes, size_t open_tables_max)
 {
     struct varve_options options;

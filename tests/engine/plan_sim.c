@@ -95,7 +95,7 @@ static void sim_apply(struct sim *sim, const struct manifest_edit *edit,
     sim->version = version;
 }
 
-/* Adds a random table to any level, as a flush could write it. */
+/* Adds a run of random entries to `level`. Like the output of a flush, it has the newest data. */
 void sim_add_run(struct sim *sim, uint32_t level)
 {
     struct sim_entry entries[SIM_KEYS] = {{0}};
@@ -154,8 +154,10 @@ static bool sim_may_hold(const struct sim *sim, const struct table *table, unsig
            (sim->tables[file_id].entries[k].sequence != 0 || (file_id + k) % 5 == 0);
 }
 
-/* True if a quarantined table may contain the key. With `source`: one that entries of this source
- * would be moved above; without: any that is older than the plan's output. */
+/*
+ * True if a quarantined table at or below the output level may contain the key. If `source` is not
+ * NULL, a table counts only if the compaction would move that source's older entries above it.
+ */
 static bool sim_quarantine_may_hold(const struct sim *sim, const struct compaction_plan *plan,
                                     const struct compaction_source *source, unsigned k)
 {
@@ -178,8 +180,10 @@ static bool plan_holds(const struct compaction_plan *plan, const struct table *t
     return false;
 }
 
-/* Checks the order of versions for one key: what stays above the output is newer than the inputs,
- * and these are newer than what stays below the output. */
+/*
+ * Checks that the plan keeps the versions of one key in order. Tables that stay above the output
+ * must be newer than the inputs, and tables that stay below it must be older.
+ */
 static void check_age(const struct sim *sim, const struct compaction_plan *plan,
                       struct varve_slice key)
 {
@@ -191,8 +195,7 @@ static void check_age(const struct sim *sim, const struct compaction_plan *plan,
             if (table == NULL)
                 continue;
             if (table_is_quarantined(table) && l == plan->output_level && !plan->move)
-                continue; /* nothing may move above its entries: sim_check_reads verifies that
-                           */
+                continue; /* sim_check_reads verifies that no older entry moves above this table */
             SIM_EXPECT(sim, plan,
                        plan->move || !table_is_quarantined(table) || !plan_holds(plan, table));
             bool above =
@@ -293,8 +296,10 @@ static void sim_merge_entries(struct sim *sim, const struct compaction_plan *pla
     sim_add_table(sim, edit, plan->output_level, run_id, entries, first, SIM_KEYS - 1);
 }
 
-/* Entries that the plan does not take from a source stay in their runs, in one table for each table
- * that contained them. */
+/*
+ * Keeps the entries that must not move above a quarantined table. They stay in their source run, in
+ * one new table per input table.
+ */
 static void sim_keep_rest(struct sim *sim, const struct compaction_plan *plan,
                           struct manifest_edit *edit)
 {

@@ -20,8 +20,8 @@
  *
  *   reason [move]: sources, newest first -> output level, run or "new", bytes [boundaries]
  *
- * The boundaries of the output tables are "boundaries", the first letter of each, and the bytes
- * between two of them.
+ * Output boundaries are printed as the word "boundaries", the first letter of each boundary key,
+ * and the size from which an output table ends at a boundary.
  *
  * Failures abort the program.
  */
@@ -33,10 +33,10 @@
 /* Appends an internal key whose user key is one byte. */
 void plan_text_key(struct buf *key, char user_key);
 
-/* Splits `words` in place. The policy borrows them. */
+/* Splits `words` in place. The returned policy points into `words`. */
 struct compaction_policy plan_text_policy(char *words);
 
-/* The caller releases it with version_unref. */
+/* The caller releases the version with version_unref. */
 struct version *plan_text_version(const char *text);
 
 void plan_text_print(const struct compaction_plan *plan, struct buf *text);

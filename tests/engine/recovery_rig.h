@@ -25,12 +25,17 @@ void reopen(struct fixture *f);
 
 /* A second fixture, not open, with the files that a power cut would leave now. */
 struct fixture fixture_image(const struct fixture *f, enum crash_cut cut);
-/* Replaces `f` by its image. CRASH_CUT_ALL is like a kill before any further job has run. */
+/*
+ * Replaces `f` with fixture_image(f, cut). CRASH_CUT_ALL keeps all unsynced data, as if the process
+ * were killed before it runs another job.
+ */
 void power_cut(struct fixture *f, enum crash_cut cut);
 
-/* Opening must return `status` with an error that contains `name` in its path or text, and `offset`
- * unless it is 0. A second attempt must return the same, so the first one has changed nothing that
- * matters. */
+/*
+ * Checks that opening the store fails with `status`. The error must contain `name` in its path or
+ * text, and must report `offset` unless that is 0. A second attempt must fail in the same way,
+ * which shows that the first one changed nothing that matters.
+ */
 void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset);
 
 uint64_t active_segment(struct fixture *f);

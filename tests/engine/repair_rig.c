@@ -1,4 +1,7 @@
-/* The places of entries come from the manifest and the indexes, which a repair cannot rely on. */
+/*
+ * The rig locates entries through the manifest and the table indexes, which a repair cannot rely
+ * on.
+ */
 #include "repair_rig.h"
 
 #include <stdio.h>
@@ -42,7 +45,7 @@ uint64_t scene_expiry(uint64_t revision)
     return revision % 5 == 0 ? 4000000000u + revision % 1000 : 0;
 }
 
-/* A third of the deletes are puts that expire before the next round. */
+/* A third of the deletes are written as puts that expire before the next round. */
 static void write_one(struct scene *scene, struct varve_db *db, unsigned key, bool deletes)
 {
     const struct varve_snapshot *now = NULL;
@@ -201,7 +204,7 @@ static uint64_t id_choose(const struct id_list *list, struct prng *prng)
     return list->ids[prng_below(prng, list->count)];
 }
 
-/* Mostly a live file. */
+/* Picks a random file of this kind, usually a live one. */
 static struct scene_file file_choose(const struct scene *scene, enum file_kind kind,
                                      struct prng *prng)
 {
@@ -219,7 +222,10 @@ static struct scene_file file_choose(const struct scene *scene, enum file_kind k
                                id_choose(kind == FILE_WAL ? &scan->segments : &scan->tables, prng)};
 }
 
-/* Headers, indexes and footers are small, so both ends are preferred. */
+/*
+ * Picks a random offset. Favours both ends of the file, because a uniform choice would rarely hit
+ * the small headers, indexes and footers.
+ */
 static size_t offset_choose(size_t size, struct prng *prng)
 {
     if (size < 500 || prng_chance(prng, 60))
@@ -258,7 +264,7 @@ struct scene_file scene_harm(const struct scene *scene, struct env *env, enum fi
     return file;
 }
 
-/* Sets the id to 0 if the edit adds that table. */
+/* `context` points to a table id. Sets the id to 0 if the edit adds that table. */
 static enum varve_status edit_search(void *context, const struct manifest_edit *edit)
 {
     uint64_t *id = context;

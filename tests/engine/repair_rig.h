@@ -1,6 +1,7 @@
 /*
- * tests/engine/repair_rig.h: random stores in memory, of which every write is known, and the bytes
- * that each entry depends on; and random damage to them. Failures abort the program.
+ * tests/engine/repair_rig.h: builds random stores in memory ("scenes") and damages them at random.
+ * A scene records every write, and the bytes on disk that each entry depends on. Failures abort the
+ * program.
  */
 #ifndef TESTS_ENGINE_REPAIR_RIG_H
 #define TESTS_ENGINE_REPAIR_RIG_H
@@ -21,7 +22,7 @@ struct scene_file {
 struct scene_entry {
     unsigned key;
     uint64_t revision;
-    bool deletes; /* or is a put that has expired */
+    bool deletes; /* a delete, or a put that has expired */
     struct scene_file file;
     uint64_t offset, end_offset; /* of its block or frame */
 };
@@ -31,19 +32,19 @@ struct scene {
     struct crash_env *disk;
     struct store_files files;
     struct manifest_state state;
-    struct scene_entry writes[SCENE_WRITES];  /* in their order; without places */
-    struct scene_entry entries[SCENE_WRITES]; /* those in live files */
+    struct scene_entry writes[SCENE_WRITES];  /* all writes in order; no files or offsets */
+    struct scene_entry entries[SCENE_WRITES]; /* the entries that are in live files */
     size_t write_count, entry_count;
 };
 struct scene *scene_new(uint64_t seed);
 void scene_free(struct scene *scene);
 
-/* All in static memory, valid until the next call. */
+/* These functions return static memory, which is valid until the next call. */
 struct varve_slice scene_key(unsigned key);
 struct varve_slice scene_value(unsigned key, uint64_t revision);
 const char *scene_path(struct scene_file file);
 
-/* The expiry of the put with this revision, if it is still to come; 0: none. */
+/* The future expiry time of the put with this revision, or 0 if the put never expires. */
 uint64_t scene_expiry(uint64_t revision);
 
 enum harm {
@@ -55,14 +56,14 @@ enum harm {
     HARM_OVERWRITE, /* another file is copied over it */
     HARM_COUNT
 };
-/* Damages a random file of this kind on a copy of the scene's disk, and returns which. */
+/* Damages a random file of this kind on `env`, a copy of the scene's disk. Returns that file. */
 struct scene_file scene_harm(const struct scene *scene, struct env *env, enum file_kind kind,
                              enum harm harm, struct prng *prng);
 
-/* True if LIVE or a whole record of a manifest on `env` names the table. */
+/* True if the LIVE file or an intact manifest record on `env` names the table. */
 bool scene_is_traced(const struct scene *scene, struct env *env, uint64_t table_id);
 
-/* True if these bytes of the file are as on the scene's disk. */
+/* True if this byte range of the file is the same on `env` as on the scene's undamaged disk. */
 bool scene_is_whole(const struct scene *scene, struct env *env, struct scene_file file,
                     uint64_t offset, uint64_t end_offset);
 

@@ -19,8 +19,10 @@
 /* Options with small limits, so that a small amount of data creates many files. */
 void rig_options(struct varve_options *options);
 
-/* Opens RIG_STORE without background threads: the test runs the jobs step by step. Fails the test
- * if that fails. `options` NULL: rig_options. */
+/*
+ * Opens RIG_STORE without background threads: the test runs the jobs step by step. Fails the test
+ * if the store does not open. If `options` is NULL, uses rig_options.
+ */
 struct varve_db *rig_open(struct env *env, const struct varve_options *options);
 
 /* Like rig_open, but returns the status. `ret_error` may be NULL. */
@@ -28,7 +30,7 @@ enum varve_status rig_try_open(struct env *env, const struct varve_options *opti
                                struct varve_db **ret_db, struct varve_error *ret_error);
 
 void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync);
-/* `value` NULL: the key must be absent. */
+/* Checks that the key has this value, or that it is absent if `value` is NULL. */
 void rig_expect(struct varve_db *db, const char *key, const char *value);
 
 struct varve_stats rig_stats(struct varve_db *db);
@@ -41,7 +43,7 @@ void rig_run_jobs(struct varve_db *db);
 enum varve_status rig_try_read(struct varve_db *db, const struct varve_snapshot *snapshot,
                                struct model *model);
 
-/* Reads forwards, backwards and by get must succeed and match `model`. */
+/* Checks that a forward scan, a backward scan and gets all succeed and match `model`. */
 void rig_expect_model(struct varve_db *db, const struct varve_snapshot *snapshot,
                       const struct model *model, bool revisions);
 

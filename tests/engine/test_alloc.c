@@ -235,7 +235,7 @@ static void file_damage(struct script *script, enum file_kind kind, uint64_t id,
     must(fclose(file) == 0);
 }
 
-/* Runs a background job, whose allocations can fail like those of any call. */
+/* Runs the pending background jobs, whose allocations can fail like those of any call. */
 static void script_step(struct script *script)
 {
     allocations.armed = true;
@@ -275,7 +275,10 @@ static void script_run_damaged(struct script *script)
     db_abandon(script->db);
 }
 
-/* The first write is damaged: the store opens without it, first read-only. */
+/*
+ * The first write in the WAL is damaged. Salvage opens the store without that write: first
+ * read-only, then with accept_data_loss.
+ */
 static void script_run_salvaged(struct script *script)
 {
     TRY(script_open(script));
@@ -305,7 +308,7 @@ static void finding_skip(void *context, const struct repair_finding *finding, co
     (void)line;
 }
 
-/* The manifest's first record and a table's footer are damaged, which costs no entry. */
+/* The manifest's first record and a table's footer are damaged. The repair loses no entry. */
 static void script_run_repaired(struct script *script)
 {
     const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = finding_skip};
@@ -340,7 +343,7 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     tmpdir_make(&dir);
     script.env.ops = env_posix()->ops;
     struct env_ops *ops = fake_clock_install(&script.env, 1000);
-    ops->hold_dir = NULL; /* it would restore the functions that are replaced here */
+    ops->hold_dir = NULL; /* hold_dir would undo the fake clock */
     snprintf(script.path, sizeof script.path, "%s", tmpdir_path(&dir, "store"));
     allocations.calls = allocations.failed = 0;
     allocations.fail_at = fail_at;

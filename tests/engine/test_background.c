@@ -1,6 +1,6 @@
 /*
- * Compactions that fail, that find damage, and that are requested while writers continue. They end,
- * report the reason, and are retried later.
+ * Tests compactions that fail, that find damage, or that are requested while writes continue. Each
+ * must end. A failed compaction reports the reason and is retried later.
  */
 #include <stdio.h>
 #include <string.h>
@@ -122,7 +122,10 @@ TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
     fault_env_set_rule(world.fault, &rule);
     expect_rest(world.db);
     ck_assert_uint_gt(fault_env_chosen(world.fault), 0);
-    /* Without space the two runs without visible entries are removed, which needs no new table. */
+    /*
+     * Even on a full disk the two fully overwritten runs are removed, because that needs no new
+     * table.
+     */
     ck_assert_uint_eq(level0_runs(world.db), failures[_i].status == VARVE_NO_SPACE ? 1 : 3);
     db_idle(world.db);
     expect_rest(world.db);

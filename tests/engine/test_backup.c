@@ -294,8 +294,10 @@ TEST(test_restores_into_an_empty_directory)
     copy_fixture_deinit(&f);
 }
 
-/* Opening a backup would change its files, so it would no longer match its list. Only after the
- * list was removed can it be opened. */
+/*
+ * Opening a backup as a store would change its files, which would then no longer match the backup's
+ * file list. The open is therefore refused unless the list is removed.
+ */
 TEST(test_is_not_opened_as_a_store)
 {
     struct copy_fixture f;
@@ -418,7 +420,10 @@ TEST(test_power_cuts)
     copy_fixture_deinit(&f);
 }
 
-/* A power cut at any time during a removal leaves the complete backup, or none with that name. */
+/*
+ * After a power cut at any point of a removal, the backup's path either holds the complete backup
+ * or does not exist.
+ */
 TEST(test_removal)
 {
     struct copy_fixture f;

@@ -270,7 +270,7 @@ TEST(charges_beyond_the_budget)
     struct fixture f;
     const int64_t budget = SHARDS * 64 * BLOCK_BYTES_MAX;
     set_up_together(&f, (size_t)budget, (size_t)budget * 2);
-    block_cache_charge(f.cache, budget * 5 / 4); /* the memory budget allows more than the eighth */
+    block_cache_charge(f.cache, budget * 5 / 4); /* leaves room for budget / 8 of blocks */
     fetch_all(&f);
     ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget / 8);
     ck_assert_uint_gt(stats_of(&f).bytes, (uint64_t)budget / 32);
@@ -280,7 +280,7 @@ TEST(charges_beyond_the_budget)
     f.memory.limit_bytes = (size_t)budget * 3;
     ck_assert(!block_cache_tables_are_over(f.cache, 0));
     ck_assert(block_cache_tables_are_over(f.cache, (size_t)budget));
-    f.memory.limit_bytes = (size_t)budget / 4 * 7; /* 90 % of it are less than the tables use */
+    f.memory.limit_bytes = (size_t)budget / 4 * 7; /* the tables exceed 90 % of this limit */
     block_cache_trim(f.cache, 0);
     ck_assert(block_cache_tables_are_over(f.cache, 0));
     ck_assert_uint_eq(stats_of(&f).bytes, 0);

@@ -29,7 +29,7 @@
 #define PATH_BYTES 64
 
 struct frame {
-    uint64_t offset, end_offset, synced_offset, commits; /* commits: up to the end of this frame */
+    uint64_t offset, end_offset, synced_offset, commits; /* `commits` includes earlier frames */
 };
 
 struct bytes {
@@ -40,7 +40,7 @@ struct bytes {
     char log_path[PATH_BYTES];
     struct frame frames[COMMITS_MAX];
     size_t frame_count;
-    /* numbers of results, for the final line */
+    /* How often each outcome occurred, for the summary line. */
     uint64_t images, refused, failed_reads, right, cut;
 };
 
@@ -126,8 +126,11 @@ static void frames_gather(struct bytes *bytes, uint64_t segment_id)
     ck_assert_uint_eq(commits, bytes->commits);
 }
 
-/* Whether a store may have only `commits` commits if bytes of the log are changed or missing at
- * `offset`, and all frames from offset `behind` on are intact. */
+/*
+ * True if recovery may truncate the log to `commits` commits, given that it is damaged at `offset`
+ * and intact again from offset `behind` on. The log must end just before the damaged frame, and no
+ * intact frame may show that this frame was synced.
+ */
 static bool is_valid_truncation(const struct bytes *bytes, uint64_t offset, uint64_t behind,
                                 uint64_t commits)
 {

@@ -127,7 +127,7 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
     delivered = list;
 }
 
-/* Writes in an asynchronous list must not wait for the disk. A single asynchronous write may. */
+/* varve_write_async_list must not block on the disk, whereas varve_write_async may. */
 TEST(conditions_that_would_block_write_nothing)
 {
     static const uint64_t first = 1;

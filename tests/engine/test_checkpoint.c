@@ -100,8 +100,10 @@ TEST(test_without_a_live_segment)
     copy_fixture_fill(&f, 50);
     rotate_without_flush(&f);
     copy_fixture_fill(&f, 20);
-    /* A segment is closed after the edit that seals it: first the waiting segment, then the rotated
-     * one. */
+    /*
+     * The hook runs when the second segment is closed. Each close follows the edit that seals the
+     * segment: first for the rotation above, then for the checkpoint's own rotation.
+     */
     const struct fault_rule rule = {.operations = FAULT_CLOSE,
                                     .pattern = "*.wal",
                                     .at = 2,
@@ -180,7 +182,7 @@ TEST(test_is_independent_of_recycled_segments)
     copy_fixture_deinit(&f);
 }
 
-/* store_verify distinguishes damage from what a crash leaves and the next open repairs. */
+/* store_verify distinguishes damage from the traces of a crash, which the next open repairs. */
 TEST(test_verify_distinguishes_a_crash_from_damage)
 {
     struct copy_fixture f;
@@ -252,8 +254,7 @@ TEST(test_rejects_an_existing_name)
     ck_assert(copy_exists(f.env, "/other.partial/LOCK"));
     env_unlock_file(f.env, lock);
 
-    /* The next checkpoint removes what a crash left of an unfinished one, but no files of
-     * others. */
+    /* The next checkpoint removes the remains of a crashed checkpoint, but no unrelated files. */
     must_ok(env_open(f.env, "/other.partial/000007.sst", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
     must_ok(env_file_close(file));
     must_ok(env_open(f.env, "/other.partial/letter", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
@@ -296,8 +297,10 @@ TEST(test_copies_where_it_cannot_link)
     copy_fixture_deinit(&f);
 }
 
-/* Each call fails once. No part of the checkpoint remains, and the store continues, or is read-only
- * if its own log failed. */
+/*
+ * Fails file operation number `at` of a checkpoint. A failed checkpoint must leave no files. The
+ * store continues, or becomes read-only if its own log failed.
+ */
 static bool fail_call(uint64_t at, enum varve_status failure)
 {
     struct copy_fixture f;

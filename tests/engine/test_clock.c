@@ -89,7 +89,7 @@ static void put_for(struct world *world, const char *key, uint64_t seconds)
     put_at(world, key, world->wall_s + seconds);
 }
 
-/* The key must live for this many more seconds by the wall clock; 0: it must be absent. */
+/* Checks that the key expires in `seconds` by the wall clock, or is absent if `seconds` is 0. */
 static void expect_left(struct world *world, const char *key, uint64_t seconds)
 {
     struct varve_value value = {0};
@@ -212,7 +212,7 @@ TEST(device_without_a_clock_battery)
     for (int clean = 0; clean < 2; clean++) {
         uint64_t off_s = world.wall_s + 60;
         world.wall_s = 100;
-        machine_off(&world, clean, 0); /* for a minute, which the store cannot detect */
+        machine_off(&world, clean, 0); /* off for a minute, which the store cannot detect */
         expect_left(&world, "second", 2 * HOUR_S - (clean ? 24 : 0));
         put_for(&world, "third", 30);
         pass(&world, 20);
@@ -225,8 +225,10 @@ TEST(device_without_a_clock_battery)
     world_deinit(&world);
 }
 
-/* A store of an older version that accepted any clock: its time is ten years ahead, and nothing
- * records that. */
+/*
+ * Simulates a store written by an older version that trusted any wall clock. Its store time is ten
+ * years ahead, and the manifest does not record that lead.
+ */
 TEST(old_store_with_time_far_ahead)
 {
     struct world world;
@@ -329,8 +331,10 @@ static void *clock_reader(void *context)
     return NULL;
 }
 
-/* Store time never goes back for any thread, with the real clocks and, for _i == 1, while
- * another thread keeps setting one. */
+/*
+ * Store time never goes back for any thread. The test uses the real clocks. If `_i` is 1, the main
+ * thread also keeps stepping the wall clock.
+ */
 TEST_LOOP(store_time_is_monotonic_for_all_threads, 0, 2)
 {
     struct fault_env *fault = fault_env_new(env_posix());

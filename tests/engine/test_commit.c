@@ -39,7 +39,7 @@ struct world {
     bool quiet; /* frames are not recorded */
     /* Injected results for a group. */
     enum varve_status room, write;
-    unsigned flushes; /* how many times a flush makes the reads of condition keys outdated */
+    unsigned flushes; /* number of condition reads that a simulated flush makes stale */
     _Atomic unsigned reads, locked_reads, housekept;
     void (*during_write)(struct world *world);
 };
@@ -49,7 +49,10 @@ static struct world *world_of(struct commit_env *env)
     return (struct world *)env;
 }
 
-/* Simulates a flush during the read: the memtables begin after it, so the read is outdated. */
+/*
+ * Reads the keys of the batch's conditions. While `flushes` is not 0, simulates a concurrent flush
+ * that makes the read stale, unless the lock is held.
+ */
 static enum varve_status observe(struct commit_env *env, struct varve_batch *batch,
                                  bool must_not_wait)
 {
@@ -197,8 +200,10 @@ static void world_close(struct world *world)
     crash_env_free(world->crash);
 }
 
-/* "a" puts and "-a" deletes the key a; "a?b" only if b is absent, "a=b" only if b exists; "a!"
- * syncs. */
+/*
+ * Builds a request from text. "a" puts the key a, and "-a" deletes it. "a?b" puts a only if b is
+ * absent, and "a=b" only if b exists. "a!" is a synced put.
+ */
 static void request_init(struct varve_write_request *request, const char *text)
 {
     bool deletes = *text == '-';
@@ -246,7 +251,7 @@ static const struct {
     {"a b! c", "[abc]!", "1 2 3 "},
     /* Conditions see the writes of earlier requests in the group. */
     {"a?a a?a b=a -a a=a c?a", "[ab-ac]", "1 CONFLICT 2 3 CONFLICT 4 "},
-    /* A failed sync fails all requests, also those with a conflict with an earlier request. */
+    /* A failed sync fails all requests, even those that conflict with an earlier request. */
     {"a!", "[a]!", "OUTCOME_UNKNOWN ", .write = VARVE_OUTCOME_UNKNOWN},
     {"a?a a?a b!", "[ab]!", "OUTCOME_UNKNOWN OUTCOME_UNKNOWN OUTCOME_UNKNOWN ",
      .write = VARVE_OUTCOME_UNKNOWN},
@@ -254,8 +259,10 @@ static const struct {
     {"a -b c -d", "[-b-d]", "NO_SPACE 1 NO_SPACE 2 ", .room = VARVE_NO_SPACE},
     {"a b", "", "NO_SPACE NO_SPACE ", .room = VARVE_NO_SPACE},
     {"a -b", "", "BUSY BUSY ", .room = VARVE_BUSY},
-    /* If a flush makes the reads for one request outdated, only this one waits for the next
-     * group. */
+    /*
+     * If a flush makes a request's condition reads stale, only that request waits for the next
+     * group.
+     */
     {"a?b c", "[c][a]", "1 2 ", .flushes = 1},
     {"a?b b", "[b]", "1 CONFLICT ", .flushes = 1},
     {"a?b c", "[c][a]", "1 2 ", .flushes = 100},
@@ -305,7 +312,7 @@ TEST(a_full_queue_is_busy)
     world->during_write = queue_fill;
     members_submit(world, "a");
     members_submit(world, "c");
-    /* All but the frame of c. */
+    /* The frames contain only a and b, except for the last frame, which is "[c]". */
     ck_assert_uint_eq(strspn(world->frames, "[a]b"), strlen(world->frames) - 2);
     ck_assert_ptr_null(strstr(world->results, "BUSY")); /* a refused request is not delivered */
     commit_stop(&world->commit);
@@ -371,7 +378,7 @@ TEST(callers_become_leaders_in_turn)
     free(world);
 }
 
-/* Housekeeping also notices what happens to the files of a store that nobody uses. */
+/* Housekeeping must also run in an idle store, to notice changes to the store's files. */
 TEST(idle_commit_thread_does_housekeeping)
 {
     struct world *world = must_calloc(1, sizeof *world);

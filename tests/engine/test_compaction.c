@@ -170,8 +170,11 @@ TEST_LOOP(scripts_of_plans, 0, COUNT_OF(scripts))
     version_unref(version);
 }
 
-/* The expected compaction debt with the policy above. Level 0 counts above 6 runs. The tiers count
- * from 24,000 bytes above 25 % of the last level, up to twice that. */
+/*
+ * The expected compaction debt in percent, with the policy above. Level 0 has debt above 6 runs.
+ * The debt of the tiers begins at 25 % of the last level plus 24,000 bytes, and reaches 100 % at
+ * twice that size.
+ */
 static const struct {
     int style;
     const char *version;

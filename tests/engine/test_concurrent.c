@@ -110,7 +110,7 @@ static void *blocking_writer(void *context)
     return NULL;
 }
 
-/* Requests in flight, each with its batch. The writer may reuse those in `free`. */
+/* A slot holds one request with its batch. The writer may reuse it once it is delivered. */
 struct async_slot {
     struct varve_write_request request; /* must be the first member */
     uint64_t count;

@@ -247,7 +247,7 @@ TEST(increments_by_compare_and_set_are_exact)
     real_close();
 }
 
-/* How often a batch asked for permission to continue reading, and how often it is granted. */
+/* Counts the calls of a batch's check callback, which lets the first `given` calls continue. */
 struct leave {
     unsigned asked, given;
     size_t bytes;

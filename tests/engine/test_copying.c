@@ -106,8 +106,10 @@ static void make_file(struct env *env, const char *path)
     must_ok(env_file_close(file));
 }
 
-/* The next copy removes everything next to it that crashes left, whatever its name is, and nothing
- * else. */
+/*
+ * The next copy removes all interrupted copies in its parent directory, whatever their names, and
+ * nothing else.
+ */
 TEST(test_removes_interrupted_copies)
 {
     struct copy_fixture f;
@@ -122,8 +124,10 @@ TEST(test_removes_interrupted_copies)
     /* A copy that another process is creating now. */
     must_ok(staged_dir_begin(&other, f.env, "/tuesday", NULL));
     make_file(f.env, "/tuesday.partial/000007.sst");
-    /* Directories that are no interrupted copies, one of them a store, and an interrupted copy that
-     * contains a file of somebody else. */
+    /*
+     * These must stay: an interrupted copy that contains an unrelated file, a store whose name ends
+     * in .partial, and a directory without that ending.
+     */
     for (size_t i = 0; i < sizeof foreign / sizeof foreign[0]; i++)
         must_ok(env_make_dir(f.env, foreign[i]));
     make_file(f.env, "/letters.partial/" STAGED_DIR_MARK);
@@ -144,7 +148,7 @@ TEST(test_removes_interrupted_copies)
     copy_fixture_deinit(&f);
 }
 
-/* varve_interrupt while a file is copied does not wait for the rest of the file. */
+/* varve_interrupt stops a copy in the middle of a file. */
 static void interrupt_copy(void *context)
 {
     struct copy_fixture *f = context;

@@ -177,8 +177,10 @@ static void *adder_run(void *context)
     return NULL;
 }
 
-/* Level 0 either has space for everything, so that writes never wait for compactions, or they wait
- * all the time. */
+/*
+ * The level-0 limits are either so high that writes never stall, or so low that they stall all the
+ * time.
+ */
 static const struct form {
     enum varve_compaction compaction;
     size_t level0_trigger, level0_stop;

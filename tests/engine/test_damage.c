@@ -300,8 +300,10 @@ static void remove_tables(struct fixture *f)
     }
 }
 
-/* Somebody removes tables of an open store. They are written again while they are open, at the
- * latest by the close. */
+/*
+ * Table files are deleted from under an open store. The store rewrites them from its open
+ * descriptors, at the latest when it closes.
+ */
 TEST_LOOP(test_removed_tables, 0, 2)
 {
     struct fixture f;
@@ -419,8 +421,10 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
     fixture_deinit(&f);
 }
 
-/* Each open of a table during compactions fails once, also of outputs. The inputs are kept, and the
- * next compaction finds no entry twice. */
+/*
+ * Fails each open of an input or output table during a compaction, one at a time. The inputs are
+ * kept, and the next compaction finds no entry twice.
+ */
 TEST_LOOP(test_opens_that_fail, 0, 2)
 {
     static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};

@@ -32,7 +32,7 @@ struct cursor {
     size_t low, high; /* indices of the model's entries within the bounds */
     size_t at;
     bool stands;
-    bool is_paused; /* on that entry */
+    bool is_paused; /* paused on the entry `at` */
 };
 
 struct walk {
@@ -304,13 +304,16 @@ static enum varve_status cursor_seek_model(struct cursor *cursor, struct varve_s
         return cursor_place(cursor, at < cursor->low ? cursor->low : at, true);
     bool exact = at < cursor->model.count &&
                  varve_slice_compare(cursor->model.entries[at]->key, target) == 0;
-    size_t behind = exact ? at + 1 : at; /* one entry after its position */
+    size_t behind = exact ? at + 1 : at; /* one past the last entry <= target */
     if (behind > cursor->high)
         behind = cursor->high;
     return cursor_place(cursor, behind - 1, behind > 0);
 }
 
-/* Ends a move that has paused. The store may free what the iterator holds meanwhile. */
+/*
+ * Resumes a paused move until it completes. During each pause the store may free the iterator's
+ * memtables and tables.
+ */
 static enum varve_status cursor_end_move(const struct cursor *cursor, enum varve_status status)
 {
     while (status == VARVE_BUSY) {

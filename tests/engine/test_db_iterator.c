@@ -123,8 +123,10 @@ static struct entry_iterator *merge_parts(struct fixture *f, bool may_fail)
     return merged;
 }
 
-/* Distributes the entries to other children, without some that a compaction could drop: entries
- * hidden by a newer visible one, and also that one if it is deleted or expired. */
+/*
+ * Redistributes the entries among the children. Randomly drops entries that a compaction could
+ * drop: those hidden by a newer visible entry, and visible entries that are tombstones or expired.
+ */
 static void collect_garbage(struct fixture *f)
 {
     bool drops = false, is_covered = false;
@@ -425,7 +427,7 @@ TEST(random_moves_while_written_to)
         struct fixture f;
         set_up(&f, seed);
         fill_random(&f);
-        f.sequence = 200; /* everything so far, and nothing that is written later */
+        f.sequence = 200; /* the iterator sees all entries so far, but no later ones */
         f.unsteady = true;
         f.pool = pool;
         f.hidden_max = seed % 3;

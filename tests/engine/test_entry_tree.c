@@ -18,7 +18,10 @@ struct fixture {
     struct array model;
 };
 
-/* The key prefix that the tree assumes, right or wrong. Each test runs with each of them. */
+/*
+ * Common key prefixes that the tree is told to expect, rightly or wrongly. Each test runs with each
+ * prefix.
+ */
 static const struct varve_slice expectations[] = {
     {NULL, 0},
     {(const uint8_t *)"a", 1},
@@ -70,7 +73,10 @@ static void assert_position(const struct fixture *f, const struct tree_entry *no
     assert_same(tree_entry_value(node), buf_slice(&f->model.entries[at].value));
 }
 
-/* The common prefix of all keys, without the last eight bytes of the shortest one. */
+/*
+ * Checks the prefix that the tree learned. It is the common prefix of all keys, but never extends
+ * into the last eight bytes of the shortest key.
+ */
 static void assert_learned(const struct fixture *f)
 {
     const struct varve_slice lowest = entry_user_key(buf_slice(&f->model.entries[0].key));
@@ -263,8 +269,10 @@ TEST_LOOP(nodes_without_memory, 0, EXPECTATIONS)
     tear_down(&f);
 }
 
-/* The tree learns a longer common prefix only from keys with equal numbers. A key's number is the
- * eight bytes after the assumed prefix. */
+/*
+ * The tree learns a longer common prefix only if keys are equal in the eight bytes that follow the
+ * expected prefix.
+ */
 TEST_LOOP(common_prefix_is_learned, 0, EXPECTATIONS)
 {
     struct fixture f;
@@ -275,7 +283,7 @@ TEST_LOOP(common_prefix_is_learned, 0, EXPECTATIONS)
         snprintf(key, sizeof key, "the same key, %010u", (unsigned)prng_below(&prng, 1000000));
         insert(&f, varve_slice_str(key), entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0));
     }
-    const struct varve_slice useful = varve_slice_str("the same key"); /* ", 0000" and two digits */
+    const struct varve_slice useful = varve_slice_str("the same key"); /* the next 8 bytes vary */
     const bool is_useful = varve_slice_compare(expectations[_i], useful) == 0;
     assert_same(atomic_load(&f.tree.base)->expected,
                 is_useful ? useful : varve_slice_str("the same key, 00"));

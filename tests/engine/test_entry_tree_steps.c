@@ -38,8 +38,10 @@ static struct store {
 static size_t store_count, stores_made;
 static bool noting;
 
-/* While a search runs: before its load number `switch_at` the first `switch_to` stores are redone;
- * with `is_mixed` some stores before each load. */
+/*
+ * Controls when stores are redone during a search. The first `switch_to` stores are redone before
+ * load number `switch_at`. With `is_mixed`, some stores are redone before each load.
+ */
 static struct schedule {
     bool runs, is_mixed;
     size_t loads, switch_at, switch_to;
@@ -192,8 +194,7 @@ static void count_inserted(struct fixture *f)
     }
 }
 
-/* Seeks a number, moves back from there, and then forward to the end, while the inserts
- * continue. */
+/* Seeks a number, steps back one entry, and finds the last entry, while the inserts continue. */
 static void search(struct fixture *f, uint64_t sought)
 {
     uint8_t target[KEY_BYTES_MAX + ENTRY_TAG_BYTES];

@@ -39,7 +39,7 @@ static void world_deinit(struct world *world)
     crash_env_free(world->crash);
 }
 
-/* Set the clock to the last millisecond before a second, and to the first millisecond of it. */
+/* clock_before sets the clock to one millisecond before `second`, and clock_at exactly to it. */
 static void clock_before(struct world *world, uint64_t second)
 {
     crash_env_set_wall_ms(world->crash, (START_S + second) * 1000 - 1);
@@ -97,8 +97,10 @@ static void put(struct world *world, const char *key, const char *value)
     rig_put(world->db, key, value, VARVE_SYNC_ON);
 }
 
-/* Reads the key by get and with every way to position an iterator. It must have this value and
- * expiry, or be absent if `value` is NULL. `second` 0: it never expires. */
+/*
+ * Reads the key by get and with every way to position an iterator. The key must have this value and
+ * expire at `second` (never, if that is 0). If `value` is NULL, the key must be absent.
+ */
 static void expect(struct world *world, const struct varve_snapshot *snapshot, const char *key,
                    const char *value, uint64_t second)
 {
@@ -273,7 +275,7 @@ static void move(struct world *world, enum move how)
     }
 }
 
-/* The smallest and the greatest second work like any other. */
+/* Also tests the extremes: a key that expires at once, and the greatest possible expiry time. */
 TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
 {
     struct world world;
@@ -347,7 +349,7 @@ TEST(expired_keys_are_dropped_like_tombstones)
     put(&world, "l", "newer");
     flush(&world);
     ck_assert_uint_eq(version_now(&world)->levels[0].run_count, 2);
-    while (version_now(&world)->levels[0].run_count > 0) /* into a tier above the key's level */
+    while (version_now(&world)->levels[0].run_count > 0) /* compacts to a tier above the old "k" */
         ck_assert(db_step(world.db));
     ck_assert_uint_eq(version_now(&world)->levels[1].run_count, 1);
     expect_counts(&world, 2, 27, 1, 0);
@@ -414,7 +416,7 @@ TEST(mostly_expired_tables_are_compacted)
     clock_at(&world, 50);
     background_schedule_compaction(&world.db->background);
     rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 0); /* the snapshot may still read them */
+    ck_assert_uint_eq(garbage_compactions(&world), 0); /* the snapshot still sees expired keys */
     expect(&world, snapshot, "k049", "value", 50);
     varve_snapshot_release(world.db, snapshot);
 
@@ -468,7 +470,7 @@ TEST_LOOP(clock_set_back, 0, 2 * MOVES)
     clock_at(&world, 10);
     expect(&world, NULL, "k", NULL, 0);
     clock_at(&world, 0);
-    expect(&world, NULL, "k", NULL, 0); /* it was read as absent */
+    expect(&world, NULL, "k", NULL, 0); /* a key that was read as expired stays absent */
     ck_assert_int_eq(varve_snapshot_acquire(world.db, &snapshot), VARVE_OK);
     expect(&world, snapshot, "k", NULL, 0);
     varve_snapshot_release(world.db, snapshot);

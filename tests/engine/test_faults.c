@@ -29,8 +29,10 @@
  * durable adds one. */
 #define CANDIDATES_MAX 128
 
-/* The possible contents of a key: the number of the operation that wrote it, from which the value
- * is derived; 0: absent. */
+/*
+ * The possible states of a key. A state is the number of the operation that wrote the key, from
+ * which the value is derived, or 0 if the key is absent.
+ */
 struct key_history {
     uint32_t may[CANDIDATES_MAX];
     size_t count;
@@ -43,7 +45,7 @@ struct fault_run {
     struct varve_db *db;
     struct prng prng;
     struct key_history keys[KEYS]; /* possible states now */
-    struct key_history cut[KEYS];  /* possible after a power cut: all since the last durable one */
+    struct key_history cut[KEYS];  /* possible after a power cut: last durable state or later */
     uint64_t unknown, refused, acknowledged, last_revision;
     char name[128];
 };
@@ -136,8 +138,10 @@ static void key_expect(struct fault_run *run, struct varve_db *db, uint32_t numb
                operation, state->may[0], may);
 }
 
-/* With `visible`, writes of unknown outcome must not be visible, because the store that returned
- * the status is still open. */
+/*
+ * Checks a key against its possible states. `visible` means that the store has not been reopened
+ * since the writes, so writes with an unknown outcome must not show.
+ */
 static void key_check(struct fault_run *run, struct varve_db *db, uint32_t number, bool visible)
 {
     const struct key_history *state = &run->keys[number];
@@ -236,8 +240,10 @@ static bool store_open(struct fault_run *run, struct env *env)
     return status == VARVE_OK;
 }
 
-/* After reopening no outcome is unknown: stores the state that was found as the only possible
- * one. */
+/*
+ * Reopening resolves all unknown outcomes. Records the state found for each key as its only
+ * possible state.
+ */
 static void states_settle(struct fault_run *run)
 {
     for (uint32_t i = 0; i < KEYS; i++) {

@@ -128,7 +128,7 @@ TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
     work(&f);
     expect_form(&f, LAST, COMPRESSION_NONE, 14);
     ck_assert_uint_eq(compactions_of(&f), 0);
-    if (_i == 1) { /* the store also knows it after a reopen */
+    if (_i == 1) { /* the rewrite must also happen after a reopen */
         ck_assert_int_eq(varve_close(f.db), VARVE_OK);
         f.db = rig_open(crash_env_env(f.crash), &f.options);
     }

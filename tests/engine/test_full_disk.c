@@ -176,7 +176,10 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
     fixture_deinit(&f);
 }
 
-/* Power cuts at each operation of an open without space, and of the recovery once there is some. */
+/*
+ * Cuts the power at each operation while a store opens on a full disk, and while it recovers after
+ * space is freed.
+ */
 TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
 {
     struct fixture f;
@@ -221,7 +224,7 @@ TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
                     "a power cut after %" PRIu64 " operations loses %.*s", k,
                     (int)now.entries[i]->key.size, (const char *)now.entries[i]->key.data);
             }
-            ck_assert_uint_le(found.count, now.count + 1); /* and maybe the write in progress */
+            ck_assert_uint_le(found.count, now.count + 1); /* + 1: the write in progress */
             db_abandon(db);
             model_deinit(&found);
             crash_env_free(image);
@@ -281,8 +284,10 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* A process was killed while the reserve was released, and others have used that space. The few
- * free bytes must not be spent on a flush for each delete. */
+/*
+ * The process was killed while its disk reserve was released, and other programs have taken that
+ * space. The store must not spend the few free bytes on a flush for each delete.
+ */
 TEST_LOOP(deletes_succeed_without_a_reserve, 0, POLICY_COUNT)
 {
     struct fixture f;
@@ -372,8 +377,11 @@ static void moment_keep(void *context)
     moments->at[moments->count++] = crash_env_clone(moments->crash);
 }
 
-/* The process dies in such a state, the next open has no space, and then the power fails. The
- * manifest can lose its last record, but the files that it names must exist. */
+/*
+ * The process dies before the manifest's last record is synced, the next open has no space, and
+ * then the power fails. The manifest may lose that record, but all files that it then names must
+ * exist.
+ */
 TEST_LOOP(orphans_are_removed_after_the_manifest_is_durable, 0, POLICY_COUNT)
 {
     struct fixture f;
@@ -487,8 +495,10 @@ TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
     fixture_deinit(&f);
 }
 
-/* The disk has no space for the queued writes in addition to a full memtable's log. So the memtable
- * is flushed first. */
+/*
+ * The disk is too small for the log of a full memtable. The store must flush early, while there is
+ * still space for the table.
+ */
 TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
 {
     struct fixture f;

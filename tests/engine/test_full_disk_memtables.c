@@ -1,6 +1,6 @@
 /*
- * A disk that is full of memtables whose keys are deleted then. Flushes skip these keys, and the
- * store accepts writes again by itself.
+ * The logs of unflushed memtables fill the disk, and then their keys are deleted. Flushes skip
+ * these keys, and the store accepts writes again by itself.
  */
 #include <stdlib.h>
 
@@ -64,7 +64,7 @@ TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
     }
     ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
     varve_batch_free(batch);
-    work(&f, false); /* an idle store would sync them */
+    work(&f, false); /* no idle work, which would sync the deletes */
     die(&f);
     power_cut(&f, CRASH_CUT_NONE);
     clock_take(f.env);
@@ -122,8 +122,10 @@ static void reserve_release(void *context)
     ck_assert(reserve_free_space(context));
 }
 
-/* A refused put uses no space, and neither does one that was admitted before a flush released the
- * reserve. */
+/*
+ * A refused put uses no disk space. A put must not use the reserve's space either, even if it was
+ * admitted before a flush released the reserve.
+ */
 TEST(puts_do_not_use_the_reserve)
 {
     struct crash_env *crash = crash_env_new(1);

@@ -1,7 +1,8 @@
 /*
- * Space of deleted, overwritten and expired entries, and of those that only a snapshot saw, is
- * freed while the store is idle or has few writes, without rewriting the same tables again and
- * again. Each test runs with both compaction styles. Time only passes in second_pass().
+ * A store that is idle or has few writes reclaims the space of deleted, overwritten and expired
+ * entries, and of entries that only a released snapshot needed. It must not rewrite the same tables
+ * again and again. Each test runs with both compaction styles. Time passes only when a test
+ * advances the clock, usually with seconds_pass().
  */
 #include <stdio.h>
 #include <string.h>
@@ -48,7 +49,7 @@ static struct varve_slice key_of(unsigned i)
     return varve_slice_of(key, (size_t)snprintf(key, sizeof key, "k%06u", i));
 }
 
-/* Puts a value that does not compress. `expires_at` 0: it never expires. */
+/* Puts a value that does not compress. If `expires_at` is 0, the key never expires. */
 static void put(struct world *world, unsigned i, uint64_t expires_at)
 {
     uint8_t value[VALUE_BYTES];
@@ -153,8 +154,10 @@ static bool is_skipped_quickly(struct world *world)
     return status == VARVE_OK;
 }
 
-/* While the store is busy, a scan that skips many deleted keys triggers their compaction, if they
- * are in tables or in the memtable (`_i` / 2). Without a scan they stay. */
+/*
+ * In a busy store, deleted keys are compacted only after a scan has skipped many of them. The
+ * tombstones are in tables if `_i` / 2 is 0, and otherwise in the memtable.
+ */
 TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
 {
     struct world world;
@@ -179,7 +182,7 @@ TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
     }
     ck_assert(is_skipped_quickly(&world));
 
-    /* Garbage that is too little for another compaction must not cause repeated wake-ups. */
+    /* Leftover garbage that does not justify another compaction must not keep housekeeping busy. */
     for (unsigned i = KEYS / 2; i < KEYS - 200; i++)
         must_ok(varve_delete(world.db, key_of(i), VARVE_SYNC_OFF, NULL));
     ck_assert(!is_skipped_quickly(&world));
@@ -191,7 +194,7 @@ TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
     world_deinit(&world);
 }
 
-/* Values are overwritten with empty ones, so a few bytes hide many. */
+/* Values are overwritten with empty ones, so small new entries make much data obsolete. */
 TEST_LOOP(small_values_overwrite_large_ones, 0, 2)
 {
     struct world world;
@@ -206,7 +209,10 @@ TEST_LOOP(small_values_overwrite_large_ones, 0, 2)
     world_deinit(&world);
 }
 
-/* `_i` / 2: 0 in an idle store, 1 beside a few writes, 2 by a manual compaction. */
+/*
+ * Entries that only released snapshots needed are compacted away. `_i` / 2 selects how: in an idle
+ * store (0), under a light write load (1), or by a manual compaction (2).
+ */
 TEST_LOOP(entries_of_released_snapshots_are_compacted, 0, 6)
 {
     struct world world;
@@ -225,7 +231,7 @@ TEST_LOOP(entries_of_released_snapshots_are_compacted, 0, 6)
     seconds_pass(&world, 60);
     ck_assert_uint_eq(compactions_of(&world), compactions);
 
-    varve_snapshot_release(world.db, snapshots[2]); /* the oldest one still needs the entries */
+    varve_snapshot_release(world.db, snapshots[2]); /* snapshots[0] still pins the entries */
     seconds_pass(&world, 60);
     ck_assert_uint_eq(stats_of(&world).table_bytes, held);
     varve_snapshot_release(world.db, snapshots[0]);
@@ -298,7 +304,7 @@ TEST_LOOP(log_size_follows_the_load, 0, 2)
     for (unsigned i = 0; i < 150000; i++) {
         put(&world, i, 0);
         must_ok(varve_delete(world.db, key_of(i), VARVE_SYNC_OFF, NULL));
-        if (i < 140000 && i % 5000 == 0) /* and a burst at the end */
+        if (i < 140000 && i % 5000 == 0) /* the last 10,000 rounds are one burst */
             seconds_pass(&world, 1);
         ck_assert_uint_lt(stats_of(&world).wal_live_bytes + stats_of(&world).wal_spare_bytes,
                           20 << 20);
@@ -328,8 +334,10 @@ TEST_LOOP(long_log_stalls_no_writes, 0, 2)
     world_deinit(&world);
 }
 
-/* Most bytes are in a few large values. These are deleted, overwritten, expire, or stay (`_i` / 2).
- * Nothing is rewritten while a snapshot reads them. */
+/*
+ * Most bytes are in a few large values. `_i` / 2 selects whether these values are deleted, are
+ * overwritten, expire, or stay live. Nothing is rewritten while a snapshot can read them.
+ */
 TEST_LOOP(large_values_among_small_ones, 0, 8)
 {
     enum { DELETED, OVERWRITTEN, EXPIRED, LIVE, STEP = 100 };
@@ -379,7 +387,9 @@ static enum varve_status plenty_of_space(struct env *env, const char *path, uint
     return VARVE_OK;
 }
 
-/* A quota leaves no space for the compaction. Each attempt fills the disk, so there must be few. */
+/*
+ * A quota leaves no space for the compaction. Each attempt fills the disk, so retries must be rare.
+ */
 TEST_LOOP(failed_compactions_of_samples_become_rare, 0, 2)
 {
     static uint8_t large[200000];

@@ -59,8 +59,10 @@ static void expect_conflict(struct varve_db *db, uint64_t revision)
     varve_batch_free(batch);
 }
 
-/* Restored copies (even `_i`), and checkpoints that are opened directly, beside the original
- * store. */
+/*
+ * Three copies are written alongside the original store. They are restored backups if `_i` is 0,
+ * and otherwise checkpoints that are opened directly.
+ */
 TEST_LOOP(copies_share_no_revision, 0, 2)
 {
     static const char *const paths[COPIES] = {"/copy0", "/copy1", "/copy2"};
@@ -155,8 +157,10 @@ TEST_LOOP(files_copied_with_other_tools, 0, 2)
     crash_env_free(crash);
 }
 
-/* Power cuts at every operation of the first open of a copy and of its first write. For `_i` == 1
- * the disk is full during the open, so the log is kept, and has space again for the write. */
+/*
+ * Cuts the power at every operation of a copy's first open and first write. If `_i` is 1, the disk
+ * is full during the open, so the log is kept; space is freed before the write.
+ */
 TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
 {
     struct crash_env *base = crash_env_new(1);
@@ -203,8 +207,10 @@ TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
     crash_env_free(base);
 }
 
-/* Commits that readers saw before a power cut lost them, and a copy of the files of an open
- * store. */
+/*
+ * Readers may have seen commits that a power cut loses, so their revisions are not reused. Two
+ * images of the same open store must also continue with different revisions.
+ */
 TEST(revisions_of_lost_commits_are_not_reused)
 {
     struct crash_env *crash = crash_env_new(1);

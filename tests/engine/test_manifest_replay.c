@@ -10,7 +10,7 @@
 #define TABLES 24
 #define EDITS 400
 
-/* Two states that result from the same edits, and the level of each table; -1: absent. */
+/* Two manifest states built from the same edits, and each table's level (-1 if it is absent). */
 struct pair {
     struct manifest_state replayed, applied;
     struct manifest_replay replay;

@@ -45,8 +45,7 @@ static void letters_put(struct varve_db *db, char from, char to, unsigned round)
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
 }
 
-/* The number of tables that contain keys of a letter and are above the deepest level with such
- * keys. */
+/* Counts the tables that overlap a letter's keys and are above the deepest non-empty level. */
 static size_t tables_above(struct varve_db *db, char letter)
 {
     uint64_t sequence = 0;
@@ -174,7 +173,7 @@ static void *compact_and_wait(void *context)
     return ret_status;
 }
 
-/* The first compaction does not end before the second one is requested. */
+/* Blocks the first compaction at its log message until a second compaction has logged too. */
 struct pair {
     atomic_uint merged;
     atomic_bool together;
@@ -193,7 +192,9 @@ static void hold_for_second(void *context, enum varve_log_level level, const cha
     atomic_store(&pair->together, atomic_load(&pair->merged) >= 2);
 }
 
-/* Waits until the check for due compactions that follows an open is over. */
+/*
+ * Waits until all compaction slots are idle, such as after the check for work that follows an open.
+ */
 static void wait_for_rest(struct varve_db *db)
 {
     for (bool rests = false; !rests; sched_yield()) {
@@ -251,7 +252,7 @@ static void run_compactions(struct varve_db *db)
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
 }
 
-/* Three workers compact parts of the store and the whole store while threads write. */
+/* Three workers compact key ranges and the whole store, between rounds of writes. */
 TEST_LOOP(many_by_several_workers, 0, 2)
 {
     struct crash_env *crash = crash_env_new(1);

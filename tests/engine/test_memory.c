@@ -1,6 +1,8 @@
-/* The memory budget: its accounting, that each part of a store is charged and returns everything,
- * and what is freed first when memory is short. The test runs background jobs itself, so all runs
- * are equal. */
+/*
+ * Tests the memory budget: its accounting, that each component releases all that it was charged,
+ * and what is freed first when memory is short. The tests run background jobs themselves, so they
+ * are deterministic.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -136,7 +138,7 @@ TEST(counters_of_each_kind)
     crash_env_free(crash);
 }
 
-/* A pinned block outlives its table, and is charged to the cache until then. */
+/* A pinned block outlives its table, and stays charged to the cache until it is released. */
 TEST(pinned_blocks_of_dropped_tables)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -261,7 +263,7 @@ TEST(pinned_memtables)
     crash_env_free(crash);
 }
 
-/* If flushes are slow, writes wait for them above the limit, but not below it. */
+/* If flushes are slow, writes stall above the memory limit, but not below it. */
 TEST(writes_wait_for_flushes)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -398,9 +400,9 @@ TEST(indexes_larger_than_the_cache)
     ck_assert_uint_le(fault_env_calls(calls, FAULT_READ), reads + LONG_KEYS);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
 
-    options.memory_budget_bytes = MIB(4); /* memtables and the queue leave less than the cache */
+    options.memory_budget_bytes = MIB(4); /* leaves tables no memory beyond the cache */
     db = rig_open(fault_env_env(calls), &options);
-    for (uint64_t i = 0; i < LONG_KEYS; i++) /* many rounds, for tables that had to make room */
+    for (uint64_t i = 0; i < LONG_KEYS; i++) /* many rounds, to reopen evicted tables */
         get_long(db, i * 101 % LONG_KEYS);
     opens = fault_env_calls(calls, FAULT_OPEN);
     get_all_long(db);
@@ -432,7 +434,7 @@ TEST(tables_are_closed_when_memory_is_short)
     const int64_t others = (int64_t)(MIB(8) / 10 * 9 - roomy.memory_used_bytes);
     memory_budget_charge(&db->core.memory, MEMORY_READS, others);
     const uint64_t memtable_bytes = rig_stats(db).memory_memtable_bytes;
-    uint8_t *value = must_calloc(1, LARGE_BYTES); /* larger than what blocks could free */
+    uint8_t *value = must_calloc(1, LARGE_BYTES); /* more than evicting blocks could free */
     for (size_t i = 0; i < 2; i++)
         ck_assert_int_eq(varve_put(db, varve_slice_of(&i, sizeof i),
                                    varve_slice_of(value, LARGE_BYTES), VARVE_SYNC_OFF, NULL),
@@ -504,8 +506,10 @@ TEST(default_budget)
     crash_env_free(crash);
 }
 
-/* The memory of several memtables is kept for reuse, but only that of one memtable if the store is
- * idle. */
+/*
+ * A busy store keeps the chunks of several memtables for reuse. An idle store keeps only enough for
+ * one memtable.
+ */
 TEST(spare_chunks_are_freed_when_idle)
 {
     const uint64_t idle_us = 5000000;

@@ -163,7 +163,7 @@ TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
     ck_assert(!thread_pool_step(workers));
     const size_t ahead = short_of_memory ? 0 : CHUNK_BYTES;
     ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_MEMTABLES), held + ahead);
-    size_t had = 0; /* until it uses the third chunk, and the fourth one is due */
+    size_t had = 0; /* the loop ends when the third chunk is in use and the fourth is due */
     do {
         ck_assert_uint_lt(memtable_bytes(memtable), 3 * CHUNK_BYTES);
         had = memory_budget_used_by(&memory, MEMORY_MEMTABLES);
@@ -175,7 +175,7 @@ TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
     } while (!thread_pool_step(workers));
     ck_assert_uint_eq(had, held + CHUNK_BYTES);
     memtable_unref(memtable);
-    if (!short_of_memory) { /* all its chunks are spare now */
+    if (!short_of_memory) { /* all chunks of the memtable are spare now */
         ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_MEMTABLES), 4 * CHUNK_BYTES);
         ck_assert_int_eq(memtable_new(pool, 2, varve_slice_of(NULL, 0), &memtable), VARVE_OK);
         while (memtable_bytes(memtable) < CHUNK_BYTES + CHUNK_BYTES / 2)
@@ -191,8 +191,10 @@ TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
     memory_budget_deinit(&memory);
 }
 
-/* Chunks that readers release are freed while the store is idle, and kept again once it is written
- * to. */
+/*
+ * The pool frees released chunks while the store is idle. Once writes resume, it keeps them for
+ * reuse again.
+ */
 TEST(idle_pool_frees_chunks)
 {
     static uint8_t value[1000];

@@ -132,7 +132,7 @@ TEST(failing_children)
     ck_assert_uint_gt(failures, 300 / stride);
 }
 
-/* The same if the seek of one child fails while all others are at entries. */
+/* The merging iterator also fails if one child's seek fails while all other children are valid. */
 TEST(each_child_failing_a_seek)
 {
     struct array parts[5] = {{0}};

@@ -48,7 +48,7 @@ TEST(sizes_of_keys_and_values)
     ck_assert_int_eq(
         varve_put(db, varve_slice_str("l"), bytes_make(large, 16u << 20), VARVE_SYNC_OFF, NULL),
         VARVE_OK);
-    for (int round = 0; round < 3; round++) { /* from the memtable, a table, after a reopen */
+    for (int round = 0; round < 3; round++) { /* reads the memtable, a table, the reopened store */
         ck_assert_int_eq(varve_get(db, bytes_make(key, 4096), NULL, &value), VARVE_OK);
         ck_assert_uint_eq(value.data.size, 0);
         varve_value_release(&value);
@@ -292,7 +292,7 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
     ck_assert_int_ne(stats.state_reason[0], '\0');
     rig_expect(db, "a", "1");
     fault_env_set_rule(fault, NULL);
-    /* Nobody writes. The time limit is only a protection against a hang. */
+    /* The store must recover without any write. If it does not, the test times out. */
     while (stats.state != VARVE_STATE_OK) {
         const struct timespec pause = {.tv_nsec = 10000000};
         nanosleep(&pause, NULL);

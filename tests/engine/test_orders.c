@@ -43,7 +43,7 @@ enum step_kind {
     STEP_PUT_TTL,
     STEP_DELETE,
     STEP_FLUSH,
-    STEP_SNAPSHOT, /* does nothing if there are SNAPSHOTS_MAX */
+    STEP_SNAPSHOT, /* does nothing if SNAPSHOTS_MAX snapshots exist */
     STEP_RELEASE,  /* releases the oldest snapshot */
     STEP_MERGE,    /* runs one compaction that is due */
     STEP_COMPACT,  /* compacts the whole store */
@@ -182,8 +182,10 @@ static void step_release(struct world *world)
         world->held[i] = world->held[i + 1];
 }
 
-/* Runs jobs until one of them changes the tables. For the leveled style, all levels except the last
- * one exceed their size meanwhile, as if there were more data. */
+/*
+ * Runs jobs until one of them changes the tables. For the leveled style, temporarily shrinks the
+ * target sizes so that all levels but the last exceed them, as if there were more data.
+ */
 static void step_merge(struct world *world)
 {
     struct varve_db *db = world->db;

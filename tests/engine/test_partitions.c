@@ -1,4 +1,7 @@
-/* A store with several times more index and filter than cache. Long keys make the index large. */
+/*
+ * A store whose indexes and filters are several times as large as its cache. Long keys make the
+ * indexes large.
+ */
 #include <pthread.h>
 #include <string.h>
 
@@ -32,7 +35,10 @@ static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
     return varve_slice_of(key, KEY_BYTES);
 }
 
-/* The memtables could fill the budget, so tables get nothing beyond the cache. */
+/*
+ * The memtables could fill the memory budget, so indexes and filters get no memory beyond the block
+ * cache.
+ */
 static void store_open(size_t cache_bytes, size_t open_tables_max)
 {
     struct varve_options options;
@@ -140,8 +146,11 @@ TEST(scans_read_ahead)
     must_ok(varve_close(db));
 }
 
-/* Leaves the oldest table open and partitioned, with nothing of it in the cache. The newest ones
- * are resident, because the scan opens them first and pins them. */
+/*
+ * Leaves the oldest table open and partitioned, with none of its partitions in the cache. The
+ * newest tables have their whole index and filter in memory, because the scan opens them first and
+ * pins them.
+ */
 static void open_by_a_scan(void)
 {
     const struct varve_iterator_options options = {.fill_cache = false};
@@ -162,7 +171,7 @@ TEST(pinned_tables_make_room_later)
     must_ok(varve_close(db));
 }
 
-/* The read of the filter, of the index, or of the data would block. */
+/* `_i` selects which read of a get would block: the filter (1), the index (2) or the data (3). */
 TEST_LOOP(non_blocking_gets, 1, 4)
 {
     open_by_a_scan();
@@ -177,7 +186,10 @@ TEST_LOOP(non_blocking_gets, 1, 4)
     must_ok(varve_close(db));
 }
 
-/* Each of these reads returns damaged data in turn. A get only survives damage to the filter. */
+/*
+ * `_i` selects which read returns damaged bytes: the filter (1), the index (2) or the data (3). The
+ * get succeeds only if the damage is in the filter.
+ */
 TEST_LOOP(damaged_reads, 1, 4)
 {
     open_by_a_scan();

@@ -146,7 +146,7 @@ struct walk {
     struct sim sim;
     struct sim_compaction merges[SIM_COMPACTIONS];
     const struct compaction_plan *running[SIM_COMPACTIONS];
-    uint64_t beside, over_one_another; /* started while others ran; with overlapping key ranges */
+    uint64_t beside, over_one_another; /* counts of concurrent starts: all; with overlapping keys */
 };
 
 static void walk_begin(struct walk *walk)

@@ -17,7 +17,7 @@
 #include "tmpdir.h"
 
 #define WRITES_UNDER_FAULT 300
-#define WRITES_UNTIL_RECOVERY_MAX 6000 /* writes every 2 ms; only a limit against a hang */
+#define WRITES_UNTIL_RECOVERY_MAX 6000 /* one write every 2 ms; only guards against a hang */
 #define TRIES_UNTIL_REMOVED_MAX 10000
 
 struct rig {
@@ -103,8 +103,11 @@ static void fill_under(struct rig *rig, const struct fault_rule *rule, enum varv
     fault_env_set_rule(rig->fault, NULL);
 }
 
-/* After a failure, non-blocking writes are refused until a blocking attempt has succeeded. So each
- * of the three writers may be refused once more after another one has succeeded. */
+/*
+ * Tries a put, a flush and a compaction. After a failure, non-blocking writes are refused until a
+ * blocking attempt has succeeded. So each of the three calls may be refused once more after another
+ * one has succeeded.
+ */
 static enum varve_status try_all(struct rig *rig)
 {
     enum varve_status status = put(rig);

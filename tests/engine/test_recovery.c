@@ -91,8 +91,10 @@ TEST(sync_marker_proves_damage_at_the_end)
     }
 }
 
-/* A segment that was truncated after a frame looks as if the log ended there. But it is shorter
- * than any new segment. */
+/*
+ * A segment that is truncated at the end of a frame looks as if the log ended there. Recovery
+ * detects the truncation because the file is shorter than any newly created segment.
+ */
 TEST(truncated_segment_is_rejected)
 {
     struct fixture f;
@@ -235,9 +237,11 @@ static void file_account(void *context, const char *path, struct varve_slice con
         *crc = crc32c_extend(crc32c_extend(*crc, path, strlen(path)), content.data, content.size);
 }
 
-/* Salvage opens the store without the damaged write; point-in-time also drops the writes after it.
- * Both work read-only first, any number of times, and then permanently. Nothing is removed that was
- * not copied. */
+/*
+ * Salvage opens the store without the damaged write; point-in-time also drops the writes after it.
+ * Both modes open the store read-only, any number of times, until accept_data_loss makes the loss
+ * permanent. Recovery removes nothing without saving a copy.
+ */
 TEST_LOOP(damaged_log_can_be_salvaged, 0, 2 * DAMAGES)
 {
     struct fixture f;
@@ -279,8 +283,10 @@ TEST_LOOP(damaged_log_can_be_salvaged, 0, 2 * DAMAGES)
     fixture_deinit(&f);
 }
 
-/* Whenever the power fails during this recovery, the damaged part is still in the log or in lost/,
- * and nothing else is lost. */
+/*
+ * After a power cut at any point of a salvage or point-in-time recovery, the damaged part is still
+ * in the log or in lost/, and nothing else is lost.
+ */
 TEST_LOOP(salvage_survives_power_cuts, 0, 2)
 {
     struct fixture base;
@@ -312,8 +318,10 @@ TEST_LOOP(salvage_survives_power_cuts, 0, 2)
     fixture_deinit(&base);
 }
 
-/* A call fails, or a read returns a changed byte, during this recovery or during a read-only open.
- * The open may fail with a reason, but the next one must still find everything else. */
+/*
+ * A call fails, or a read returns a changed byte, during a salvage (read-only or permanent). The
+ * open may fail with a reason, but the next open must still find all undamaged writes.
+ */
 static void failure_try(const struct fixture *base, const struct fault_rule *rule, bool *ret_chosen)
 {
     struct varve_db *db = NULL;

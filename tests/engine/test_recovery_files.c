@@ -166,7 +166,10 @@ static void expect_damaged(struct fixture *f, const char *key)
     ck_assert_int_eq(varve_get(f->db, varve_slice_str(key), NULL, &value), VARVE_CORRUPT);
 }
 
-/* Opens the store without the newer of two tables, and again once `content` is back. */
+/*
+ * Salvages a store whose newer table is damaged or missing. Then restores `content` to that table's
+ * file, and checks that a compaction makes its key readable again.
+ */
 static void salvage(struct fixture *f, const char *path, struct varve_slice content)
 {
     f->options.recovery_mode = VARVE_RECOVERY_SALVAGE;
@@ -194,7 +197,7 @@ TEST(exchanged_tables_are_rejected)
         case 0:
             must_ok(env_remove(f.env, tables[1].path));
             break;
-        case 1: /* exchanged */
+        case 1: /* replaced with the other table */
             file_write(&f, tables[1].path, tables[0].content.data, tables[0].content.size);
             break;
         case 2:

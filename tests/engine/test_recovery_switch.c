@@ -15,7 +15,7 @@
 #include "recovery_rig.h"
 #include "suite.h"
 
-/* Writes until the WAL is rotated. No job seals the full segment. */
+/* Rotates the WAL as if the segment were full. No job runs, so the old segment stays unsealed. */
 static void fill_segment(struct fixture *f)
 {
     uint64_t full = 0, before = active_segment(f);
@@ -146,8 +146,10 @@ TEST(next_segment_with_a_torn_start_is_removed)
     fixture_deinit(&f);
 }
 
-/* The manifest lost the record of the seal, so the segment seems unsealed. But the next segment
- * contains the information that it was synced. */
+/*
+ * The manifest lost the record that seals a segment. The next segment shows that it was itself
+ * synced, which happens only after that seal, so the open reports damage.
+ */
 TEST(synced_next_segment_without_a_seal_is_rejected)
 {
     struct fixture f;
@@ -176,7 +178,7 @@ TEST(frames_after_the_sealed_end_are_rejected)
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     uint64_t sequence = atomic_load(&f.db->versions.read_state.visible);
     shut(&f);
-    id = id + 1; /* the flush of the close has rotated the WAL */
+    id = id + 1; /* closing flushed the memtable, which rotated the WAL */
     must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST));
     must_ok(wal_writer_begin(&writer, sequence + 7, 1));
     must_ok(wal_writer_commit(&writer));
@@ -268,8 +270,10 @@ TEST(failed_sync_of_the_full_segment)
     crash_env_free(crash);
 }
 
-/* The disk becomes full within a frame, and for the manifest too. No other frame is written until a
- * seal defines where the segment ends. */
+/*
+ * The disk fills up in the middle of a frame, and manifest writes fail too. No further frame is
+ * written until a seal records where the segment ends.
+ */
 TEST(no_frame_follows_a_torn_frame)
 {
     struct crash_env *crash = crash_env_new(1);

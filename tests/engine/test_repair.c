@@ -1,7 +1,7 @@
 /*
- * Damaged stores against a model that knows which entries still have their block or frame. A repair
- * and recovery mode salvage must give these back, and their reports must name the others.
- * VARVE_STORES sets the number of damaged stores.
+ * Checks damaged stores against a model that knows which entries still have an intact block or
+ * frame. Both repair and recovery mode salvage must recover those entries, and must report the
+ * others as lost. VARVE_STORES sets the number of damaged stores.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -135,8 +135,10 @@ static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
            (int)e->key >= loss->first_key && (int)e->key <= loss->last_key;
 }
 
-/* No file says that this lost entry has existed: it was at the end of a log that the manifest has
- * not sealed, or its table is gone together with all that names it. */
+/*
+ * True if no file shows that this lost entry ever existed. Either it was at the end of an unsealed
+ * segment, or its table is gone together with every record that names the table.
+ */
 static bool is_unnoticeable(const struct trial *t, size_t at)
 {
     const struct scene *scene = t->scene;
@@ -147,14 +149,17 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
             return false;
     if (file.kind == FILE_TABLE)
         return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
-    if (t->lacks_manifest) /* its last records are gone too, as after a crash before them */
+    if (t->lacks_manifest) /* losing the manifest's last records too looks like an earlier crash */
         return !t->is_uncertain;
     return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
            env_info(t->env, scene_path(file), &info) == VARVE_OK &&
            info.size_bytes >= WAL_BYTES_LEAST;
 }
 
-/* The report names all lost entries, unless another file has a copy, and no others. */
+/*
+ * Checks that the report names each lost entry that was the newest of its key, unless another file
+ * has a copy. With `is_exact` the report must name no intact entry.
+ */
 static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bool is_exact)
 {
     for (size_t i = 0; i < t->scene->entry_count; i++) {
@@ -177,7 +182,10 @@ static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bo
     }
 }
 
-/* A loss names a damaged file, or a table that the kill has left unfinished. */
+/*
+ * Checks that each reported loss is in a damaged file, or in a table that was unfinished when the
+ * store was killed.
+ */
 static void expect_no_false_loss(struct trial *t)
 {
     for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
@@ -215,8 +223,11 @@ static bool lacks_input(const struct trial *t)
     return lacks;
 }
 
-/* The key has its last write. If that is lost, it has an earlier one, but none before its newest
- * whole entry. Returns whether it has the last one. */
+/*
+ * Checks that the key reflects its last write. If that write is lost, an earlier one is allowed,
+ * but none older than the key's newest intact entry. Returns true if the key reflects its last
+ * write.
+ */
 static bool expect_key(struct trial *t, unsigned key, const struct varve_value *value)
 {
     const struct scene *scene = t->scene;
@@ -244,7 +255,7 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
     for (size_t i = 0; i < t->harmed_count; i++) {
         const struct table *table = version_find(t->scene->state.version, t->harmed[i].id);
         if (t->harmed[i].kind == FILE_TABLE && table == NULL && t->lacks_manifest)
-            return true; /* a manifest without its end names replaced tables */
+            return true; /* a truncated manifest still names replaced tables */
         if (t->harmed[i].kind == FILE_TABLE && table != NULL &&
             (int)key >= key_number(table_smallest(table), 0) &&
             (int)key <= key_number(table_largest(table), 0))
@@ -253,7 +264,10 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
     return false;
 }
 
-/* Reads all keys, and closes the store. A salvage keeps damaged tables, whose keys may fail. */
+/*
+ * Reads all keys, and closes the store. A salvage keeps damaged tables, so reads of their keys may
+ * fail.
+ */
 static void expect_content(struct trial *t, struct varve_db *db, bool salvaged,
                            bool ret_is_current[SCENE_KEYS])
 {
@@ -284,7 +298,10 @@ static void sum_add(void *context, const char *path, struct varve_slice content)
         sums->of[sums->count++] = crc32c_extend(0, content.data, content.size);
 }
 
-/* Repairs `disk`, and frees it. The content of each original file must be somewhere on it. */
+/*
+ * Repairs `disk`, and frees it. The repair must preserve the content of each original file
+ * somewhere on the disk.
+ */
 static void expect_repaired(struct trial *t, struct crash_env *disk, struct env *env,
                             bool ret_is_current[SCENE_KEYS])
 {
@@ -302,7 +319,7 @@ static void expect_repaired(struct trial *t, struct crash_env *disk, struct env 
     crash_env_free(disk);
 }
 
-/* Takes the revisions from the lines of a salvage. */
+/* Parses the lost revision ranges in a salvage report into `t->losses`. */
 static void salvage_report_parse(struct trial *t)
 {
     t->loss_count = t->doubt_count = 0;
@@ -344,7 +361,7 @@ static void expect_salvaged(struct trial *t, struct env *env)
     expect_report(t, is_current, false);
 }
 
-/* True if the manifest was cut after a record, so that it looks whole. */
+/* True if the manifest was truncated at the end of a record, so that it looks intact. */
 static bool has_old_manifest(const struct trial *t)
 {
     const struct store_files files = {.env = t->env, .dir = RIG_STORE};
@@ -361,8 +378,11 @@ static bool has_old_manifest(const struct trial *t)
            !scene_is_whole(t->scene, t->env, file, 0, SCENE_VALUE_BYTES);
 }
 
-/* Its replaced files look lost (see "Repair" in DESIGN.md), but all data must be there. Runs
- * without the other damage. */
+/*
+ * Repairs a store whose manifest was truncated at the end of a record, without the trial's other
+ * damage. Files replaced after that record look lost (see "Repair" in DESIGN.md), but all data must
+ * be there.
+ */
 static void old_manifest_run(struct trial *t)
 {
     bool is_current[SCENE_KEYS];
@@ -420,7 +440,7 @@ static void scene_run(uint64_t seed)
         trial_init(&t, scene, seed);
         enum file_kind kind = kinds[i % 8];
         trial_harm(&t, kind, (enum harm)prng_below(&prng, HARM_COUNT), &prng);
-        /* Without both LIVE and the manifest, nothing says which files are obsolete. */
+        /* LIVE and the manifest are never both damaged: only they say which files are obsolete. */
         if (i >= 8)
             trial_harm(&t, kinds[prng_below(&prng, kind == FILE_LIVE ? 2 : 7)],
                        (enum harm)prng_below(&prng, HARM_COUNT), &prng);
@@ -450,7 +470,10 @@ TEST(damaged_stores_match_the_model)
            totals.old_manifests);
 }
 
-/* The header of the last frame is whole, so its sequence is known, but it does not end the loss. */
+/*
+ * The header of the damaged last frame is intact, so its sequence is known. The reported loss must
+ * include that frame, not end before it.
+ */
 TEST(a_damaged_last_frame_is_named)
 {
     struct scene *scene = scene_new(2);
@@ -462,7 +485,7 @@ TEST(a_damaged_last_frame_is_named)
     trial_init(&t, scene, 2);
     must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset - 1, 1));
     must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset + WAL_FRAME_SEGMENT,
-                             1)); /* its sync marker */
+                             1)); /* damages the sync marker after the frame */
     trial_note(&t, last->file);
     trial_run(&t);
     expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
@@ -470,7 +493,10 @@ TEST(a_damaged_last_frame_is_named)
     scene_free(scene);
 }
 
-/* A power cut or a full disk at each step, with (_i = 0) and without a manifest. */
+/*
+ * Interrupts a repair at each step with a power cut or a full disk. If `_i` is 1, the manifest is
+ * missing too.
+ */
 TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
 {
     struct scene *scene = scene_new(2);
@@ -512,8 +538,11 @@ TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
     scene_free(scene);
 }
 
-/* A reader keeps the table with the put, and no table is left that records the delete. Without
- * LIVE (_i = 1) the key is back, and the report must warn of that. */
+/*
+ * A compaction drops a put and its tombstone, but the obsolete table with the put stays on disk, as
+ * if a reader pinned it. If LIVE is missing (`_i` is 1), the repair brings the key back, and its
+ * report must warn of that.
+ */
 TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
 {
     struct crash_env *disk = crash_env_new(1);
@@ -537,7 +566,10 @@ TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
     crash_env_free(disk);
 }
 
-/* Store time is in the manifest, in frames and in the properties of tables. */
+/*
+ * Store time is recorded in the manifest, in WAL frames and in table properties. If none of these
+ * is left, the repair uses the wall clock.
+ */
 TEST(keys_expire_if_no_file_tells_the_time)
 {
     struct crash_env *disk = crash_env_new(1);
@@ -551,7 +583,10 @@ TEST(keys_expire_if_no_file_tells_the_time)
     crash_env_free(disk);
 }
 
-/* A flush may have its id, but not its edit yet, when a compaction writes LIVE. */
+/*
+ * When a compaction writes LIVE, a flush may have allocated a table id that is not in the manifest
+ * yet. LIVE must not mark that table as obsolete.
+ */
 TEST(a_table_that_is_being_written_is_live)
 {
     struct crash_env *disk = crash_env_new(1);
@@ -570,7 +605,7 @@ TEST(a_table_that_is_being_written_is_live)
     crash_env_free(disk);
 }
 
-/* Each sector of a table and of a segment in turn cannot be read. */
+/* Makes each sector unreadable in turn: of a table if `_i` is 0, otherwise of a WAL segment. */
 TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
 {
     struct scene *scene = scene_new(2);

@@ -134,7 +134,9 @@ TEST(entries_in_order)
     size_t bytes = f.buffer.bytes;
     ck_assert_uint_gt(bytes, ENTRIES * 300u);
     assert_pass(&f);
-    /* Repeats this with one log that remains and one that is added. Only the last one is open. */
+    /*
+     * Reuses the buffer, and adds a second log. Clearing the buffer closes all logs but the last.
+     */
     replay_buffer_clear(&f.buffer);
     ck_assert_uint_eq(f.buffer.bytes + f.buffer.count, 0);
     entries_forget(&f);

@@ -270,7 +270,7 @@ static void round_run(struct world *world)
         (void)db_step(world->db);
 }
 
-/* Added to the seed, because not every script makes requests read their keys again. */
+/* An offset to the seed, because not every seed makes requests read their keys again. */
 static uint64_t script;
 #define SCRIPTS_MAX 20u
 

@@ -1,14 +1,14 @@
 /*
  * A stalled write always ends.
  *
- * Every sequence of a few steps is executed on a store whose level 0 is nearly full. The steps are
- * writes that fill a memtable, flushes and manual compactions without waiting, single background
+ * The test runs every sequence of a few steps on a store whose level 0 is nearly full. The steps
+ * are writes that fill a memtable, non-blocking flushes and manual compactions, single background
  * jobs, the passing of time, and a disk that is full for one file. The store has no threads: a
- * stalled writer runs the queued jobs itself, and is refused if there are none. With threads it
- * would wait forever. A write may only fail after the disk was full, and writes must continue once
- * it is not.
+ * stalled writer runs the queued jobs itself, and its write fails if there are none. With threads
+ * that writer would wait forever. A write may only fail after the disk was full, and writes must
+ * continue once space is free again.
  *
- * A failure prints its sequence. Set VARVE_ORDER to repeat only this one: "tiered 4 wcw".
+ * A failure prints its sequence. Set VARVE_ORDER to repeat only that sequence: "tiered 4 wcw".
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -31,7 +31,7 @@
 #define JOBS_MAX 200u   /* far more than the possible number of jobs */
 #define TRIGGER 2u
 #define PAUSE_US 60000000u
-#define WAIT_S_MAX 60 /* only a limit against a hang */
+#define WAIT_S_MAX 60 /* reached only if the test hangs */
 
 enum step {
     STEP_WRITE,
@@ -76,7 +76,7 @@ struct world {
         }                                                                                          \
     } while (0)
 
-/* Uses keys of the whole range, so that all runs of level 0 overlap. */
+/* Writes the same two keys each time, so that all runs of level 0 overlap. */
 static void world_write(struct world *world, bool must_succeed)
 {
     struct varve_batch *batch = NULL;
@@ -201,7 +201,7 @@ static void orders_run(const struct style *style, size_t length, uint64_t stride
            style->level0_stop, ran, count, length);
 }
 
-/* Parses the sequence in VARVE_ORDER, if it is set and for this style. */
+/* Runs the sequence in VARVE_ORDER if it names this style. False if the variable is not set. */
 static bool order_from_environment(const struct style *style)
 {
     const char *text = getenv("VARVE_ORDER");
@@ -224,7 +224,7 @@ TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
     for (size_t length = 1; length < 4; length++)
         orders_run(style, length, 1);
     orders_run(style, 4, budget_choose(37, 7, 1));
-    orders_run(style, 7, budget_choose(100003, 10007, 11)); /* primes: no step is omitted */
+    orders_run(style, 7, budget_choose(100003, 10007, 11)); /* prime strides reach every step */
 }
 
 /* Reads of tables block until the test releases them. */
@@ -335,7 +335,7 @@ TEST(stalled_writer_blocks_nothing_else)
     crash_env_free(crash);
 }
 
-/* A list of writes, each with its own commit group, which together exceed a memtable. */
+/* A list of writes that together exceed a memtable. Each forms its own commit group. */
 #define QUEUED 40u
 struct queue_rig {
     struct varve_write_receiver receiver; /* must be the first member */
@@ -400,8 +400,8 @@ TEST(close_commits_stalled_writes)
     crash_env_free(crash);
 }
 
-/* A flush moved the key of one conditional write to a table, so the write must read it again, and
- * the disk does not respond. All other writes are committed meanwhile, and this one afterwards. */
+/* A flush has moved the key of a conditional write to a table. The write must read the key again,
+ * and that read blocks. All other writes commit meanwhile; the conditional write commits last. */
 TEST(blocked_condition_delays_no_other_write)
 {
     const uint64_t absent = 0;

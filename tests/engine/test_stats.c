@@ -131,8 +131,8 @@ static uint64_t largest_compaction(const struct fixture *f)
     return largest;
 }
 
-/* Random overwrites that are spread over all tables of the last level. Even then no compaction may
- * include the whole store, because it would temporarily need that much additional space. */
+/* Even with random overwrites across all tables of the last level, no compaction may include the
+ * whole store. Such a compaction would temporarily double the disk usage. */
 TEST(no_compaction_includes_the_whole_store)
 {
     enum { NUMBERS = 40000, EVERY = 100 };
@@ -319,19 +319,19 @@ static void run_add(struct stall_fixture *f)
 TEST(level_0_slows_writes)
 {
     struct stall_fixture f;
-    stall_fixture_init(&f, 4, 28); /* the compaction debt counts from 8 to 28 runs */
+    stall_fixture_init(&f, 4, 28); /* the slowdown grows from 8 runs to its maximum at 28 */
     for (unsigned i = 0; i < 8; i++)
         run_add(&f);
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     run_add(&f);
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 5);
-    ck_assert_str_eq(f.log_text, ""); /* too short to be reported */
+    ck_assert_str_eq(f.log_text, ""); /* a slowdown of 5 % is too small to be logged */
     run_add(&f);
     run_add(&f);
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 15);
     ck_assert_str_eq(f.log_text, "slowed down: level 0 has many runs\n"); /* reported only once */
 
-    /* The stall ends, but not for long enough to be reported, and starts again. */
+    /* The stall ends and starts again too soon for its end to be logged. */
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     clock_us += 4999999;
@@ -381,10 +381,11 @@ TEST(memtables_stop_writes)
     stall_fixture_deinit(&f);
 }
 
-/* What opening certain files returns, and the resulting statistics. */
+/* Selects the files for which open_or_fail fails or is slow, and records the write wait time that
+ * the statistics show during a slow open. */
 static struct {
-    const char *suffix; /* NULL: none */
-    unsigned flags;     /* only opens with these flags fail */
+    const char *suffix; /* NULL selects no file */
+    unsigned flags;     /* ENV_OPEN_WRITE selects opens for writing, 0 all others */
     enum varve_status status;
     struct varve_db *looked_at;
     uint64_t seen_wait_ms;
@@ -411,7 +412,7 @@ static void expect_writes(struct stall_fixture *f, enum varve_status put, enum v
 {
     static char value[60 << 10];
     struct varve_slice bytes = varve_slice_of(value, sizeof value);
-    if (put != VARVE_WOULD_BLOCK) /* VARVE_WOULD_BLOCK: only check the statistics */
+    if (put != VARVE_WOULD_BLOCK) /* VARVE_WOULD_BLOCK means: skip the put */
         ck_assert_int_eq(varve_put(f->db, varve_slice_str("key"), bytes, VARVE_SYNC_OFF, NULL),
                          put);
     struct varve_stats stats = rig_stats(f->db);
@@ -452,15 +453,15 @@ TEST(refused_writes_are_reported)
     expect_writes(&f, VARVE_BUSY, VARVE_NO_MEMORY);
     clock_us += 60000000;
     expect_writes(&f, VARVE_WOULD_BLOCK, VARVE_NO_MEMORY);
-    /* The state ends as soon as the tables are readable, without a write. */
+    /* The reported failure clears as soon as the tables are readable, without a write. */
     opening.suffix = NULL;
     db_idle(f.db);
     rig_run_jobs(f.db);
     expect_writes(&f, VARVE_WOULD_BLOCK, VARVE_OK);
     expect_writes(&f, VARVE_OK, VARVE_OK);
 
-    /* If only a write can detect the failure, the state remains for some time after the last failed
-     * write. */
+    /* If only a write can detect the failure, the statistics keep reporting it for some time after
+     * the last failed write. */
     opening.suffix = ".wal";
     opening.flags = ENV_OPEN_WRITE;
     opening.status = VARVE_NO_FILES;

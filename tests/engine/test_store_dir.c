@@ -1,7 +1,7 @@
 /*
- * Effects from outside on an open store: its directory is renamed, its lock file is removed, the
+ * External interference with an open store: its directory is renamed, its lock file is removed, the
  * program forks, closes its standard streams or changes its working directory, and directories of
- * other engines are opened as stores. On the real file system, except for the last tests.
+ * other engines are opened as stores. All but the last tests use the real file system.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -101,7 +101,7 @@ static bool exists(const char *name)
     return access(in_dir(name), F_OK) == 0;
 }
 
-/* Waits for a child process, with a generous time limit, and returns its exit status. */
+/* Waits for a child process and returns its exit status. */
 static int child_end(pid_t child)
 {
     int how = -1;
@@ -205,7 +205,7 @@ TEST(removed_and_moved_files_are_reported)
     rig_put(db, "a", "1", VARVE_SYNC_ON);
     close_store(db);
 
-    /* The next open would find no store, or an older one. */
+    /* Unless the store repairs these losses, the next open finds no store or an older state. */
     const char *const losses[] = {"rm lost/CURRENT", "rm lost/manifest-*",
                                   "for f in lost/manifest-*; do head -c 60 $f > x; cp x $f; done"};
     for (size_t i = 0; i < sizeof losses / sizeof losses[0]; i++) {
@@ -216,7 +216,7 @@ TEST(removed_and_moved_files_are_reported)
     }
     close_store(open_store(in_dir("lost")));
 
-    /* Everything that it acknowledged from now on would be lost with the process. */
+    /* The directory is gone, so any write acknowledged now would be lost when the process exits. */
     db = open_and_change("removed", "rm -r removed", log_text);
     ck_assert(strstr(log_text, "removed while in use") != NULL);
     ck_assert_int_eq(varve_delete(db, varve_slice_str("a"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
@@ -303,8 +303,8 @@ TEST(forked_child_is_refused)
     close_store(db);
 }
 
-/* A child process that outlives its parent has the parent's descriptors. It must block neither a
- * close nor the next open after the parent's death. */
+/* A forked child inherits its parent's descriptors. The child must not prevent the parent from
+ * closing the store, nor another process from opening it after the parent has died. */
 TEST(forked_child_holds_no_lock)
 {
     int ready[2], hold[2];
@@ -411,7 +411,7 @@ TEST(files_of_other_engines_are_not_changed)
     ck_assert(strstr(error.text, "LevelDB or RocksDB") != NULL);
     ck_assert(exists("other/CURRENT") && exists("other/000004.sst") && !exists("other/LOCK"));
 
-    must(unlink(in_dir("other/CURRENT")) == 0); /* so it is unknown whose table that is */
+    must(unlink(in_dir("other/CURRENT")) == 0); /* now nothing shows which engine wrote the table */
     ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_NOT_FOUND);
     ck_assert(exists("other/000004.sst") && !exists("other/LOCK"));
     must(unlink(in_dir("other/000004.sst")) == 0);
@@ -447,7 +447,7 @@ TEST(backup_follows_no_symbolic_links)
     close_store(other);
 }
 
-/* If only CURRENT is missing, the error says what it contained. */
+/* If only CURRENT is lost, the error message gives the line to restore it with. */
 TEST(lost_current_can_be_restored)
 {
     static const char *const losses[] = {"rm store/CURRENT", "truncate -s 0 store/CURRENT"};
@@ -541,7 +541,7 @@ TEST(name_of_a_new_store_is_durable)
             struct varve_options options;
             struct varve_db *db = NULL;
             rig_options(&options);
-            if (made == 1) /* its creator did not sync the parent directory */
+            if (made == 1) /* the directory exists, but its parent was never synced */
                 must_ok(env_make_dir(crash_env_env(crash), "/store"));
             must_ok(db_open(paths[i], &options, crash_env_env(crash), true, &db, NULL));
             rig_put(db, "a", "1", VARVE_SYNC_ON);
@@ -555,8 +555,9 @@ TEST(name_of_a_new_store_is_durable)
         }
 }
 
-/* From the k-th call on, files of the store disappear or reappear. Writes and reads of an existing
- * key succeed or fail, but no read reports that the key is absent, or another wrong state. */
+/* From the k-th call on, `operations` fail with `fault`, as if files had disappeared or appeared.
+ * Reads and writes of an existing key may succeed or fail, but must not pass the fault on as a
+ * normal result such as "key not found". */
 static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t k)
 {
     struct varve_options options;

@@ -29,7 +29,7 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
     rig_put(f.db, "a", "3", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->room, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* only the first "a" */
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes only the first "a" */
     rig_expect_model(f.db, snapshot, &before, true);
     varve_snapshot_release(f.db, snapshot);
     must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
@@ -43,8 +43,8 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     fixture_deinit(&f);
 }
 
-/* Small tables, whose files consist mostly of metadata. If all their entries are visible, they are
- * not rewritten again and again. */
+/* The files of small tables consist mostly of metadata. A sweep must not keep rewriting such tables
+ * when all their entries are visible. */
 TEST_LOOP(sweep_ends, 0, 2)
 {
     struct fixture f;
@@ -67,14 +67,14 @@ TEST_LOOP(sweep_ends, 0, 2)
     rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->room, &segment_id));
     varve_stats_read(f.db, &before);
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* "shared", from all but the newest */
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes old versions of "shared" */
     varve_stats_read(f.db, &after);
     ck_assert_uint_eq(after.levels[0].entries, before.levels[0].entries - 19);
     ck_assert(!sweep_free_space(&f.db->sweep, UINT64_MAX));
 
     must_ok(varve_delete(f.db, varve_slice_str("key-000007"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->room, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* a whole table, below a memtable */
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* the unflushed delete frees a table */
     varve_stats_read(f.db, &before);
     ck_assert_uint_eq(before.levels[0].tables, after.levels[0].tables - 1);
     die(&f);

@@ -107,8 +107,7 @@ TEST(limit)
     tear_down(&f);
 }
 
-/* Tables that need more memory than the cache has for them are closed, except for as many as a few
- * reads need. */
+/* The cache closes tables that exceed its memory, but always keeps a minimum number open. */
 TEST(memory)
 {
     struct fixture f;
@@ -127,7 +126,7 @@ TEST(memory)
     }
     ck_assert_uint_eq(table_cache_open_count(f.cache), TABLES - 4);
 
-    /* Memory that other parts use is not available to the cache. */
+    /* Memory that memtables use is not available to the cache. */
     f.memory.limit_bytes = 2 * all;
     memory_budget_charge(&f.memory, MEMORY_MEMTABLES, (int64_t)(2 * all));
     ck_assert_uint_eq(table_cache_open_count(f.cache), TABLES - 4);
@@ -137,8 +136,8 @@ TEST(memory)
     tear_down(&f);
 }
 
-/* Above the cache's budget, tables stay open while the total budget allows it, and leave an eighth
- * for blocks. */
+/* Open tables may exceed the cache size if the total memory budget allows it. An eighth of the
+ * cache size remains reserved for blocks. */
 TEST(memory_beyond_the_cache)
 {
     struct fixture f;
@@ -156,7 +155,7 @@ TEST(memory_beyond_the_cache)
     table_cache_trim(f.cache, 0);
     ck_assert_uint_eq(table_cache_open_count(f.cache), TABLES);
 
-    /* Memory that other parts use is available neither to tables nor to blocks. */
+    /* Memory that memtables use is available neither to tables nor to blocks. */
     f.memory.limit_bytes = 2 * all;
     memory_budget_charge(&f.memory, MEMORY_MEMTABLES, (int64_t)all);
     table_cache_trim(f.cache, 0);
@@ -221,7 +220,7 @@ TEST(dropped_table)
     fetcher->release(fetcher, &kept);
     table_cache_release(f.cache, other);
     table_cache_drop(f.cache, 6);
-    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* a pinned table */
+    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* the pinned table stays open */
     ck_assert_uint_eq(sstable_reader_file_id(table_handle_reader(handle)), 3);
     table_cache_release(f.cache, handle);
     ck_assert_uint_eq(table_cache_open_count(f.cache), 0);
@@ -382,7 +381,7 @@ TEST(run_random_moves)
     tear_down(&f);
 }
 
-/* The position of an iterator over [low, high), given the position of one over all entries. */
+/* Returns position `at` if it is in [low, high), otherwise SIZE_MAX for an invalid iterator. */
 static size_t place_within(size_t at, size_t low, size_t high)
 {
     return at >= low && at < high ? at : SIZE_MAX;
@@ -438,8 +437,8 @@ TEST(run_within_bounds)
     tear_down(&f);
 }
 
-/* An iterator that reaches a missing table must fail instead of ending. Elsewhere it still
- * works. */
+/* An iterator that reaches a missing table must fail instead of ending. It can still read the other
+ * tables. */
 TEST(run_with_a_missing_table)
 {
     struct fixture f;
@@ -469,7 +468,7 @@ TEST(run_with_a_missing_table)
     tear_down(&f);
 }
 
-/* The same for a damaged block: the iterator must not continue with the next table. */
+/* An iterator that reaches a damaged block must fail instead of continuing with the next table. */
 TEST(run_with_a_damaged_block)
 {
     struct fixture f;

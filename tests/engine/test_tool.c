@@ -98,7 +98,7 @@ static void expect_output(struct fixture *f, const char *text)
                   (const char *)f->output.data);
 }
 
-/* Flips a byte of the first file in a directory whose name has this ending. */
+/* Finds the file to corrupt: the last one listed whose name has this ending. */
 struct flip {
     const char *ending;
     char name[64];

@@ -124,13 +124,13 @@ TEST(replaced_tables_are_released_with_their_last_version)
     ck_assert_uint_eq(drops.count, 0);
     version_unref(base);
     ck_assert_uint_eq(drops.count, 1);
-    ck_assert_uint_eq(drops.ids[0], 2); /* table 11 is not marked, so its file stays */
+    ck_assert_uint_eq(drops.ids[0], 2); /* table 11 is not marked obsolete, so its file stays */
     version_unref(next);
     ck_assert_uint_eq(drops.count, 1);
     version_unref(NULL);
 }
 
-/* So the cost of an edit depends only on the runs that it changes. */
+/* Versions share unchanged runs, so the cost of an edit depends only on the runs it changes. */
 TEST(unchanged_runs_are_shared)
 {
     struct drops drops;
@@ -168,7 +168,7 @@ TEST(invalid_edits_are_rejected)
     struct drops drops;
     struct version *base = make_base(&drops);
     struct manifest_edit edit = {0};
-    ck_assert_int_eq(manifest_edit_remove_table(&edit, 1, 2), VARVE_OK); /* it is in level 0 */
+    ck_assert_int_eq(manifest_edit_remove_table(&edit, 1, 2), VARVE_OK); /* table 2 is in level 0 */
     assert_refused(base, &edit);
     ck_assert_int_eq(manifest_edit_remove_table(&edit, VARVE_LEVELS_MAX, 2), VARVE_OK);
     assert_refused(base, &edit);
@@ -254,7 +254,7 @@ TEST(tables_that_can_contain_a_key)
     }
     assert_lower_bound(run, "a", 5, 0);
     assert_lower_bound(run, "d", 1, 0);
-    assert_lower_bound(run, "d", 0, 1); /* below the oldest entry of d */
+    assert_lower_bound(run, "d", 0, 1); /* sorts after the oldest entry of d */
     assert_lower_bound(run, "e", 5, 1);
     assert_lower_bound(run, "p", 1, 2);
     assert_lower_bound(run, "p", 0, 3);

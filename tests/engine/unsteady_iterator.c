@@ -1,5 +1,5 @@
-/* Adds an entry before each move, so that the memtable differs between any two steps of a move.
- * That simulates another thread, but is the same in every run. */
+/* Adds an entry to the memtable before each move of the iterator. This simulates a concurrent
+ * writer deterministically. */
 #include "unsteady_iterator.h"
 
 #include <stdlib.h>

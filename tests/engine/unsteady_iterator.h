@@ -10,7 +10,7 @@
 #include "prng.h"
 
 /* The memtable starts with the entries of `array`. Added entries have sequences above `sequence`
- * and keys of 1 to 4 bytes, each 0 or 'k'. The pool must outlive the iterator. */
+ * and keys of 1 to 4 bytes, each byte 0 or 'k'. The pool must outlive the iterator. */
 struct entry_iterator *unsteady_iterator_new(struct memtable_pool *pool, const struct array *array,
                                              struct prng *seeds, uint64_t sequence);
 

@@ -11,20 +11,20 @@
 
 #include "base/buf.h"
 
-/* The decoder must accept any bytes. It fails by crashing or hanging. Returns 0. */
+/* Runs the decoder on arbitrary bytes. A crash or a hang is a failure. Returns 0. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Appends a valid input to `out`, from which mutations start. `which` selects one of several; false
- * if there is none with that number. */
+/* Appends seed number `which` to `out`. A seed is a valid input from which mutations start. Returns
+ * false if there is no such seed. */
 bool fuzz_seed(unsigned which, struct buf *out);
 
 /* The path of a file for the target's input, in a directory of this process that is removed at
  * exit. */
 const char *fuzz_path(void);
 
-/* Writes the input to that file. */
+/* Writes the input to the file at fuzz_path(). */
 void fuzz_file_write(const uint8_t *data, size_t size);
-/* Reads the content of that file. */
+/* Reads the content of the file at fuzz_path(). */
 void fuzz_file_read(struct buf *out);
 
 #endif

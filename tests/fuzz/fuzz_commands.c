@@ -26,7 +26,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-/* Appends everything that defines a command. */
+/* Appends the parser's result and the command's arguments to `trace`. */
 static void note(struct buf *trace, const struct command_input *input, enum input_step step,
                  struct varve_slice bytes)
 {

@@ -13,7 +13,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     small_manifest_make(fuzz_path(), offsets);
     fuzz_file_read(&manifest);
     size_t from = 0, to = manifest.size;
-    if (which > 0) { /* one edit, after the bytes of a header */
+    if (which > 0) { /* the seed is one edit, after header-sized padding */
         from = offsets[which - 1] + MANIFEST_RECORD_HEADER_BYTES - MANIFEST_HEADER_BYTES;
         to = offsets[which];
     }

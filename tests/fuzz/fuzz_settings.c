@@ -57,7 +57,7 @@ static bool has_long_line(struct varve_slice text)
     return false;
 }
 
-/* A valid configuration must be readable in its printed form. */
+/* The printed form of a valid configuration must load as the same configuration. */
 static void try_config(struct varve_slice text)
 {
     static struct service_config config, again;

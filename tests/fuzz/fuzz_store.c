@@ -40,7 +40,7 @@ static size_t file_count;
 
 static void file_add(void *context, const char *path, struct varve_slice content)
 {
-    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* the corpus counts files without it */
+    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* corpus file numbers omit LIVE */
         return;
     must(file_count < FILES_MAX && strlen(path) < sizeof files[0].path);
     strcpy(files[file_count].path, path);
@@ -184,7 +184,7 @@ static void finding_check(void *context, const struct repair_finding *finding, c
     must(finding->text[0] != 0 && strchr(line, '\n') == NULL);
 }
 
-/* A repair makes a sound store, unless it takes the files for those of a newer version. */
+/* A repair must produce a valid store, unless the files seem to come from a newer version. */
 static void copy_repair(struct crash_env *image)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_check};

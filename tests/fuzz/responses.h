@@ -6,8 +6,8 @@
 
 #include "service/problem.h"
 
-/* A rejected input must have a problem that is valid JSON; an accepted one must have none. Frees
- * the problem and leaves it empty. */
+/* Checks that the problem (error response) of a rejected input encodes as valid JSON. Frees the
+ * problem and leaves it empty. */
 void response_check(enum varve_status status, struct problem *problem);
 
 #endif

@@ -3,7 +3,7 @@
  * format.
  *
  * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
- * write an existing one again, and never change what `round_write` writes. */
+ * regenerate an existing directory, and never change what `round_write` writes. */
 #include <stdio.h>
 
 #include "../engine/store_rig.h"
@@ -105,7 +105,8 @@ static enum varve_status copy_file(void *context, const char *name)
     return VARVE_OK;
 }
 
-/* The store has the right values and revisions, and its tables can be merged with new ones. */
+/* Checks that the store has the right values and revisions, and that its tables can be compacted
+ * with new ones. */
 static void store_expect(const char *path)
 {
     struct varve_verify_report report = {0};

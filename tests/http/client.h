@@ -23,8 +23,8 @@ void text_append(struct text *text, const void *data, size_t bytes);
 void text_format(struct text *text, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void text_append_base64(struct text *text, const void *data, size_t bytes);
 
-/* Appends a request with its body. `body_bytes` 0: without Content-Length and body. `type` NULL:
- * without Content-Type. */
+/* Appends a request. Omits Content-Length and the body if `body_bytes` is 0, and Content-Type if
+ * `type` is NULL. */
 void text_append_request(struct text *text, const char *method, const char *target,
                          const char *type, const void *body, size_t body_bytes);
 

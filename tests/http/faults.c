@@ -2,12 +2,12 @@
  * faults.c: a library that is preloaded into the real daemon and makes system calls fail, so that
  * histories can be recorded while a disk misbehaves.
  *
- * It maps the file that FAULTS_FILE names. The file contains one struct switch for each kind of
- * fault, in the order of enum kind. The test (nemesis.py) sets and clears the switches while the
+ * It maps the file that FAULTS_FILE names. The file contains one struct fault_switch for each kind
+ * of fault, in the order of enum kind. The test (nemesis.py) sets and clears the switches while the
  * daemon runs, and reads how many calls failed. Without FAULTS_FILE nothing changes.
  *
  * Read faults apply only to tables. All other faults apply to every file that is synced or written
- * with pwrite, which are the files of the store.
+ * with pwrite, that is, to the files of the store.
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -64,7 +64,7 @@ __attribute__((constructor)) static void map_switches(void)
     close(fd);
 }
 
-/* The replaced function: of libc, or of a sanitizer. */
+/* Sets `next` to the original function, from libc or a sanitizer. */
 #define NEXT(name)                                                                                 \
     static __typeof__(name) *next;                                                                 \
     if (next == NULL)                                                                              \

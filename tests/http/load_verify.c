@@ -1,5 +1,5 @@
 /*
- * load_verify.c: loads keys in HTTP batches, and reads all of them and random ones.
+ * load_verify.c: loads keys in HTTP batches, then verifies them by a scan and random reads.
  *
  * load_verify --address A:P [--load] [--verify] --count N --value-bytes V --seed S --random M
  *             --batch B
@@ -138,7 +138,8 @@ static int check_item(struct load *load, const json_t *item, uint64_t number, ui
     return 0;
 }
 
-/* Checks one page. `ret_cursor` is NULL after the last page. The caller frees it with free. */
+/* Checks one page. `ret_cursor` receives the next cursor, or NULL after the last page. The caller
+ * frees the cursor with free(). */
 static int check_page(struct load *load, const struct http_response *response,
                       const uint64_t *numbers, uint64_t *index, uint8_t *value, char **ret_cursor)
 {

@@ -159,7 +159,7 @@ void send_request(const char *method, const char *target, const char *fields, co
     text_deinit(&request);
 }
 
-/* Waits for the job of the request and runs it. */
+/* Waits until a job is queued in `pool`, and runs it. */
 void run_job_of(struct thread_pool *pool)
 {
     uint64_t until_ms = event_loop_clock_ms() + DEADLINE_S * 1000;
@@ -174,7 +174,7 @@ void run_job(void)
     run_job_of(service.workers);
 }
 
-/* The body must contain `part`. */
+/* Reads the first client's response and checks its status and that the body contains `part`. */
 void expect_response(int status, const char *part)
 {
     struct http_response response = {0};

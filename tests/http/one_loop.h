@@ -42,7 +42,7 @@ void loop_stop(void);
 
 void client_open(struct http_client *client, const char *address);
 
-/* Access the store directly, without HTTP. */
+/* These two functions access the store directly, without HTTP. */
 void put(const char *key, const char *value);
 bool is_stored(const char *key, const char *value);
 
@@ -52,14 +52,14 @@ void ask_for_other(void *context);
 
 /* Sends a request of the first client. */
 void send_request(const char *method, const char *target, const char *fields, const char *body);
-/* The body must contain `part`. */
+/* Reads the first client's response and checks its status and that the body contains `part`. */
 void expect_response(int status, const char *part);
 
-/* Waits for the job of the request and runs it. */
+/* Waits until a job is queued in `pool`, and runs it. */
 void run_job_of(struct thread_pool *pool);
 void run_job(void);
 
-/* A hook that records the call and blocks while the disk is blocked. */
+/* A hook that sets disk_was_accessed and then waits while disk_is_blocked is set. */
 void wait_for_disk(void *context);
 
 #endif

@@ -15,7 +15,7 @@
 
 #define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
 #define LONG_VALUES 12
-#define LONG_VALUE_BYTES 100000 /* several chunks of a stream together */
+#define LONG_VALUE_BYTES 100000 /* together the values fill several chunks of a stream */
 
 static const struct stage {
     const char *request;
@@ -81,7 +81,7 @@ static void happen(enum event event)
 
 static atomic_bool loop_ended;
 
-/* Closing iterators is a job too. */
+/* Runs jobs until the event loop ends, because its iterators are also closed by jobs. */
 static void *run_jobs(void *context)
 {
     while (!atomic_load(&loop_ended)) {
@@ -143,7 +143,7 @@ TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
     const enum event *order = orders[_i % ORDERS];
     fill_store();
     ck_assert(http_client_send(&asker, stage->request, strlen(stage->request)));
-    ask_for_other(NULL); /* the event loop has probably seen the request then */
+    ask_for_other(NULL); /* gives the event loop time to see the first request */
     for (unsigned i = 0; i < stage->jobs; i++)
         run_next_job();
     for (size_t i = 0; i < 3; i++)

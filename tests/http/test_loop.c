@@ -27,7 +27,7 @@
 
 /* State of the replaced allocator. */
 
-static atomic_uint allocations_left; /* until one fails; 0: none fails */
+static atomic_uint allocations_left; /* counts down to the failing allocation; 0: none fails */
 static _Thread_local bool is_spared;
 
 static bool allocation_fails(void)
@@ -202,7 +202,8 @@ TEST(page_over_deleted_keys_does_not_block_the_loop)
     expect_response(200, "\"items\":[{\"key\":\"hot\"");
 }
 
-/* A slow page is charged to the memory budget, and refused if that is used up. */
+/* A page that takes several steps is charged to the memory budget. The request is refused if the
+ * budget or the scan slots are used up. */
 TEST_LOOP(slow_page_needs_memory_budget, 0, 2)
 {
     put_long("d", LIMIT_FREE_RESPONSE_BYTES);
@@ -251,12 +252,13 @@ TEST(large_batch_does_not_block_the_loop)
 
 /* The k-th allocation fails while a request is processed. The response must still report the result
  * of the write correctly. Key and value are so long that the request, the batch and the response
- * need more memory than an exchange keeps. */
+ * need more memory than an exchange retains between requests. */
 
 #define LONG_KEY_BYTES 4096
 #define LONG_VALUE_BYTES 9000
 
-/* The status of the response; 0: the connection was closed without one. */
+/* Sends a PUT during which allocation number `at` fails. Returns the HTTP status, or 0 if the
+ * connection closed without a response. */
 static int ask_with_failure(unsigned at, const char *key, const char *value, bool *ret_unsure)
 {
     static const char unsure[] = "outcome_unknown";
@@ -368,8 +370,8 @@ TEST(small_json_runs_on_the_loop)
     ck_assert(!thread_pool_step(service.workers));
 }
 
-/* A request that waits for a compaction on its own thread, while the disk blocks that
- * compaction. */
+/* A request waits for a compaction on a separate thread, while the compaction is blocked on
+ * disk. */
 
 static void *run_job_elsewhere(void *context)
 {
@@ -421,11 +423,11 @@ TEST(time_to_live_counts_from_store_time)
     expect_response(200, "a");
 }
 
-/* The first read from disk takes until the event loop has detected that the client disconnected. */
+/* A read hook: disconnects the client and blocks until the event loop has noticed. */
 static void leave_during_read(void *context)
 {
     const struct linger at_once = {.l_onoff = 1};
-    uint64_t seen_ms = atomic_load(&loop->heartbeat_ms) + 1100; /* it checks twice a second */
+    uint64_t seen_ms = atomic_load(&loop->heartbeat_ms) + 1100; /* the loop checks twice a second */
     must(setsockopt(asker.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
     http_client_close(&asker);
     while (atomic_load(&loop->heartbeat_ms) < seen_ms)

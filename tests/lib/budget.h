@@ -1,8 +1,8 @@
 /*
  * tests/lib/budget.h: how much work an open-ended test does. The environment variable VARVE_BUDGET
- * is `small` where each step is slow (under the sanitizers), `long` for runs of hours, else the
- * standard applies. VARVE_SEED selects the cases of a shorter run, so that many runs together cover
- * all cases.
+ * is `small` where each step is slow (under the sanitizers), `long` for runs of hours. Any other
+ * value selects the standard budget. VARVE_SEED selects the cases of a shorter run, so that many
+ * runs together cover all cases.
  */
 #ifndef TESTS_LIB_BUDGET_H
 #define TESTS_LIB_BUDGET_H

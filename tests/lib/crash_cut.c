@@ -101,7 +101,7 @@ static void choose_prefix(const struct crash_inode *inode, size_t count, struct 
     }
 }
 
-/* A number from 0 to `count`; 0, `count` and the range between are equally likely. */
+/* Returns 0, `count` or a random number from 0 to `count`, each with a probability of 1/3. */
 static size_t choose_some(struct prng *prng, size_t count)
 {
     switch (prng_below(prng, 3)) {
@@ -145,8 +145,8 @@ static void content_extend(struct buf *content, uint64_t end)
         must_ok(buf_append_zeros(content, (size_t)(end - content->size)));
 }
 
-/* A sector can survive although the larger size does not. If a truncation is lost, later writes
- * beyond the truncated size are lost too. */
+/* A sector write can survive even if the size change that extended the file is lost. If a
+ * truncation is lost, later writes beyond the truncated size are lost too. */
 static void apply_choice(const struct crash_inode *inode, struct data_choice *choice,
                          struct buf *content)
 {

@@ -14,7 +14,7 @@
 #include "os/sync.h"
 #include "prng.h"
 
-#define SPACE_BYTES (1ull << 40) /* the free space that it reports */
+#define SPACE_BYTES (1ull << 40) /* the free space reported if no capacity is set */
 #define START_WALL_MS 1700000000000ull
 #define BLOCK_BYTES 4096u /* files occupy whole blocks */
 

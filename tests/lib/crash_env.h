@@ -51,15 +51,15 @@ uint64_t crash_env_operations(struct crash_env *crash);
 
 /* Cuts the power during operation k + 1. This operation reports VARVE_IO; its changes are made but
  * unsynced (a sync or sync_dir does nothing). After it everything fails with VARVE_IO and changes
- * nothing, except close, unlock, the clocks and the random source. Call it again with a greater k
- * or CRASH_NEVER to continue. */
+ * nothing, except close, unlock, the clocks and the random source. Call this function again with a
+ * greater k or CRASH_NEVER to continue. */
 void crash_env_set_cut_after(struct crash_env *crash, uint64_t k);
 bool crash_env_is_cut(struct crash_env *crash);
 
-/* Returns the file system that a power cut at this point would leave: all of it durable, without
- * open files, locks or counted operations, with the same wall clock and no uptime. `crash` stays
- * unchanged, so one state can give many images; equal seeds give equal images. The caller frees it
- * with crash_env_free. */
+/* Returns the file system that a power cut at this point would leave. This image is fully durable
+ * and has no open files, locks or counted operations. It keeps the wall clock; its uptime is 0.
+ * `crash` stays unchanged, so one state can give many images; equal seeds give equal images. The
+ * caller frees the image with crash_env_free. */
 struct crash_env *crash_env_cut(struct crash_env *crash, uint64_t seed, enum crash_cut mode);
 
 /* Returns an exact copy, unsynced changes included, but without open files and locks. */
@@ -73,7 +73,7 @@ uint64_t crash_env_free_bytes(struct crash_env *crash);
 /* The wall clock and the uptime only change by these two functions; the monotonic clock is real.
  * Setting the wall clock imitates an administrator or a time server: no time passes. */
 void crash_env_set_wall_ms(struct crash_env *crash, uint64_t wall_ms);
-/* Lets time pass, for wall clock and uptime. */
+/* Advances both the wall clock and the uptime. */
 void crash_env_pass_ms(struct crash_env *crash, uint64_t ms);
 
 /* Damages the medium: changes the current and the durable content. False if there is no such file

@@ -71,12 +71,12 @@ void crash_entries_deinit(struct crash_entries *entries)
 
 struct crash_inode *crash_inode_new(bool is_directory)
 {
-    static _Atomic uint64_t born_ns = (uint64_t)1 << 60; /* large: all varints have equal length */
+    static _Atomic uint64_t born_ns = (uint64_t)1 << 60; /* so that its varint length is fixed */
     struct crash_inode *inode = must_calloc(1, sizeof *inode);
     inode->refs = 1;
     inode->born_ns = ++born_ns;
     inode->is_directory = is_directory;
-    inode->synced_apart = true; /* both contents are empty */
+    inode->synced_apart = true; /* `now` and `synced` are both empty */
     return inode;
 }
 
@@ -158,7 +158,7 @@ void crash_inode_sync(struct crash_inode *inode)
     buf_clear(&inode->pending_bytes);
 }
 
-/* Takes the next component of a path, of `ret_size` bytes. NULL at the end. */
+/* Returns the next component of a path and its length in `ret_size`, or NULL at the end. */
 static const char *path_part(const char **path, size_t *ret_size)
 {
     for (;;) {
@@ -293,8 +293,8 @@ static bool name_op_in_dir(const struct crash_name_op *op, const struct crash_in
     return false;
 }
 
-/* Scans backwards from the newest change. A change is needed if it is in `dir`, or if a later
- * needed change has the same name. */
+/* Marks the pending changes that a sync of `dir` makes durable: those in `dir`, and earlier changes
+ * of any name that a marked change touches. Scans from newest to oldest. */
 static void mark_wanted(const struct crash_fs *fs, const struct crash_inode *dir, bool *wanted)
 {
     for (size_t i = fs->pending_count; i-- > 0;) {

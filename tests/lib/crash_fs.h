@@ -27,7 +27,7 @@ struct crash_entries {
     size_t count, capacity;
 };
 struct crash_inode *crash_entries_find(const struct crash_entries *entries, const char *name);
-/* `target` NULL removes the name. */
+/* A NULL `target` removes the name. */
 void crash_entries_set(struct crash_entries *entries, const char *name, struct crash_inode *target);
 void crash_entries_deinit(struct crash_entries *entries);
 
@@ -35,9 +35,9 @@ void crash_entries_deinit(struct crash_entries *entries);
  * inode's pending_bytes. */
 struct crash_data_op {
     bool is_size;
-    uint64_t offset; /* of the bytes in the file, or the new size */
-    size_t size;     /* of the bytes */
-    size_t bytes_at; /* in pending_bytes */
+    uint64_t offset; /* file offset of the write, or the new file size */
+    size_t size;     /* length of the write */
+    size_t bytes_at; /* offset of the data in pending_bytes */
 };
 
 /*
@@ -85,7 +85,7 @@ struct crash_inode *crash_inode_new(bool is_directory);
 struct crash_inode *crash_inode_ref(struct crash_inode *inode);
 void crash_inode_unref(struct crash_inode *inode); /* accepts NULL */
 
-/* For files. Writing and truncating add pending changes, syncing makes them durable. */
+/* Writing and truncating a file add pending changes; syncing makes them durable. */
 void crash_inode_write(struct crash_inode *inode, uint64_t offset, struct varve_slice data);
 void crash_inode_resize(struct crash_inode *inode, uint64_t bytes);
 void crash_inode_sync(struct crash_inode *inode);
@@ -95,10 +95,10 @@ void crash_inode_sync(struct crash_inode *inode);
 #define CRASH_NAME_BYTES_MAX 256
 bool crash_fs_resolve(const struct crash_fs *fs, const char *path, struct crash_inode **ret_dir,
                       char *ret_name);
-/* NULL if there is none. Valid until a name changes. */
+/* Returns the inode at `path`, or NULL. The pointer is valid until a name changes. */
 struct crash_inode *crash_fs_find(const struct crash_fs *fs, const char *path);
 
-/* Change names in the current state and record that as pending. */
+/* These two functions change names in the current state and record the change as pending. */
 void crash_fs_set_name(struct crash_fs *fs, struct crash_inode *dir, const char *name,
                        struct crash_inode *target);
 void crash_fs_rename(struct crash_fs *fs, struct crash_inode *from_dir, const char *from,
@@ -123,8 +123,8 @@ void crash_fs_dump(const struct crash_fs *fs, const char *directory);
 /* True if both change the same name in the same directory. */
 bool crash_name_op_touches(const struct crash_name_op *op, const struct crash_name_op *other);
 
-/* Create the state after a power cut and an exact copy. In crash_cut.c. `ret` need not be
- * initialized. */
+/* crash_fs_cut creates the state after a power cut, crash_fs_clone an exact copy. Both are in
+ * crash_cut.c. `ret` need not be initialized. */
 void crash_fs_cut(const struct crash_fs *fs, struct prng *prng, enum crash_cut mode,
                   struct crash_fs *ret);
 void crash_fs_clone(const struct crash_fs *fs, struct crash_fs *ret);

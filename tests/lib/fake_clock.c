@@ -1,5 +1,5 @@
 /*
- * The environment gets a copy of its functions in which mono_us is replaced.
+ * The environment gets a copy of its function table in which mono_us is replaced.
  */
 #include "fake_clock.h"
 

@@ -73,8 +73,8 @@ static bool rule_chooses(struct fault_env *fault, enum fault_operation operation
     return chosen;
 }
 
-/* The status that a call must report without being made, or VARVE_OK. `ret_rule` (may be NULL) is
- * the rule that selected it, which may change what a read or write does. */
+/* Returns the error to inject instead of making the call, or VARVE_OK. If the rule selects the
+ * call, it is copied to `ret_rule` (may be NULL), because it can also alter a read or write. */
 static enum varve_status fault_check_two(struct fault_env *fault, enum fault_operation operation,
                                          const char *path, const char *other_path,
                                          struct fault_rule *ret_rule)

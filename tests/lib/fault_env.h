@@ -40,21 +40,21 @@ enum fault_operation {
 #define FAULT_READ_CACHED (1u << FAULT_KINDS)
 #define FAULT_ANY ((1u << FAULT_KINDS) - 1)
 
-/* The result of a selected read with status VARVE_OK. */
+/* What a selected read returns if the rule's status is VARVE_OK. */
 enum fault_read { FAULT_READ_WHOLE, FAULT_READ_SHORT, FAULT_READ_DAMAGED };
 
 struct fault_rule {
-    unsigned operations; /* of enum fault_operation */
+    unsigned operations; /* a mask of enum fault_operation */
     /* A shell pattern for the last component of the path, such as "*.wal"; NULL: any. For rename
      * and link either path may match. Must stay valid while the rule is set. */
     const char *pattern;
-    uint64_t at;              /* the first matching call to fail, from 1 */
-    bool for_good;            /* all later matching calls fail too */
-    uint64_t every;           /* if not 0 and not for_good: every n-th later call fails */
-    enum varve_status status; /* what the call reports; VARVE_OK: it is made, only the hook runs */
-    bool short_write;         /* a failing write still writes the first half of its data */
-    enum fault_read read;     /* half of the bytes, or one byte changed */
-    uint64_t offset, end_offset; /* if the end is not 0, only reads of these bytes fail */
+    uint64_t at;                 /* the first matching call to fail, from 1 */
+    bool for_good;               /* all later matching calls fail too */
+    uint64_t every;              /* if not 0 and not for_good: every n-th later call fails */
+    enum varve_status status;    /* the error to inject; with VARVE_OK the call proceeds */
+    bool short_write;            /* a failing write still writes the first half of its data */
+    enum fault_read read;        /* whether a selected read is short or has a changed byte */
+    uint64_t offset, end_offset; /* if end_offset is not 0, only reads in this range fail */
     /* Called before each selected call, without a lock; may be NULL. */
     void (*hook)(void *context);
     void *context;

@@ -39,7 +39,7 @@ size_t model_seek(const struct model *model, struct varve_slice key);
 /* `ret` must be empty. */
 void model_clone(const struct model *model, struct model *ret);
 
-/* True for the same keys and values, and with `revisions` the same revisions. */
+/* True if keys and values are equal. Also compares revisions if `revisions` is set. */
 bool model_equal(const struct model *a, const struct model *b, bool revisions);
 
 #endif

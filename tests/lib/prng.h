@@ -19,7 +19,7 @@ static inline struct prng prng_make(uint64_t seed)
     return (struct prng){.state = hash_mix(seed + 1)};
 }
 
-/* Mixes the values of a counter with an odd step. */
+/* Advances a counter by an odd constant and returns its hash. */
 static inline uint64_t prng_next(struct prng *prng)
 {
     prng->state += 0x9e3779b97f4a7c15ull;

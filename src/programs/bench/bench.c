@@ -43,7 +43,7 @@ static enum varve_status fail_errno(struct bench *bench, const char *what)
                      strerror(errno));
 }
 
-/* Never deletes an existing store by mistake. */
+/* Rejects a non-empty directory, so that the benchmark never deletes an existing store. */
 static enum varve_status check_is_empty(struct bench *bench)
 {
     DIR *directory = opendir(bench->path);

@@ -70,7 +70,7 @@ static int compare_doubles(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* The median of a cell, whose figures it sorts; 0 if it has none. */
+/* Sorts the results of one engine and workload and returns their median; 0 if there are none. */
 static double median(const struct compare_figures *figures, size_t engine, size_t workload)
 {
     size_t rounds = figures->options->rounds;

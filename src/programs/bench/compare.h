@@ -24,8 +24,8 @@ void compare_figures_deinit(struct compare_figures *figures); /* accepts a zeroe
 double *compare_figure(const struct compare_figures *figures, size_t engine, size_t workload,
                        size_t round);
 
-/* Reads the figure from one line of a run with --json, about the workload with this index.
- * VARVE_CORRUPT: not such a line. */
+/* Parses us_per_op from one line of --json output. VARVE_CORRUPT if the line is not a result of the
+ * workload with this index. */
 MUST_CHECK enum varve_status compare_take(const struct bench_options *options, const char *line,
                                           size_t workload, double *ret_us_per_op);
 

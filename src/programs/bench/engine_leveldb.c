@@ -16,7 +16,7 @@ struct leveldb_store {
     leveldb_filterpolicy_t *filter;
     leveldb_readoptions_t *read;
     leveldb_writeoptions_t *write, *write_synced;
-    uint64_t written_bytes_at_open; /* by this process */
+    uint64_t written_bytes_at_open; /* process_written_bytes() at open */
 };
 
 /* Takes ownership of `text`, LevelDB's error message. */
@@ -215,9 +215,9 @@ static enum varve_status leveldb_engine_compact(void *self, struct varve_error *
     return VARVE_OK;
 }
 
-/* LevelDB reports the bytes written by flushes and compactions only in a table for people, in whole
- * MiB per level: level, files, size, seconds, read, written. All its writes use write calls, so the
- * kernel's counter has the total. */
+/* LevelDB reports the bytes written by flushes and compactions only in a human-readable table, in
+ * whole MiB per level: level, files, size, seconds, read, written. All its writes use write calls,
+ * so the kernel's counter has the total. */
 static void leveldb_engine_written(void *self, struct engine_written *ret_written)
 {
     struct leveldb_store *store = self;

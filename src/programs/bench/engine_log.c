@@ -1,5 +1,5 @@
-/* The log of lines (programs/line_log.h), the first store in many textbooks. It has neither order
- * nor index, so it supports only puts, deletes and gets. */
+/* An append-only text file (programs/line_log.h), the first store in many textbooks. It is neither
+ * sorted nor indexed, so it supports only puts, deletes and gets. */
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/stat.h>

@@ -1,6 +1,6 @@
 /*
- * RocksDB through its C API. Its statistics stay off because they slow down every call. What its
- * flushes and compactions wrote is read from its periodic summary, which it always keeps.
+ * RocksDB through its C API. Its statistics stay off because they slow down every call. The bytes
+ * written by flushes and compactions come from the periodic summary, which RocksDB always keeps.
  */
 #include "programs/bench/engine.h"
 
@@ -19,7 +19,7 @@ struct rocksdb_store {
     rocksdb_cache_t *cache;
     rocksdb_readoptions_t *read;
     rocksdb_writeoptions_t *write, *write_synced;
-    uint64_t written_bytes_at_open; /* by this process */
+    uint64_t written_bytes_at_open; /* process_written_bytes() at open */
 };
 
 /* Takes ownership of `text`, RocksDB's error message. */

@@ -16,8 +16,8 @@ static void store(atomic_uint_fast64_t *figure, uint64_t value)
     atomic_store_explicit(figure, value, memory_order_relaxed);
 }
 
-/* Raises `figure` to `value` and returns true, or false if it is not smaller than `value`.
- * `ret_before` is the old value. */
+/* Sets `figure` to `value` if `value` is larger, and returns whether it did. *ret_before is the old
+ * value. */
 static bool raise_to(atomic_uint_fast64_t *figure, uint64_t value, uint64_t *ret_before)
 {
     *ret_before = load(figure);

@@ -18,7 +18,7 @@
 #include "base/hash.h"
 #include "base/status.h"
 
-/* Leaves room for the byte that turns a key into a missing one. */
+/* Leaves room for the byte that generator_missing_key appends. */
 #define GENERATOR_KEY_BYTES_MAX (VARVE_KEY_BYTES_MAX - 1)
 
 /* The maximum for `num`: all numbers have at most 18 digits. */
@@ -76,9 +76,9 @@ void key_set_add(struct key_set *set, uint64_t number);
 void key_set_add_all(struct key_set *set);
 /* Removes all members of `others`, a set with the same range. */
 void key_set_remove_all(struct key_set *set, const struct key_set *others);
-/* The first member >= `number`, else the first of all. The set must not be empty. */
+/* The first member >= `number`, wrapping around at the end. The set must not be empty. */
 uint64_t key_set_from(const struct key_set *set, uint64_t number);
-/* A random member of the set, which must not be empty: the first one from a random number on. */
+/* Returns the first member at or after a random number. The set must not be empty. */
 uint64_t key_set_draw(const struct key_set *set, struct random *random);
 
 /* The bytes that values are copied from. Half of them repeat earlier ones, so values compress to

@@ -254,7 +254,7 @@ static enum varve_status parse_one(struct bench_options *options, const char *ar
                      "unknown option --%.*s; --help lists all", (int)name_bytes, name);
 }
 
-/* Checks that every workload finds the store that it needs. */
+/* Checks that the order of workloads gives each one the store it needs: empty or filled. */
 static enum varve_status check_order(const struct bench_options *options,
                                      struct varve_error *ret_error)
 {

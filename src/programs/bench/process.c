@@ -1,4 +1,4 @@
-/* Read from /proc/self at each call. */
+/* Nothing is cached: each call asks the kernel, mostly through /proc/self. */
 #include "programs/bench/process.h"
 
 #include <fts.h>

@@ -17,7 +17,7 @@ struct progress {
     uint64_t ops;         /* total number of operations; 0: unknown */
     uint64_t duration_ns; /* time limit of the run; 0: none */
 
-    uint64_t begin_ns, last_ns, last_ops; /* of the last update; set by progress_begin */
+    uint64_t begin_ns, last_ns, last_ops; /* the start and the last update; see progress_begin */
 };
 
 void progress_begin(struct progress *progress, uint64_t now_ns);

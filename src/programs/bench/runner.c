@@ -1,6 +1,7 @@
 /*
  * All threads are started first and wait at a barrier; the clock starts when it opens. The last of
- * the measured threads stops the clock, and then the background writer if there is one.
+ * the measured threads to finish stops the clock and then stops the background writer if there is
+ * one.
  */
 #include "programs/bench/runner.h"
 
@@ -25,7 +26,7 @@ struct runner {
         struct cond opened;
         bool is_open;
     } gate;
-    atomic_uint_fast64_t running; /* number of measured threads */
+    atomic_uint_fast64_t running; /* measured threads still running */
     atomic_bool done;
     uint64_t begin_ns, end_ns;
     struct flow *flow;
@@ -73,7 +74,7 @@ static void member_run(struct thread_job *job)
     }
 }
 
-/* The random numbers that select a thread's keys, from the beginning. */
+/* Returns the random generator that selects a thread's keys, in its initial state. */
 static struct random numbers_of(const struct run_config *config, size_t index)
 {
     return random_make(config->options->seed,
@@ -139,8 +140,8 @@ static enum varve_status member_init(struct member *member, struct runner *runne
                           values);
 }
 
-/* Records the keys that a fill workload has written. Draws the same random numbers again, so that
- * the measured time does not include this. */
+/* Records the keys that a fill workload has written. Draws the same random numbers again, to keep
+ * this bookkeeping out of the measured time. */
 static void keys_note(const struct run_config *config, struct task *task, size_t index)
 {
     if (config->workload->choose == NULL)

@@ -15,7 +15,7 @@
 struct run_config {
     const struct bench_options *options;
     const struct workload *workload;
-    uint64_t step; /* the number of the run, so that every run draws other random numbers */
+    uint64_t step; /* index of the run; gives each run different random numbers */
     void *store;
     struct key_set *keys;    /* updated with the keys that the run added and removed */
     struct value_sums *sums; /* checksums of the last values; may be disabled */
@@ -26,7 +26,7 @@ struct run_config {
 };
 
 struct run_result {
-    uint64_t threads; /* without a background writer */
+    uint64_t threads; /* not counting the background writer */
     uint64_t ops, user_bytes, puts, put_bytes;
     double seconds; /* from the start of the first to the end of the last measured thread */
     struct histogram times_ns;

@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "programs/bench/workload.h"
 
-/* Sets the task's error to a wrong result of the store and returns VARVE_CORRUPT. */
+/* Records in the task's error that the store returned a wrong result. Returns VARVE_CORRUPT. */
 enum varve_status task_wrong(struct task *task, const char *what, struct varve_slice key);
 
 /* Starts the next operation, after waiting for its scheduled time. False if there is none. */

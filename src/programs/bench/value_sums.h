@@ -26,7 +26,7 @@ MUST_CHECK enum varve_status value_sums_init(struct value_sums *sums, uint64_t n
 void value_sums_deinit(struct value_sums *sums); /* accepts a zeroed struct */
 void value_sums_clear(struct value_sums *sums);
 
-/* Makes room for one more key with any number. VARVE_NO_MEMORY. */
+/* Grows the array to include key `number`, if needed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status value_sums_reserve(struct value_sums *sums, uint64_t number);
 void value_sums_note(struct value_sums *sums, uint64_t number, struct varve_slice value);
 /* Records that the key was removed. */

@@ -1,4 +1,4 @@
-/* There is always one measurement at the end, so even a short workload has one. */
+/* A final sample is taken at the end, so even a short workload has one. */
 #include "programs/bench/watch.h"
 
 #include <stdbool.h>

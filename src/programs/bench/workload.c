@@ -65,8 +65,8 @@ static enum varve_status run_delete(struct task *task)
     return VARVE_OK;
 }
 
-/* Reads keys among the first `range` numbers. If none of these exists, reads the next one that
- * does. */
+/* Reads random keys with numbers below `range`. If a drawn key does not exist, reads the next
+ * existing key instead. */
 static enum varve_status read_range(struct task *task, uint64_t range)
 {
     while (task_next(task)) {

@@ -27,10 +27,10 @@ struct task {
     const struct key_set *keys; /* the keys in the store; unchanged during a run */
     struct value_sums *sums;
     const struct permutation *order;
-    const struct zipfian *zipfian; /* over the numbers of the set; only for YCSB workloads */
+    const struct zipfian *zipfian; /* draws key ranks; only for YCSB workloads */
     const char *path;              /* the store's directory */
     bool sync;
-    uint64_t first;                  /* the thread's first operation among all those of the run */
+    uint64_t first;                  /* run-wide index of this thread's first operation */
     uint64_t index, threads;         /* index of this thread, number of measured threads */
     struct pace pace;                /* when operations start and how many there are */
     struct flow *flow;               /* shared by all threads */
@@ -66,8 +66,8 @@ struct workload {
     bool sync;                  /* every write is synced */
     bool removes;               /* deletes as many random keys as it has operations */
     const struct ycsb_mix *mix; /* the shares of operations; NULL: not a YCSB workload */
-    task_fn run;                /* of each thread; NULL: only prints the store's statistics */
-    task_fn run_beside;         /* of one background thread that is not measured; may be NULL */
+    task_fn run;                /* each thread's function; NULL: only print statistics */
+    task_fn run_beside;         /* runs on one unmeasured background thread; may be NULL */
     /* The number of the key that a fill task writes in its i-th operation. NULL: the workload adds
      * no keys. */
     uint64_t (*choose)(struct task *task, uint64_t i);
@@ -78,8 +78,8 @@ const struct workload *workload_find(const char *name);
 /* Lists all workloads in the order of --help; NULL at the end. */
 const struct workload *workload_at(size_t i);
 
-/* True for random workloads, whose number and rate of operations can be chosen: those of --writes
- * and --reads. */
+/* True for random workloads: those whose operation count comes from --writes or --reads, and whose
+ * rate can be set. */
 bool workload_is_drawn(const struct workload *workload);
 
 struct workload_counts {

@@ -1,5 +1,5 @@
 /*
- * Inserted keys get the numbers after those of the key set, which the threads use in turn. So a
+ * Inserted keys are numbered from the end of the key set, round-robin across the threads. So a
  * thread knows without synchronization which of these keys exist: those that it has inserted
  * itself. "Newest keys" are a thread's own inserts, newest first, and then the key set from its
  * end.

@@ -21,8 +21,8 @@ extern const struct ycsb_mix ycsb_a, ycsb_b, ycsb_c, ycsb_d, ycsb_e, ycsb_f;
 /* Runs one thread of a YCSB workload. */
 enum varve_status ycsb_run(struct task *task);
 
-/* The number of the key that a task inserts after `inserted` others. Before the run the set had the
- * numbers below `first`. */
+/* Returns the key number of the task's insert with index `inserted`. `first` is the first number
+ * past the key set's range before the run. */
 uint64_t ycsb_inserted_number(const struct task *task, uint64_t first, uint64_t inserted);
 
 #endif

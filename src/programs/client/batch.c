@@ -19,7 +19,7 @@ struct batch {
 
 static const char *const kinds[] = {"put", "delete", "get", "check"};
 
-/* A member with a typing error, such as "tll", must not be ignored. */
+/* Detects unknown members, so that a typo such as "tll" is not silently ignored. */
 static bool has_other_members(json_t *line)
 {
     static const char *const names[] = {"op",       "key", "key64",    "value",

@@ -89,7 +89,7 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                              const struct varve_slice *key)
 {
     const struct varve_client_failure *failure = cli->store->ops->failure(cli->store);
-    if (output_has_failed()) /* the reason for the failure; output_end reports it */
+    if (output_has_failed()) /* an output error is the cause; output_end reports it */
         return CLI_OTHER;
     enum cli_exit result = exit_of(status, failure->http_status);
     const char *hint = failure->http_status == 401 ? " (use --token-file to send a token)" : "";
@@ -102,7 +102,8 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     return key != NULL ? fail_key(result, *key, text) : cli_fail(result, "%s", text);
 }
 
-/* Returns the option, otherwise the environment variable, otherwise `otherwise`. */
+/* Returns the option's value if given, else the environment variable. Returns `otherwise` if that
+ * value is missing or empty. */
 static const char *setting(const struct cli_value *value, const char *variable,
                            const char *otherwise)
 {

@@ -106,7 +106,7 @@ struct command {
 };
 #define OPERANDS_MANY 1000000
 
-/* All commands, ending with one whose name is NULL. */
+/* All commands, terminated by a NULL pointer. */
 extern const struct command *const commands[];
 const struct command *command_find(const char *name);
 /* Reports that there is no such command, and returns CLI_USAGE. */

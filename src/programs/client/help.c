@@ -50,7 +50,7 @@ static void print_names(void)
         printf("%s%s", i > 0 ? " " : "", commands[i]->name);
 }
 
-/* The shell calls varve to complete keys, with the options and environment of that moment. */
+/* The script completes keys by running varve ls in the shell's current environment. */
 static void print_bash(void)
 {
     printf("_varve() {\n"

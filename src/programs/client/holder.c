@@ -64,7 +64,7 @@ static void format_address(const char *digits, unsigned port, char *ret_text, si
     snprintf(ret_text, size, count == 0 ? "%s:%u" : "[%s]:%u", address, port);
 }
 
-/* Each event loop has a socket of its own for the same address. */
+/* Detects duplicate addresses: each event loop has its own socket for the same address. */
 static bool has_address(const char *text, const char *address)
 {
     size_t size = strlen(address);
@@ -74,7 +74,8 @@ static bool has_address(const char *text, const char *address)
     return false;
 }
 
-/* Appends all addresses that fit: /proc does not tell HTTP from resp_listen. */
+/* Appends as many listening addresses as fit, because /proc does not show which one serves HTTP and
+ * which is resp_listen. */
 static void append_addresses(long pid, const char *table, char *text, size_t size)
 {
     char path[64], line[512], digits[40], address[ADDRESS_BYTES];

@@ -81,8 +81,7 @@ static const char *option_text(const char *name, int *at, int count, char **argu
     return argument[size] == '\0' && *at + 1 < count ? arguments[++*at] : NULL;
 }
 
-/* The size of the memtable is given in entries, and the prefix of table files becomes the
- * directory. */
+/* --max-memtable-size counts entries, and --sstable-prefix becomes the data directory. */
 static enum cli_exit run_lsm_serve(int count, char **arguments)
 {
     char directory[TEXT_BYTES] = "--data-dir=sstable", entries[TEXT_BYTES] = "",

@@ -64,7 +64,7 @@ static bool read_value(struct cli_value *value, enum option_kind kind)
     return false;
 }
 
-/* getopt_long returns long options from this number on, and short options as their letter. */
+/* getopt_long returns OPTION_FIRST + index for a long option, and the letter for a short one. */
 #define OPTION_FIRST 256
 
 struct table {

@@ -16,7 +16,7 @@
  * line feeds. VARVE_IO: writing failed; see output_end. */
 MUST_CHECK enum varve_status output_value(struct varve_slice value, bool raw);
 MUST_CHECK enum varve_status output_key(struct varve_slice key);
-/* On a terminal, control characters are written as \uNNNN, which is the same JSON. */
+/* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */
 MUST_CHECK enum varve_status output_json(struct varve_slice json);
 MUST_CHECK enum varve_status output_text(const char *text);
 MUST_CHECK enum varve_status output_format(const char *format, ...) PRINTF_LIKE(1, 2);

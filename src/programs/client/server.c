@@ -13,7 +13,7 @@
 
 #define NAME_BYTES 256u
 #define WATCH_US 100000u
-#define QUARANTINE_POLLS 300u /* of WATCH_US each */
+#define QUARANTINE_POLLS 300u /* WATCH_US apart */
 
 static enum varve_status print_json(struct varve_slice json)
 {
@@ -216,8 +216,9 @@ static bool wait_for_quarantine(struct store *store, double before)
     return false;
 }
 
-/* A backup that finds new damage fails, and the store then puts a table in quarantine. So it is
- * repeated while their number grows. A second connection keeps the backup's failure intact. */
+/* A backup that finds new damage fails, and the store then quarantines the table. So the backup is
+ * retried while the number of quarantined tables grows. Polling uses a second connection, so that
+ * it does not overwrite the backup's error details. */
 static enum varve_status salvage(struct backup *backup)
 {
     struct store *watched = NULL;

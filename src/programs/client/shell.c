@@ -117,7 +117,7 @@ static void run_line(struct shell *shell, const char *line)
         shell->result = cli_fail(CLI_USAGE, "a quote is not closed");
         return;
     }
-    char **own = calloc((size_t)count + 1, sizeof *own); /* the parser reorders them */
+    char **own = calloc((size_t)count + 1, sizeof *own); /* a copy: the parser reorders words */
     if (own == NULL) {
         shell->result = cli_fail(CLI_OTHER, "out of memory");
         return;

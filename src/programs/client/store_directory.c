@@ -16,7 +16,7 @@
 #include "programs/client/store.h"
 #include "json/json_writer.h"
 
-#define REVISION_OF_BATCH UINT64_MAX /* the batch has no revision before its commit */
+#define REVISION_OF_BATCH UINT64_MAX /* placeholder until the commit assigns a revision */
 
 struct shared {
     struct varve_db *db;

@@ -12,7 +12,7 @@
 #include "programs/client/item_text.h"
 #include "programs/client/output.h"
 
-#define BATCH_OPS 5000u /* import needs a check and a write for each: 10,000 operations */
+#define BATCH_OPS 5000u /* keys per batch; with a check for each, 10,000 operations */
 #define BATCH_BYTES ((size_t)4 << 20)
 #define OUTPUT_BYTES ((size_t)1 << 18)
 
@@ -94,7 +94,8 @@ struct import {
     struct progress progress;
 };
 
-/* Removes the operations for keys that exist already. Their checks have a revision. */
+/* Drops the check and the put of each key that already exists, as shown by a nonzero revision in
+ * its failed check. */
 static void drop_kept(struct import *import)
 {
     size_t left = 0;
@@ -113,7 +114,7 @@ static enum cli_exit write_ops(struct import *import)
 {
     struct cli *cli = import->cli;
     const uint8_t *at = import->bytes.data;
-    for (size_t i = 0; i < import->count; i++) { /* the buffer has moved while it grew */
+    for (size_t i = 0; i < import->count; i++) { /* reset the pointers: `bytes` may have moved */
         struct varve_client_op *op = &import->ops[i];
         op->key.data = at;
         op->value.data = at + op->key.size;
@@ -128,7 +129,7 @@ static enum cli_exit write_ops(struct import *import)
         size_t before = import->count;
         if (status == VARVE_CONFLICT)
             drop_kept(import);
-        if (import->count == before) /* another failure, or a server that does not say which keys */
+        if (import->count == before) /* not a conflict, or the server named no keys */
             return cli_fail_store(cli, status, NULL);
     }
     import->written += import->count / (GIVEN(cli, if_absent) ? 2 : 1);
@@ -177,7 +178,7 @@ static enum cli_exit take_line(struct import *import, struct varve_slice line)
         return fail_line(import, "there is text after the last line of the export");
     json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
     if (object == NULL && line.data[line.size - 1] != '\n')
-        return CLI_OK; /* the file is truncated, which is reported at its end */
+        return CLI_OK; /* truncated file; read_lines reports it */
     enum cli_exit result = CLI_OK;
     if (object != NULL && item_read_end(object, &end)) {
         import->has_end = true;

@@ -104,7 +104,7 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
     if (count == 2 && GIVEN(cli, file))
         return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
     if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
-        /* Standard input has the shell's commands. */
+        /* Standard input carries the shell's commands, so it cannot supply the value. */
         return cli_fail(CLI_USAGE, "the value is missing");
     if (GIVEN(cli, if_revision) && how.if_revision == 0)
         how.if_absent = true;
@@ -184,7 +184,7 @@ static enum cli_exit ask(const struct doomed *doomed, struct varve_slice prefix,
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
 
-/* Deletes the keys in `doomed`, and moves the start of the range behind them. */
+/* Deletes the keys in `doomed`, and moves the start of the range past them. */
 static enum varve_status delete_keys(struct cli *cli, const struct doomed *doomed,
                                      struct key_bound *start)
 {

@@ -49,7 +49,7 @@ static enum varve_status copy_file(void *context, const char *name)
 }
 
 struct pass {
-    uint64_t keys, sum; /* the sum does not depend on the order of the keys */
+    uint64_t keys, sum; /* `sum` is a checksum that is independent of the key order */
     uint64_t problems;
 };
 

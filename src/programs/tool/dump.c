@@ -29,7 +29,7 @@ struct dump {
     struct varve_slice start, end; /* range of keys; empty: no bound */
     struct buf line;
     uint64_t problems;
-    enum varve_status status; /* of the output */
+    enum varve_status status; /* the error, if any, from writing the output */
 };
 
 static void put(struct dump *dump, const void *data, size_t size)
@@ -80,7 +80,10 @@ static const char *kind_name(enum entry_kind kind)
     return kind == ENTRY_DELETE ? "delete" : "put";
 }
 
-/* Writes the member `name`, or name64 if the bytes are not text. */
+/*
+ * Writes `key` as the member `name`. A binary key is base64url-encoded, and "64" is appended to the
+ * name.
+ */
 static void write_key(struct json_writer *writer, const char *name, struct varve_slice key)
 {
     char name64[32];

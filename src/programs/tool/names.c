@@ -1,7 +1,7 @@
 /*
- * Other names of varve-tool. If it is started through a link called lsm-stress, lsm-dump or
- * lsm-wal-dump, it does what the program of that name in another small store does: fill a
- * directory, or print the content of its files.
+ * Aliases of varve-tool. When started through a link called lsm-stress, lsm-dump or lsm-wal-dump,
+ * it imitates another small store's program of that name: it fills a directory, or dumps a table or
+ * a WAL segment.
  */
 #include <dirent.h>
 #include <string.h>
@@ -52,8 +52,10 @@ static int run_stress(int count, char **arguments)
     _exit(TOOL_OK);
 }
 
-/* Replaces the file name active.wal by that of the newest segment with content. Preallocated
- * segments have none. */
+/*
+ * Resolves the name active.wal to the newest WAL segment that contains a frame. This skips
+ * preallocated segments, which are empty.
+ */
 static void find_active(const char *path, char ret_path[FILENAME_BYTES_MAX])
 {
     char parent[FILENAME_BYTES_MAX], candidate[FILENAME_BYTES_MAX];

@@ -1,4 +1,6 @@
-/* varve-tool repair: makes a sound store of what is left of a damaged one. */
+/*
+ * varve-tool repair: rebuilds a consistent store from the readable parts of a damaged one.
+ */
 #include <getopt.h>
 #include <stdio.h>
 #include <sys/stat.h>
@@ -12,7 +14,7 @@ static void finding_print(void *context, const struct repair_finding *finding, c
 {
     (void)context;
     (void)finding;
-    puts(line); /* its keys are escaped */
+    puts(line); /* keys in the line are already escaped */
 }
 
 static const char *no_loss_text(const struct repair_result *result)

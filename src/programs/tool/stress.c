@@ -31,7 +31,7 @@
 #define MEMTABLE_BYTES ((size_t)256 << 10) /* small, so that all levels are used soon */
 #define TICK_US 100000u
 #define KILL_SPREAD_US 50000u
-#define SCAN_WRITES 8u /* before and during an interrupted scan */
+#define SCAN_WRITES 8u /* writes before an interrupted scan, and again during it */
 
 struct stress {
     const char *target;
@@ -46,7 +46,7 @@ struct worker {
     struct thread_job job;
     const struct stress *stress;
     struct store *store;
-    struct store *scanner; /* the same store, so that the worker can write during a scan */
+    struct store *scanner; /* a second handle, so that the worker can write during a scan */
     uint32_t index;
     uint32_t from, to; /* the slots that the current operation draws from */
     uint64_t random;
@@ -58,7 +58,7 @@ static uint64_t now_ms(void)
     return env_mono_us(env_posix()) / 1000;
 }
 
-/* All threads and processes wake at the same moments. */
+/* Sleeps until the next multiple of TICK_US, so that all threads and processes wake together. */
 static void sleep_until_tick(void)
 {
     sleep_us(TICK_US - env_mono_us(env_posix()) % TICK_US);
@@ -153,7 +153,10 @@ static void run_get(struct worker *worker)
     atomic_fetch_add(&model->checks, 1);
 }
 
-/* Of the workers that have read the same revision, only one may succeed. */
+/*
+ * Increments the shared counter with a conditional write. If several workers have read the same
+ * revision, only one may succeed.
+ */
 static void run_increment(struct worker *worker)
 {
     struct stress_model *model = worker->stress->model;
@@ -199,7 +202,7 @@ static void run_scan(struct worker *worker, bool is_interrupted)
     stress_check_range(model, worker->scanner, &scan);
 }
 
-/* The operations of a second run at its beginning, at full speed, so that the workers overlap. */
+/* Each second's quota of operations runs in one burst, so that the workers run concurrently. */
 static bool is_ahead_of_rate(const struct stress *stress)
 {
     return stress->rate != 0 && !atomic_load(&stress->model->kill_is_near) &&

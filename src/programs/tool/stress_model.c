@@ -1,4 +1,6 @@
-/* Values are generated again for comparison, so the model needs only a few bytes per key. */
+/*
+ * Expected values are regenerated on demand, so the model needs only a few bytes per key.
+ */
 #include "programs/tool/stress_model.h"
 
 #include <stdarg.h>
@@ -83,7 +85,7 @@ static bool has_version(struct stress_model *model, uint32_t slot, uint32_t vers
 struct range_check {
     struct stress_model *model;
     struct stress_scan scan;
-    uint32_t *versions; /* expected, from scan.from on; 0 for the slots of other workers */
+    uint32_t *versions; /* expected version of slot scan.from + i; 0 for other workers' slots */
     uint32_t at, end;   /* slots that are still to be checked, from `at` to `end` */
     struct buf scratch;
 };
@@ -98,7 +100,7 @@ static void advance(struct range_check *check)
     check->at += check->scan.reverse ? -1u : 1u;
 }
 
-/* Checks that all slots before `slot` are absent. */
+/* Checks that the slots that the scan skipped to reach `slot` are absent in the model. */
 static void check_gap(struct range_check *check, uint32_t slot)
 {
     struct stress_model *model = check->model;
@@ -193,8 +195,10 @@ uint64_t stress_check_counter(struct stress_model *model, struct store *store,
     return count;
 }
 
-/* Returns whether the pending write of this slot has happened: 1: yes, 0: no, -1: the store has
- * neither value. */
+/*
+ * Returns 1 if the pending write of this slot was applied, 0 if it was not, and -1 if the get fails
+ * or returns neither the old nor the new value.
+ */
 static int find_outcome(struct stress_model *model, struct store *store, uint32_t slot,
                         struct buf *scratch)
 {
@@ -218,7 +222,7 @@ void stress_settle(struct stress_model *model, struct store *store)
     atomic_store(&model->increments, stress_check_counter(model, store, &revision));
     for (uint32_t w = 0; w < model->workers; w++) {
         uint32_t count = model->pending[w].count;
-        int outcome = -2; /* of the whole batch; -2: unknown */
+        int outcome = -2; /* find_outcome's result for the whole batch; -2 while unknown */
         for (uint32_t i = 0; i < count; i++) {
             uint32_t slot = model->pending[w].slots[i];
             struct stress_slot *at = &model->slots[slot];

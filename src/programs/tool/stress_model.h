@@ -24,7 +24,7 @@
  * the key and the version. */
 struct stress_slot {
     uint32_t written;       /* the newest version so far */
-    uint32_t current, next; /* 0: absent; they differ while a write is pending */
+    uint32_t current, next; /* versions before and after the pending write; 0 means absent */
 };
 
 struct stress_model {
@@ -62,7 +62,7 @@ void stress_fail(struct stress_model *model, const char *format, ...) PRINTF_LIK
 #define STRESS_ALL UINT32_MAX
 struct stress_scan {
     uint32_t from, to; /* slots; `to` is exclusive */
-    uint32_t worker;   /* whose slots are checked; STRESS_ALL only if no worker is writing */
+    uint32_t worker;   /* checks this worker's slots; use STRESS_ALL only if no worker writes */
     bool reverse;
     void (*interrupt)(void *context); /* called at the first item, and may write; may be NULL */
     void *context;
@@ -72,8 +72,10 @@ struct stress_scan {
 void stress_check_range(struct stress_model *model, struct store *store,
                         const struct stress_scan *scan);
 
-/* Returns the counter, which must contain every acknowledged increment. An absent one is 0 and has
- * revision 0. */
+/*
+ * Reads the counter, checks that it includes every acknowledged increment, and returns it. An
+ * absent counter has value 0 and revision 0.
+ */
 uint64_t stress_check_counter(struct stress_model *model, struct store *store,
                               uint64_t *ret_revision);
 

@@ -30,11 +30,11 @@ struct tool_command {
 extern const struct tool_command tool_backup, tool_check, tool_drill, tool_dump, tool_repair,
     tool_restore, tool_stress, tool_verify;
 
-/* Returns the function for another name of varve-tool; NULL if the name has no other meaning. */
+/* Returns the entry point of the varve-tool alias that `path` names, or NULL if there is none. */
 tool_run_fn *tool_name_find(const char *path);
 
 #define TOOL_PLACE_BYTES 40
-/* " (at byte N)", or nothing if the error has no offset. */
+/* Writes " (at byte N)", or an empty string if the error has no offset. */
 void tool_describe_place(const struct varve_error *error, char ret_text[TOOL_PLACE_BYTES]);
 
 /* Prints the error to stderr and returns the exit code for `status`. */

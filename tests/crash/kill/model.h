@@ -63,8 +63,10 @@ void model_key(unsigned writer, const struct touch *touch, char ret_key[KEY_TEXT
 void model_value(struct text *text, uint64_t seed, unsigned writer, uint64_t counter,
                  const char *key);
 
-/* True if a writer can have written `value` to the key; then also returns which writer and
- * counter. */
+/*
+ * True if a writer could have written `value` to the key. In that case also returns the writer and
+ * the counter of its operation.
+ */
 bool model_value_check(uint64_t seed, const char *key, const char *value, size_t bytes,
                        unsigned *ret_writer, uint64_t *ret_counter);
 

@@ -124,7 +124,10 @@ static void report_private(const struct writer_model *model, const uint64_t *fou
                 model->flight[i].touches_count);
 }
 
-/* The greatest number of applied operations that explains the content, or -1. */
+/*
+ * Returns the greatest n for which applying the first n unanswered operations results in `found`,
+ * or -1 if there is no such n.
+ */
 static int count_done(const struct writer_model *model, const uint64_t *found)
 {
     uint64_t state[PRIVATE_KEYS];

@@ -85,7 +85,7 @@ TEST(assign_replaces)
     must_ok(buf_assign(&buf, varve_slice_of("short", 5)));
     ck_assert_uint_eq(buf.size, 5);
     ck_assert_mem_eq(buf.data, "short", 5);
-    must_ok(buf_assign(&buf, varve_slice_of(buf.data + 1, 3))); /* a part of itself */
+    must_ok(buf_assign(&buf, varve_slice_of(buf.data + 1, 3))); /* source and destination overlap */
     ck_assert_mem_eq(buf.data, "hor", 3);
     char large[1000];
     memset(large, 'l', sizeof large);

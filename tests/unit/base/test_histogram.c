@@ -52,7 +52,7 @@ TEST(percentiles_are_within_a_bucket)
     }
 }
 
-/* A single value is its own percentile at every percentage, and is in the right bucket. */
+/* If only one value is recorded, every percentile equals it, and it is in the right bucket. */
 TEST(every_magnitude_has_its_bucket)
 {
     for (unsigned shift = 0; shift < 64; shift++) {

@@ -1,4 +1,4 @@
-/* The table of a comparison for given results, and the parser of the output of runs. */
+/* The comparison table printed for given results, and parsing of a benchmark run's output. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

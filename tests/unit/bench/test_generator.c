@@ -244,8 +244,8 @@ TEST(long_sums_are_precise)
     }
 }
 
-/* The first two ranks are drawn as often as they should be, the next ones nearly. Half of all draws
- * give a few ranks, and the last ranks occur too. */
+/* The frequencies of the first two ranks match the Zipf distribution closely, the others
+ * approximately. A few ranks account for half of all draws, but the last ranks occur too. */
 TEST(zipf_prefers_few_ranks)
 {
     enum { RANKS = 1000, DRAWS = 200000 };

@@ -78,13 +78,13 @@ TEST(run_ends_by_count_or_time)
     ck_assert(pace_plan(&pace, BEGIN + S - 1, &start_ns));
     ck_assert(!pace_plan(&pace, BEGIN + S, &start_ns));
 
-    /* The thread does not wait for an operation that is scheduled for the end itself. */
+    /* The thread does not wait for an operation that is scheduled exactly at the end of the run. */
     pace = make(10, 1, 0);
     pace.duration_ns = S;
     for (size_t i = 0; i < 10; i++)
         ck_assert(pace_plan(&pace, BEGIN, &start_ns));
     ck_assert(!pace_plan(&pace, BEGIN, &start_ns));
-    /* Operations that are late at the end are dropped too. */
+    /* Operations that are still overdue when the run ends are dropped too. */
     pace = make(10, 1, 0);
     pace.duration_ns = S;
     ck_assert(!pace_plan(&pace, BEGIN + S, &start_ns));
@@ -112,11 +112,11 @@ TEST(pauses_are_measured_over_all_threads)
     ck_assert_uint_eq(flow.longest_pause_ns, 0);
     flow_note(&flow, 0, 1, BEGIN + 30 * MS); /* the first pause starts with the run */
     ck_assert_uint_eq(flow.longest_pause_ns, 30 * MS);
-    /* Each thread alone has pauses of 80 ms, but both together do not. */
+    /* Each thread pauses for 80 ms, but they alternate, so the longest pause is 40 ms. */
     for (uint64_t i = 1; i <= 10; i++)
         flow_note(&flow, i % 2, i, BEGIN + (30 + 40 * i) * MS);
     ck_assert_uint_eq(flow.longest_pause_ns, 40 * MS);
-    /* A late report of an earlier end adds no pause. */
+    /* A completion that is reported out of order adds no pause. */
     flow_note(&flow, 1, 11, BEGIN + 300 * MS);
     flow_note(&flow, 0, 12, BEGIN + 460 * MS);
     ck_assert_uint_eq(flow.longest_pause_ns, 40 * MS);
@@ -143,7 +143,7 @@ TEST(seconds_without_completions_are_counted)
     static struct flow flow;
     flow_begin(&flow, BEGIN);
     flow_note(&flow, 0, 1, BEGIN + 900 * MS);
-    flow_note(&flow, 0, 2, BEGIN + 1900 * MS); /* a second, but not a whole one of the run */
+    flow_note(&flow, 0, 2, BEGIN + 1900 * MS); /* the 1 s pause covers no aligned second */
     ck_assert_uint_eq(flow.silent_seconds, 0);
     flow_note(&flow, 0, 3, BEGIN + 4100 * MS);
     ck_assert_uint_eq(flow.silent_seconds, 2);

@@ -17,15 +17,15 @@
 
 enum cheat {
     HONEST,
-    LOSE_KEY,         /* get, seek */
-    SWAP_VALUES,      /* get, seek */
-    TRUNCATE_VALUE,   /* get, next */
-    FIND_MISSING_KEY, /* get */
-    SKIP_ENTRY,       /* next, prev */
-    REPEAT_ENTRY,     /* next, prev */
-    STOP_EARLY,       /* next, prev */
-    KEEP_DELETED_KEY, /* remove */
-    FAIL,             /* put, remove, get, next, prev */
+    LOSE_KEY,         /* affects get, seek */
+    SWAP_VALUES,      /* affects get, seek */
+    TRUNCATE_VALUE,   /* affects get, next */
+    FIND_MISSING_KEY, /* affects get */
+    SKIP_ENTRY,       /* affects next, prev */
+    REPEAT_ENTRY,     /* affects next, prev */
+    STOP_EARLY,       /* affects next, prev */
+    KEEP_DELETED_KEY, /* affects remove */
+    FAIL,             /* affects put, remove, get, next, prev */
 };
 
 /* The lock guards everything that puts change, except values: an existing key keeps its value
@@ -33,7 +33,7 @@ enum cheat {
 struct memory_store {
     pthread_mutex_t lock;
     enum cheat cheat;
-    bool takes_new_values; /* existing keys get new values; not while readers run */
+    bool takes_new_values; /* puts overwrite values; unsafe with concurrent readers */
     uint64_t syncs, puts, removes, compactions;
     uint64_t most_read; /* the greatest key number that was read */
     uint8_t present[NUM_GROWN];
@@ -71,7 +71,8 @@ static enum varve_status memory_put(void *self, struct varve_slice key, struct v
     pthread_mutex_lock(&store->lock);
     store->puts++;
     store->syncs += sync;
-    /* (Other values stay: all values of a key begin alike, and concurrent readers take no lock.) */
+    /* By default an existing key keeps its value, because concurrent readers take no lock. All
+     * values of a key begin with the same bytes. */
     if (!store->present[number] || store->takes_new_values) {
         memcpy(store->values[number], value.data, VALUE_BYTES);
         store->present[number] = 1;
@@ -132,7 +133,7 @@ static enum varve_status memory_iterator_new(void *self, void **ret_iterator,
     return VARVE_OK;
 }
 
-/* The number wraps around from 0 to a value beyond the end. */
+/* Stepping back from key 0 wraps around to a number beyond the last key, which ends the scan. */
 static enum varve_status entry_give(struct memory_iterator *iterator, int step,
                                     struct engine_entry *ret_entry)
 {
@@ -551,7 +552,7 @@ TEST(scans_are_checked_against_the_model)
     ck_assert_int_eq(run("fillrandom", 1), VARVE_OK);
     ck_assert_int_eq(run("overwrite", 1), VARVE_OK);
     ck_assert_int_eq(run("readseq", 1), VARVE_OK);
-    store.takes_new_values = false; /* it keeps the old value */
+    store.takes_new_values = false; /* the store now ignores overwrites */
     ck_assert_int_eq(run("overwrite", 1), VARVE_OK);
     ck_assert_int_ne(run("readseq", 1), VARVE_OK);
     ck_assert_msg(strstr(error.text, "written last") != NULL, "%s", error.text);

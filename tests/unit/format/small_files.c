@@ -66,7 +66,7 @@ static void table_make(const char *path, enum compression compression, size_t bl
     for (unsigned i = 0; i < entries; i++) {
         enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE : ENTRY_PUT;
         buf_clear(&key);
-        must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each */
+        must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each key */
         must_ok(buf_append_fixed64(&key, entry_tag(entries + 40 - i, kind)));
         char value[24];
         snprintf(value, sizeof value, "value %u", i);

@@ -21,33 +21,33 @@
 #define SMALL_MANIFEST_EDITS 10u
 #define SMALL_MANIFEST_ID 12u
 
-/* The offset of each frame and, at the end, that of the log's end; and the synced offset in each
- * frame. */
+/* `offsets` holds the offset of each frame, followed by the end of the log. `synced` holds the
+ * synced offset recorded in each frame. */
 struct small_wal {
     uint64_t offsets[SMALL_WAL_FRAMES + 1];
     uint64_t synced[SMALL_WAL_FRAMES];
 };
 
-/* Frames of 0 to 3 batches, some of them after a sync. Sequences have no gaps. */
+/* Writes frames of 0 to 3 batches, some of them after a sync. Sequences have no gaps. */
 void small_wal_make(const char *path, struct small_wal *ret_wal);
 
 /* A table with several data blocks (most of them compressed, unless `compression` is NONE), a
  * filter, tombstones and several versions of some keys. */
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes);
 
-/* The same with just enough data blocks to have a partition map. */
+/* Writes such a table with just enough data blocks to have a partition map. */
 void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes);
 
-/* For the bytes of a valid table: its footer, and the place of its partition map. */
+/* Given the bytes of a valid table, these return its footer and its partition map's location. */
 struct sstable_footer small_table_footer(const struct buf *table);
 struct block_handle small_table_map(const struct buf *table);
-/* Corrects the checksum of its properties. */
+/* Recomputes the checksum of the table's properties block. */
 void small_table_seal_properties(struct buf *table);
 /* Gives the map an unknown tag, so that readers find none. */
 void small_table_hide_map(struct buf *table);
 
-/* A manifest with every kind of field. Returns the offset of each record and, at the end, that of
- * the file's end. */
+/* Writes a manifest with every kind of field. `ret_offsets` receives the offset of each record,
+ * followed by the file size. */
 void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_EDITS + 1]);
 
 /* Appends an encoded batch with every kind of operation. */

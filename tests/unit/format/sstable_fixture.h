@@ -33,7 +33,7 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
 /* The first entry whose key is >= `target`; `count` if there is none. */
 size_t entries_lower_bound(const struct fixture *f, struct varve_slice target);
 
-/* Write the entries to the file at `path` and open it. */
+/* The first two functions write the entries to the fixture's `path`; table_open opens that file. */
 enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, size_t bloom_bits,
                                          enum compression compression);
 enum varve_status table_write(struct fixture *f, size_t block_bytes, size_t bloom_bits);

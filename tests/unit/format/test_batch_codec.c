@@ -1,4 +1,4 @@
-/* Batches: round trips, and everything else is rejected. */
+/* Valid batches survive a round trip; invalid encodings are rejected. */
 #include "format/batch_codec.h"
 
 #include <stdlib.h>

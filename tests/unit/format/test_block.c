@@ -91,7 +91,7 @@ static void check_seeks(const struct table_of_entries *t, struct block_iterator 
     for (size_t i = 0; i < t->count; i++) {
         block_iterator_seek(it, buf_slice(&t->keys[i]));
         ck_stands(it, t, i);
-        /* an older version than this one, of the same key: the next entry */
+        /* Seeking to a slightly older version of the same key finds the next entry. */
         ck_ok(buf_assign(&target, buf_slice(&t->keys[i])));
         uint64_t tag = entry_key_tag(buf_slice(&target));
         fixed64_encode(target.data + target.size - ENTRY_TAG_BYTES, tag - 1);
@@ -181,8 +181,7 @@ TEST(longest_key)
     buf_deinit(&key);
 }
 
-/* Iterates and seeks wherever the bytes allow it. This must end and must not access other
- * memory. */
+/* Iterates and seeks in a possibly corrupt block. This must terminate and stay within bounds. */
 static void exercise(struct varve_slice bytes, struct varve_slice target)
 {
     uint8_t *copy = malloc(bytes.size != 0 ? bytes.size : 1);
@@ -256,7 +255,7 @@ TEST(invalid_blocks_are_rejected)
     block_iterator_deinit(&it);
 }
 
-/* Keys of all lengths around the words that are compared without memcmp. */
+/* user_key_compare compares whole words without memcmp, so test all lengths around word ends. */
 TEST(user_keys_are_in_memcmp_order)
 {
     struct prng prng = prng_make(1);

@@ -76,7 +76,7 @@ TEST_LOOP(scan_of_a_whole_table, 0, 2)
     it->ops->seek_first(it);
     ck_goes_on(it, 0);
     ck_assert_uint_eq(f.fetcher.fetched + accounted_blocks, blocks);
-    if (_i == 0) { /* compressed to a tenth of the size */
+    if (_i == 0) { /* only uncompressed: LZ4 shrinks the table to a tenth of its size */
         ck_assert_uint_le(f.fetcher.fetched, blocks / 5);
         ck_assert_int_gt(held_bytes_most, 64 << 10);
     }

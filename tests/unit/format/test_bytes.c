@@ -1,8 +1,8 @@
 /*
  * Changes any byte of any file or truncates it anywhere. Then either the damage is detected, or the
- * content is exactly the same, or the tail of an unsealed log is lost and classified correctly.
- * Never a wrong value. The long budget tests every byte and length; the others test a sample that
- * depends on the seed.
+ * content is exactly the same, or the tail of an unsealed log is lost and classified correctly. A
+ * read never returns a wrong value. The long budget tests every byte and length; the others test a
+ * sample that depends on the seed.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -162,7 +162,7 @@ TEST(log_bytes)
                 damaged += got.tail.kind == WAL_TAIL_DAMAGED;
                 replay_run(f.path, end, &got);
                 ck_prefix(&right, &got, bad);
-                ck_status(got.ended, VARVE_CORRUPT); /* sealed: always damage */
+                ck_status(got.ended, VARVE_CORRUPT); /* always corruption in a sealed segment */
             }
         }
         byte_change(&f, at, 0);
@@ -209,8 +209,8 @@ TEST(truncated_log)
     file_deinit(&f);
 }
 
-/* Returns all entries of a table and the results of some gets as bytes. The status is that of the
- * first failure. */
+/* Serializes all entries of a table and the results of some gets into `ret`. Returns the status of
+ * the first failure. */
 static enum varve_status table_content(const char *path, uint64_t file_bytes, struct buf *ret)
 {
     struct support_fetcher fetcher;

@@ -20,7 +20,7 @@ static void block_fill(struct prng *prng, uint8_t *block, size_t size, unsigned 
         block[i] = prng_chance(prng, noise) ? (uint8_t)prng_next(prng) : (uint8_t)("key/"[i % 4]);
 }
 
-/* The compressed block in new memory; NULL if it was not worth it. */
+/* Returns the compressed block in new memory, or NULL if compression saves too little. */
 static uint8_t *compressed(struct compressor *compressor, enum compression kind,
                            struct varve_slice raw, size_t *ret_size)
 {
@@ -84,9 +84,8 @@ TEST(round_trip)
     free(block);
 }
 
-/* The more random bytes a block has, the larger its compressed form. Beyond seven eighths it is not
- * kept.
- *  */
+/* The more random bytes a block has, the larger its compressed form. That form is discarded if it
+ * exceeds 7/8 of the original size. */
 TEST(kept_where_it_saves_an_eighth)
 {
     struct compressor compressor = {0};
@@ -180,8 +179,8 @@ TEST(truncated_or_extended_blocks_are_rejected)
     compressor_deinit(&compressor);
 }
 
-/* Changed bytes are detected by the checksum, which is not part of this; here they must only be
- * harmless. */
+/* The block checksum, which is not tested here, detects changed bytes. Decompression only has to
+ * handle them safely. */
 TEST(changed_bytes_are_harmless)
 {
     struct prng prng = prng_make(3);

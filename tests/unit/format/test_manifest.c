@@ -138,14 +138,14 @@ TEST(truncated_edits)
     ck_ok(manifest_edit_encode(&edit, &bytes));
     size_t whole_prefixes = 0;
     for (size_t size = 0; size < bytes.size; size++) {
-        /* of exact size, so that the sanitizer detects reads beyond it */
+        /* a copy of exact size, so that the sanitizer detects reads beyond it */
         uint8_t *cut = malloc(size != 0 ? size : 1);
         ck_assert_ptr_nonnull(cut);
         memcpy(cut, bytes.data, size);
         enum varve_status status = manifest_edit_decode(varve_slice_of(cut, size), &got);
         ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
         if (status == VARVE_OK) {
-            whole_prefixes++; /* the crc of the record detects this one */
+            whole_prefixes++; /* the record's crc detects such a truncation */
             manifest_edit_deinit(&got);
         }
         free(cut);
@@ -164,12 +164,12 @@ TEST(invalid_edits_are_rejected)
     } cases[] = {
         {"\x7f", 1, VARVE_UNSUPPORTED},
         {"\x0c\x00", 2, VARVE_CORRUPT},         /* history 0 */
-        {"\x0c\x01\x0c\x01", 4, VARVE_CORRUPT}, /* twice */
+        {"\x0c\x01\x0c\x01", 4, VARVE_CORRUPT}, /* duplicate tag */
         {"\x0d\x02", 2, VARVE_CORRUPT},         /* not a boolean */
-        {"\x0b\x01\x01", 3, VARVE_CORRUPT},     /* of a table that is not in the edit */
+        {"\x0b\x01\x01", 3, VARVE_CORRUPT},     /* compression of a table not in the edit */
         {"\x00", 1, VARVE_CORRUPT},
-        {"\x01\x05\x01\x05", 4, VARVE_CORRUPT}, /* twice */
-        {"\x02\x05\x01\x05", 4, VARVE_CORRUPT}, /* out of order */
+        {"\x01\x05\x01\x05", 4, VARVE_CORRUPT}, /* duplicate tag */
+        {"\x02\x05\x01\x05", 4, VARVE_CORRUPT}, /* tags out of order */
         {"\x07\x02", 2, VARVE_CORRUPT},         /* not a boolean */
         {"\x08\x00\x08", 3, VARVE_CORRUPT},     /* id 0 */
         {"\x09\x07\x01", 3, VARVE_CORRUPT},     /* level 7 */
@@ -234,10 +234,10 @@ TEST(invalid_compression_is_rejected)
     } ends[] = {
         {"\x0b\x02\x01\x0b\x03\x02", VARVE_OK},
         {"\x0b\x02\x00\x0b\x03\x02", VARVE_CORRUPT}, /* "none" is never written */
-        {"\x0b\x02\x03\x0b\x03\x02", VARVE_CORRUPT}, /* unknown */
-        {"\x0b\x03\x01\x0b\x02\x02", VARVE_CORRUPT}, /* in another order */
-        {"\x0b\x02\x01\x0b\x02\x02", VARVE_CORRUPT}, /* twice */
-        {"\x0b\x02\x01\x0b\x09\x02", VARVE_CORRUPT}, /* of a table that is not in the edit */
+        {"\x0b\x02\x03\x0b\x03\x02", VARVE_CORRUPT}, /* unknown compression */
+        {"\x0b\x03\x01\x0b\x02\x02", VARVE_CORRUPT}, /* tables out of order */
+        {"\x0b\x02\x01\x0b\x02\x02", VARVE_CORRUPT}, /* the same table twice */
+        {"\x0b\x02\x01\x0b\x09\x02", VARVE_CORRUPT}, /* table 9 is not in the edit */
     };
     for (uint64_t id = 1; id <= 3; id++) {
         struct manifest_table table;
@@ -269,11 +269,11 @@ TEST(invalid_superseded_counts_are_rejected)
         enum varve_status status;
     } ends[] = {
         {{16, 2, 49, 5, 5}, VARVE_OK},
-        {{16, 2, 0, 5, 5}, VARVE_CORRUPT},  /* 0 is never written */
-        {{16, 2, 50, 5, 5}, VARVE_CORRUPT}, /* all entries */
+        {{16, 2, 0, 5, 5}, VARVE_CORRUPT},  /* a count of 0 is never written */
+        {{16, 2, 50, 5, 5}, VARVE_CORRUPT}, /* all entries are superseded */
         {{16, 2, 49, 6, 5}, VARVE_CORRUPT}, /* a range that ends before it begins */
         {{16, 2, 49, 5, ENTRY_SEQUENCE_MAX + 1}, VARVE_CORRUPT},
-        {{16, 3, 49, 5, 5}, VARVE_CORRUPT}, /* of a table that is not in the edit */
+        {{16, 3, 49, 5, 5}, VARVE_CORRUPT}, /* table 3 is not in the edit */
     };
     table_make(&table, 2);
     ck_ok(manifest_edit_add_table(&edit, &table));

@@ -12,7 +12,8 @@ struct table {
     struct sstable_footer footer;
 };
 
-/* Each entry is a data block. `has_map` false: as written before there were maps. */
+/* Writes one data block per entry. Without `has_map` the table looks like one written before
+ * partition maps existed. */
 static void table_make(struct table *t, bool has_map)
 {
     *t = (struct table){0};

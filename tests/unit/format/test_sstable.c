@@ -24,7 +24,7 @@ static void ck_stands(const struct entry_iterator *it, const struct fixture *f, 
     ck_slice_eq(it->value, buf_slice(&f->values[i]));
 }
 
-/* A target is an entry, a neighbour of one, or has a truncated or extended key. */
+/* Picks a seek target: an entry's key, unchanged, with another tag, truncated or extended. */
 static void target_make(const struct fixture *f, struct prng *prng, struct buf *ret)
 {
     struct varve_slice key = buf_slice(&f->keys[prng_below(prng, f->count)]);
@@ -217,8 +217,8 @@ TEST(filter_avoids_block_reads)
     fixture_deinit(&f);
 }
 
-/* Index keys are the shortest separators: for each pair of neighbouring user keys, the expected
- * one. */
+/* Index keys are the shortest separators. Each case gives two adjacent user keys and the separator
+ * expected between them. */
 TEST(separators)
 {
     static const struct {
@@ -310,7 +310,8 @@ static void wide_table_make(struct fixture *f)
     buf_deinit(&properties);
 }
 
-/* A target between a block's last key and its separator may also be in the next block. */
+/* If a target lies between a block's last key and its separator, the matching entry may be in the
+ * next block. */
 TEST(get_between_blocks)
 {
     for (unsigned by_hand = 0; by_hand < 2; by_hand++) {
@@ -557,7 +558,7 @@ TEST(large_values)
         ck_ok(buf_append_zeros(&f.values[f.count], f.count * 700000));
     }
     ck_ok(table_write(&f, 4096, 10));
-    /* large writes: far fewer than blocks, and together the whole file */
+    /* The writer buffers blocks, so the whole file takes only a few large writes. */
     ck_assert_uint_le(fault_env_calls(f.fault, FAULT_WRITE), 5);
     table_open(&f);
     check_table(&f, 1);
@@ -601,7 +602,7 @@ TEST(read_ahead)
     f.fetcher.as_cached = false;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it))
         ck_ok(it->status);
-    /* After the second block: 32, 64, 128 KiB, then 256 KiB at a time, and the rest. */
+    /* After the second block the scan prefetches 32, 64 and 128 KiB, then 256 KiB at a time. */
     uint64_t bytes = sstable_index_offset(index, index->count) - sstable_index_offset(index, 2) +
                      SSTABLE_BLOCK_TRAILER_BYTES;
     ck_advised(&f, 3 + (bytes - (224 << 10) + (256 << 10) - 1) / (256 << 10), bytes);

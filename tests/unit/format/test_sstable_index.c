@@ -115,7 +115,7 @@ static void ck_searched(struct fixture *f, struct prng *prng, const char *common
     buf_deinit(&target);
 }
 
-/* Only separator `at` must match its user key. */
+/* Checks that separator `at` matches its own user key and no other. */
 static void ck_user_keys(const struct fixture *f, size_t at)
 {
     const struct varve_slice own = entry_user_key(buf_slice(&f->keys[at]));
@@ -182,7 +182,7 @@ TEST(data_of_many_gigabytes)
     fixture_deinit(&f);
 }
 
-/* Several keys have the greatest possible number. */
+/* Several keys have the greatest possible 8-byte prefix, all 0xff. */
 TEST(prefixes_of_ones)
 {
     static const char *const keys[] = {"a", "\xff\xff\xff\xff\xff\xff\xff\xff",

@@ -161,7 +161,7 @@ TEST(large_frames_and_zero_fill)
     uint64_t bytes = 0;
     ck_ok(env_file_size(f.writer.file, &bytes));
     ck_assert_uint_eq(bytes, f.writer.written_until);
-    /* and one larger than the reader's window */
+    /* Most of these frames are larger than the reader's buffer. */
     for (uint64_t i = 4; i < 30; i++)
         ck_ok(frame_put(&f.writer, i * 100, i, STEP_BYTES * 2));
     struct wal_tail tail = {0};
@@ -169,7 +169,7 @@ TEST(large_frames_and_zero_fill)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 29);
     ck_status(end, VARVE_END);
     ck_assert_int_eq(tail.kind, WAL_TAIL_CLEAN);
-    /* the search reads frames larger than its window in several parts */
+    /* The tail search reads frames larger than its buffer in several parts. */
     byte_flip(&f, WAL_HEADER_BLOCK_BYTES);
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 0);
     ck_assert_int_eq(tail.kind, WAL_TAIL_TORN);
@@ -232,8 +232,8 @@ TEST(sealed)
     fixture_close(&f);
 }
 
-/* Writes four frames, with a sync before the one numbered `synced_before` (0: none). Flips a byte
- * of the second one and classifies the tail. */
+/* Writes four frames, with a sync before frame `synced_before` unless that is 0. Flips a byte of
+ * the second frame and classifies the tail. */
 static struct wal_tail tail_after_flip(unsigned synced_before, uint64_t flip_at)
 {
     struct fixture f;
@@ -263,7 +263,7 @@ TEST(tail_depends_on_what_was_synced)
     for (uint64_t at = 0; at < WAL_FRAME_HEADER_BYTES + 54; at++) {
         ck_assert_int_eq(tail_after_flip(0, at).kind, WAL_TAIL_TORN);
         ck_assert_int_eq(tail_after_flip(2, at).kind,
-                         WAL_TAIL_TORN); /* only synced up to this frame */
+                         WAL_TAIL_TORN); /* the sync ends before the bad frame */
         ck_assert_int_eq(tail_after_flip(3, at).kind, WAL_TAIL_DAMAGED);
         ck_assert_int_eq(tail_after_flip(4, at).kind, WAL_TAIL_DAMAGED);
     }
@@ -278,7 +278,7 @@ TEST(lone_bad_frame)
     ck_ok(frame_put(&f.writer, 1, 1, 50));
     uint64_t last = f.writer.offset;
     ck_ok(frame_put(&f.writer, 2, 1, 50));
-    byte_flip(&f, last + WAL_FRAME_HEADER_BYTES + 10); /* the payload: the header stays valid */
+    byte_flip(&f, last + WAL_FRAME_HEADER_BYTES + 10); /* damages only the payload */
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     ck_assert_int_eq(tail.kind, WAL_TAIL_TORN);
     ck_assert_uint_eq(tail.end_offset, f.writer.offset);
@@ -286,14 +286,14 @@ TEST(lone_bad_frame)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     ck_assert_int_eq(tail.kind, WAL_TAIL_TORN);
     ck_assert_uint_eq(tail.end_offset, last + WAL_FRAME_HEADER_BYTES);
-    byte_flip(&f, last + WAL_FRAME_SEGMENT); /* the id too: nothing identifies it */
+    byte_flip(&f, last + WAL_FRAME_SEGMENT); /* a damaged segment id hides the frame */
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     ck_assert_int_eq(tail.kind, WAL_TAIL_CLEAN);
     ck_assert_uint_eq(tail.end_offset, last);
     fixture_close(&f);
 }
 
-/* A value contains a forged frame; only the salt is unknown to the writer. */
+/* A value contains a forged frame. The forger knows everything except the salt. */
 TEST(value_cannot_forge_a_frame)
 {
     struct fixture f;

@@ -47,7 +47,7 @@ static inline void write_fill(struct env_file *file, uint64_t offset, char fill,
     free(bytes);
 }
 
-/* Creates a durable file of `size` bytes `fill`. */
+/* Creates a durable file of `size` bytes, all set to `fill`. */
 static inline void make_durable(const char *path, char fill, size_t size)
 {
     struct env_file *file = create(path);

@@ -119,7 +119,7 @@ TEST(large_allocations_have_their_own_chunks)
     uint8_t *small = arena_alloc(&arena, 8);
     ck_assert_ptr_nonnull(arena_alloc(&arena, CHUNK));
     ck_assert_uint_eq(arena.reserved_bytes, 2 * CHUNK);
-    ck_assert_ptr_eq(arena_alloc(&arena, 8), small + 8); /* the first one is still in use */
+    ck_assert_ptr_eq(arena_alloc(&arena, 8), small + 8); /* the first chunk is still in use */
     ck_assert_ptr_null(arena_alloc(&arena, SIZE_MAX));
     ck_assert_ptr_null(arena_alloc(&arena, SIZE_MAX / 2));
     ck_assert_int_eq(arena_reserve(&arena, SIZE_MAX), VARVE_NO_MEMORY);
@@ -139,7 +139,7 @@ TEST(chunks_are_reused_by_another_arena)
     arena_deinit(&arena, &spare, 100);
     size_t regular = spare.count;
     ck_assert_uint_ge(regular, 1);
-    ck_assert_uint_lt(regular, 10); /* not the chunks of other sizes */
+    ck_assert_uint_lt(regular, 10); /* chunks of other sizes are not kept */
 
     arena_init(&arena, CHUNK);
     while (spare.count > 0)
@@ -191,8 +191,8 @@ static size_t resident_bytes(void)
     return pages * (size_t)sysconf(_SC_PAGESIZE);
 }
 
-/* The heap has seen large blocks freed before, so malloc would allocate such sizes within the heap,
- * which could not shrink then. */
+/* Once a large block has been freed, malloc serves such sizes from the heap, which may be unable to
+ * shrink. Large arena chunks and buffers must still go back to the system. */
 TEST(large_allocations_are_returned_to_the_system)
 {
     enum { LARGE = 8 << 20 };

@@ -1,4 +1,5 @@
-/* A power cut keeps what crash_env guarantees, may lose what it says, and changes nothing else. */
+/* A power cut keeps what crash_env.h guarantees, may lose unsynced changes, and alters nothing
+ * else. */
 #include <string.h>
 
 #include "base/buf.h"
@@ -32,7 +33,7 @@ TEST(synced_content_never_vanishes)
     must_ok(env_file_close(file));
 }
 
-/* Each sector has one of its versions as a whole, and all combinations of two sectors occur. */
+/* Each sector holds one complete version. All combinations of the two sectors' versions occur. */
 TEST(unsynced_content_tears_at_sectors)
 {
     make_durable("/d/a", '0', 2 * SECTOR);
@@ -97,7 +98,7 @@ TEST(unsynced_size_and_content_are_independent)
     must_ok(env_file_close(file));
 }
 
-/* Either the old content, or its beginning with any part of what was appended later. */
+/* The file either has its old content, or is truncated and has any part of the later append. */
 TEST(lost_truncation_loses_what_follows)
 {
     make_durable("/d/a", 's', 4 * SECTOR);
@@ -166,8 +167,8 @@ TEST(removed_file_may_come_back)
     ck_assert_uint_eq(images_with("/d/a"), 0);
 }
 
-/* There is always exactly one of the two files, complete. The old name disappears with the
- * rename. */
+/* After a power cut the target name holds either the old or the new file, complete. The source name
+ * is gone exactly if the rename survived. */
 TEST(rename_is_atomic)
 {
     make_durable("/d/old", 'o', 10);
@@ -206,7 +207,8 @@ TEST(rename_across_directories_is_atomic)
     ck_assert_uint_eq(images_with("/d/a"), 0);
 }
 
-/* Removed and created again: there is the old file, none, or the new one. */
+/* After a file is removed and created again, a power cut leaves the old file, none or the new
+ * one. */
 TEST(changes_of_a_name_keep_their_order)
 {
     make_durable("/d/a", '1', 1);

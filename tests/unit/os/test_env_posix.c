@@ -146,7 +146,7 @@ TEST(names_and_links)
     ck_assert_int_eq(env_link(env, in_dir("a"), in_dir("b")), VARVE_OK);
     ck_assert_int_eq(env_link(env, in_dir("a"), in_dir("b")), VARVE_EXISTS);
     ck_assert_int_eq(env_info(env, in_dir("a"), &info), VARVE_OK);
-    ck_assert_int_eq(posix_status(EXDEV), VARVE_IO); /* another file system, not another format */
+    ck_assert_int_eq(posix_status(EXDEV), VARVE_IO); /* an I/O error, not an unsupported format */
     ck_assert_str_eq(status_reason(VARVE_IO), "Invalid cross-device link");
     ck_assert_uint_eq(info.link_count, 2);
     ck_assert(!info.is_directory);
@@ -339,7 +339,7 @@ TEST(replacement_reports_every_failure)
     }
 }
 
-/* Creates a file and a directory through the environment `held`, and returns their status. */
+/* Creates a file and a directory through the environment `held`, and returns their stat results. */
 static void create_inside(struct env *held, const char *name, struct stat *ret_file,
                           struct stat *ret_dir)
 {

@@ -79,7 +79,8 @@ TEST(mapped_writes_are_readable)
     store_pieces(file, 0, end);
     check_pieces(file, 0, end);
     must_ok(env_file_sync(file));
-    /* Forward and backward, a write in between, and data larger than a window. */
+    /* Writes at earlier and later offsets, an ordinary write in between, and data larger than the
+     * mmap append window. */
     store_pieces(file, PIECE_BYTES, 2 * PIECE_BYTES);
     uint8_t piece[PIECE_BYTES];
     piece_fill(piece, 2 * PIECE_BYTES);
@@ -153,7 +154,7 @@ static void earlier_handler(int number)
 }
 
 /* Runs in its own process, where the signal handler is not installed yet. Installs it, and then
- * accesses a lost page that belongs to no window. */
+ * accesses a lost page that belongs to no mmap append window. */
 static int access_lost_page(bool handled)
 {
     signal(SIGBUS, handled ? earlier_handler : SIG_DFL);

@@ -229,7 +229,7 @@ TEST_LOOP(freeing_runs_queued_jobs, 0, 2)
     }
 }
 
-/* The pauses let the workers fall asleep most of the time. The pool must stop in both cases. */
+/* The pause usually lets the workers fall asleep. The pool must stop whether they sleep or not. */
 TEST_LOOP(freeing_wakes_sleeping_workers, 0, 2)
 {
     on_demand = _i == 1;
@@ -241,7 +241,7 @@ TEST_LOOP(freeing_wakes_sleeping_workers, 0, 2)
     }
 }
 
-/* A job that submits one of the other priority as its last action, while the pool stops. */
+/* A job that resubmits itself with the other priority, while the pool is stopping. */
 static void submit_other(struct thread_job *job)
 {
     struct scene_job *self = (struct scene_job *)job;
@@ -321,7 +321,7 @@ TEST(workers_have_a_name_and_take_no_signals)
 TEST(threads_start_for_their_jobs)
 {
     on_demand = true;
-    ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0); /* new threads inherit it */
+    ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0); /* inherited by threads */
     const unsigned before = threads_named("counted");
     struct thread_pool *pool = NULL;
     ck_assert_int_eq(pool_new(3, 3, "counted", &pool), VARVE_OK);

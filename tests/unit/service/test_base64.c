@@ -74,7 +74,8 @@ static void encode_by_libb64(struct varve_slice bytes, struct buf *out)
     out->size = (size_t)(at - (char *)out->data) - 1;
 }
 
-/* The bytes take all values at each position, so all characters of each group occur. */
+/* Every byte value occurs at each position of a 3-byte group, so every base64 character is
+ * tested. */
 TEST(encodes_like_libb64)
 {
     uint8_t bytes[256 * 5];

@@ -250,7 +250,7 @@ TEST(lines_of_a_stream)
     const char *const end = "{\"count\":1,\"revision\":8,\"truncated\":false}\n";
     struct buf body = {0};
     repeat(&body, item, LIMIT_BATCH_OPS);
-    ck_ok(buf_append(&body, end, strlen(end))); /* is not an operation */
+    ck_ok(buf_append(&body, end, strlen(end))); /* the last line is not an operation */
     ck_ok(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     ck_assert_int_eq(ops.ops[0].kind, BATCH_PUT);
@@ -314,7 +314,7 @@ TEST(limits_of_lines)
     buf_deinit(&body);
 }
 
-/* Each follows a valid operation. */
+/* Each invalid operation follows a valid one, so its index is 1. */
 TEST(invalid_operations_are_rejected)
 {
     static const struct {
@@ -431,7 +431,7 @@ TEST(batch_limits)
     ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
     ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, NULL);
 
-    /* A too large value is reported rather than other errors. */
+    /* An oversized value takes precedence over other errors. */
     buf_clear(&body);
     ck_ok(buf_append_format(&body,
                             "{\"ops\":[0,{\"op\":\"put\",\"key\":\"a\",\"encoding\":\"utf8\","
@@ -444,8 +444,8 @@ TEST(batch_limits)
     buf_deinit(&body);
 }
 
-/* A valid body that is truncated at every length, and with each byte replaced, is accepted or
- * properly rejected. */
+/* Truncates a valid body at every length and replaces each of its bytes. Each result must be
+ * accepted or rejected with a proper error. */
 TEST(damaged_bodies)
 {
     struct varve_slice body =

@@ -24,7 +24,8 @@ static void scene_init(struct scene *scene)
     scene->request.target = varve_slice_str("/kv/a");
 }
 
-/* Returns 0 or the problem's code for "Name: value" lines, terminated by NULL. */
+/* Runs browser_check on a NULL-terminated list of "Name: value" lines. Returns 0 if the request is
+ * accepted, otherwise the problem code. */
 static int judge(struct scene *scene, const char *const *lines)
 {
     struct problem problem = {0};
@@ -121,7 +122,7 @@ TEST(any_host_is_accepted)
             continue;
         snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
         ck_assert_int_eq(judge_host(&scene, "db.example"), 0);
-        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0); /* no DNS rebinding */
+        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0); /* DNS rebinding needs a name */
         ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
     }
 }
@@ -227,7 +228,7 @@ TEST(sites)
 TEST(settings)
 {
     static const struct {
-        const char *name, *text, *kept; /* NULL: rejected */
+        const char *name, *text, *kept; /* `kept` is NULL if the text is rejected */
     } cases[] = {
         {"server_names", "db.example, a", "db.example, a"},
         {"server_names", "none", ""},

@@ -486,8 +486,8 @@ TEST(help)
     buf_deinit(&out);
 }
 
-/* The documented file contains each setting exactly once, commented out, with its default, and no
- * others. */
+/* The shipped configuration file lists each setting exactly once, commented out and with its
+ * default. It lists no unknown settings. */
 TEST(shipped_file)
 {
     struct service_config config;

@@ -31,8 +31,8 @@ TEST(former_names)
                      config_field_find("responses_in_flight_bytes"));
 }
 
-/* Every number is accepted at its bounds and rejected one beyond them. No option of the store has
- * narrower bounds. */
+/* Every numeric setting is accepted at its bounds and rejected just beyond them. The store's own
+ * option check accepts the bounds too. */
 TEST(number_bounds)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {

@@ -31,7 +31,8 @@ TEST(suggestions_for_typos)
     }
 }
 
-/* All variables that Kubernetes sets for Services with several names, ports and families. */
+/* All variables that Kubernetes sets for Services with several names, ports and address
+ * families. */
 TEST(service_links)
 {
     char *const environment[] = {

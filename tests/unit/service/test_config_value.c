@@ -27,7 +27,7 @@ static void ck_read(const char *text, enum config_source source, const char *wan
 TEST(everywhere)
 {
     static const struct {
-        const char *text, *value; /* NULL: rejected */
+        const char *text, *value; /* `value` is NULL if the text is rejected */
     } cases[] = {
         {"", ""},
         {"data", "data"},

@@ -1,6 +1,6 @@
 /*
  * Runs an event loop on its own, without a store and without the service's requests. The callbacks
- * here let each request wait until the test, another thread, delivers its write request.
+ * here let each request wait until the test thread reports its write as complete.
  */
 #include "service/event_loop.h"
 
@@ -213,8 +213,8 @@ TEST(test_delayed_request_continues)
     serve(true);
 }
 
-/* After a response the loop sleeps in the daemon. A request may rarely arrive just after the loop
- * has woken up for another reason, so not all of them have to see the change. */
+/* After a response the loop sleeps inside libmicrohttpd. The next request should see settings that
+ * changed meanwhile. A few may not, if the loop has just woken up for another reason. */
 TEST(test_request_sees_settings_changed_during_sleep)
 {
     int seen = 0;

@@ -10,7 +10,7 @@
 
 #define VALUE_MAX 1000u
 
-static uint64_t ttl_s; /* of the last accepted body */
+static uint64_t ttl_s; /* the time to live in the last accepted body */
 
 static void ck_put(struct varve_slice body, struct varve_slice value)
 {
@@ -232,7 +232,7 @@ TEST(depth)
                   VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
     }
-    /* Brackets within strings do not count, wherever the string seems to end. */
+    /* Brackets within strings do not count, even after an escaped quote. */
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"encoding\":\"utf8\",\"value\":\"\\\\\\\""));
     repeat(&body, "[", 2 * LIMIT_JSON_DEPTH);
@@ -259,7 +259,7 @@ TEST(number_of_values)
     ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &ttl_s, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.limit, LIMIT_JSON_VALUES);
-    ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* with two brackets */
+    ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* the two brackets count too */
     ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON values");
     buf_deinit(&body);
 }

@@ -141,7 +141,7 @@ TEST(forms_of_values)
         (void)agrees(texts[i]);
 }
 
-/* Replaces every position of an operation by every byte, and deletes it. */
+/* Replaces each byte of an operation with every possible value, and also deletes each byte. */
 TEST(agrees_with_jansson)
 {
     static const char good[] = "{\"op\":\"put\",\"key\":\"k~\x7f\",\"value\":\"aGk=\", \"ttl\":10}";

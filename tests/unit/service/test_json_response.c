@@ -97,7 +97,7 @@ TEST(page_ends_at_its_bytes)
     ck_ok(buf_append_zeros(&big, LIMIT_RANGE_PAGE_BYTES + 1));
     ck_ok(json_page_begin(&page, &out));
     ck_ok(json_page_add(&page, L("a"), buf_slice(&big), VALUE_BASE64,
-                        AT(3))); /* the first value fits */
+                        AT(3))); /* the first item is accepted at any size */
     size_t size = out.size;
     ck_status(json_page_add(&page, L("b"), L(""), VALUE_BASE64, AT(3)), VARVE_END);
     ck_status(json_page_add_key(&page, L("b"), 0, AT(3)), VARVE_END);

@@ -1,7 +1,7 @@
 /*
- * Tries every order of events (lend, wait, deliver, close) of an exchange up to a maximum length,
- * and then ends it in both possible orders. It must be released exactly once, by the last party
- * that uses it.
+ * Tries every sequence of an exchange's events (handoff to another thread, wait, delivery, close)
+ * up to a maximum length. Each sequence ends with delivery and close, in both orders. The exchange
+ * must be released exactly once, by its last user.
  */
 #include "service/lifecycle.h"
 
@@ -29,8 +29,8 @@ struct run {
 
 static unsigned runs_ended;
 
-/* libmicrohttpd never closes a suspended connection, and only a request's handler can lend it to
- * another thread. */
+/* libmicrohttpd never closes a suspended connection, and only a request's handler can hand the
+ * exchange to another thread. */
 static bool can_happen(const struct run *run, enum event event)
 {
     const struct lifecycle *life = &run->life;
@@ -96,7 +96,7 @@ static void happen(struct run *run, enum event event)
     }
 }
 
-/* Ends a run like a shutdown: everything that was lent is returned, and the connections close. */
+/* Ends a run like a shutdown: other threads return the exchange, and the connection closes. */
 static void finish(struct run run, enum event first, enum event second)
 {
     while (run.released == 0) {

@@ -22,7 +22,7 @@ static void scene_init(struct scene *scene, enum config_log_format format)
     scene->logger = (struct logger){fds[1], VARVE_LOG_DEBUG, format};
 }
 
-/* Closes the scene and returns what was written. */
+/* Closes the log's pipe and returns what was written. */
 static const char *scene_end(struct scene *scene)
 {
     close(scene->logger.fd);

@@ -35,7 +35,7 @@ TEST(test_limits_of_groups)
     ck_assert(limit_with("0::/\n") == UINT64_MAX);
     ck_assert(limit_with("no group\n0:\n::::\n") == UINT64_MAX);
 
-    /* Version 2: the lowest limit on the way up applies. */
+    /* cgroup v2: the lowest limit of the group and its ancestors applies. */
     ck_assert_int_eq(mkdir(tmpdir_path(&dir, "pod"), 0700), 0);
     ck_assert_int_eq(mkdir(tmpdir_path(&dir, "pod/one"), 0700), 0);
     write_text("pod/memory.max", "300000000\n");
@@ -45,7 +45,7 @@ TEST(test_limits_of_groups)
     ck_assert_uint_eq(limit_with("0::/pod/one\n"), 200000000);
     ck_assert_uint_eq(limit_with("0::/pod\n"), 300000000);
 
-    /* Version 1, from within a container: its own group is the root. */
+    /* cgroup v1 in a container: the container's own group is mounted as the root. */
     ck_assert_int_eq(mkdir(tmpdir_path(&dir, "memory"), 0700), 0);
     write_text("memory/memory.limit_in_bytes", "100000000\n");
     ck_assert_uint_eq(limit_with("5:cpu,cpuacct:/x\n4:memory:/docker/0123\n"), 100000000);

@@ -179,7 +179,8 @@ TEST(page)
     asked_deinit(&asked);
 }
 
-/* Requests a first page with `first`, then the page after `last_key` with its cursor and `more`. */
+/* Parses the query `first`, then the query for the page after `last_key`, which consists of the
+ * parameters `more` and the cursor. */
 static enum varve_status resume(struct asked *asked, const char *first, struct varve_slice last_key,
                                 const char *more)
 {

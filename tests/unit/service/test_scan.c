@@ -435,7 +435,7 @@ TEST(cancelled_among_deleted_keys)
 
 #define LARGE_BYTES (LIMIT_SCAN_STEP_BYTES / 2)
 
-/* The values are not returned but must be skipped, two per step. */
+/* The scan returns no values, but their size still limits each step to two entries. */
 TEST(keys_of_large_values)
 {
     struct fixture f;

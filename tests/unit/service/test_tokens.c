@@ -193,7 +193,7 @@ static void write_file(const char *path, struct varve_slice content)
 
 TEST(files)
 {
-    const bool of_root = geteuid() == 0; /* the permissions with which Kubernetes mounts secrets */
+    const bool of_root = geteuid() == 0; /* root's files may be group-readable, for Kubernetes */
     const struct {
         unsigned mode;
         bool is_good;

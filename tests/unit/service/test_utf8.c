@@ -1,6 +1,5 @@
 /* Compares the UTF-8 validation with a second implementation of RFC 3629, which decodes a character
- * and checks that its form is the shortest.
- *  */
+ * and checks that its form is the shortest. */
 #include "base/utf8.h"
 
 #include "support.h"
@@ -59,7 +58,7 @@ TEST(truncated_and_stray_bytes)
     ck_assert_uint_eq(utf8_char_size(L("")), 0);
 }
 
-/* An invalid byte at every position of a text whose ASCII parts are skipped eight bytes at a
+/* Puts an invalid byte at every position, because the validator skips ASCII eight bytes at a
  * time. */
 TEST(invalid_byte_at_every_position)
 {

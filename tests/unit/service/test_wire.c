@@ -15,7 +15,7 @@ struct parsed {
     struct wire_header wire;
 };
 
-/* Terminates the part at `at` where `mark` is, and returns what follows. */
+/* Overwrites the first `mark` in `at` with NULs, and returns the text after it. */
 static char *end_part(char *at, const char *mark)
 {
     char *end = strstr(at, mark);
@@ -61,7 +61,8 @@ static void ck_refused(struct parsed *parsed)
     ck_problem(&problem, PROBLEM_BAD_FRAMING, NULL);
 }
 
-/* Version 1.0 of libmicrohttpd refuses gaps between the parts itself. */
+/* libmicrohttpd 1.0 itself rejects gaps between the parts of a header, so the check is skipped
+ * there. */
 static void ck_gap_refused(struct parsed *parsed)
 {
     if (!wire_library_is_strict())
