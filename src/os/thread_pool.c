@@ -238,15 +238,17 @@ static void guest_finish_locked(struct thread_pool *pool)
     }
 }
 
-/* Workers block all signals: those belong to the program's own threads. */
+/* Workers block signals, which belong to the program's own threads. SIGBUS stays unblocked, because
+ * a job may write to a mapped file (mmap_window.h). */
 static enum varve_status worker_start_locked(struct worker *worker)
 {
-    sigset_t all, before;
+    sigset_t blocked, before;
     if (worker->state == WORKER_ENDED)
         pthread_join(worker->thread, NULL);
     worker->state = WORKER_NONE;
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
+    sigfillset(&blocked);
+    sigdelset(&blocked, SIGBUS);
+    pthread_sigmask(SIG_SETMASK, &blocked, &before);
     int error = pthread_create(&worker->thread, NULL, worker_main, worker);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     if (error != 0)

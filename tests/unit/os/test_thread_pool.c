@@ -294,14 +294,12 @@ TEST_LOOP(low_priority_is_set, 0, 2)
 }
 
 static char seen_name[16];
-static int seen_blocked;
+static sigset_t seen_blocked;
 
 static void look_at_thread(struct thread_job *job)
 {
-    sigset_t mask;
     pthread_getname_np(pthread_self(), seen_name, sizeof seen_name);
-    pthread_sigmask(SIG_SETMASK, NULL, &mask);
-    seen_blocked = sigismember(&mask, SIGTERM);
+    pthread_sigmask(SIG_SETMASK, NULL, &seen_blocked);
 }
 
 TEST(workers_have_a_name_and_take_no_signals)
@@ -312,7 +310,8 @@ TEST(workers_have_a_name_and_take_no_signals)
     thread_pool_submit(pool, &job.job);
     thread_pool_free(pool);
     ck_assert_str_eq(seen_name, "a-name-that-is-");
-    ck_assert_int_eq(seen_blocked, 1);
+    ck_assert_int_eq(sigismember(&seen_blocked, SIGTERM), 1);
+    ck_assert_int_eq(sigismember(&seen_blocked, SIGBUS), 0);
     sigset_t mask;
     pthread_sigmask(SIG_SETMASK, NULL, &mask);
     ck_assert_int_eq(sigismember(&mask, SIGTERM), 0);
