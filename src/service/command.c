@@ -59,15 +59,17 @@ enum varve_status call_refuse_integer(struct call *call)
     return call_refuse(call, "ERR value is not an integer or out of range");
 }
 
-void call_reply_value(struct call *call, struct varve_slice value)
+bool call_reply_value(struct call *call, struct varve_slice value)
 {
     if (value.size > LIMIT_FREE_RESPONSE_BYTES / 4 &&
-        !session_reserve_reply(call->session, value.size))
+        !session_reserve_reply(call->session, value.size)) {
         reply_error(
             call->reply,
             "BUSY other responses use all the memory for responses (responses_in_flight_bytes)");
-    else
-        reply_bulk(call->reply, value);
+        return false;
+    }
+    reply_bulk(call->reply, value);
+    return true;
 }
 
 bool call_expiry(const struct call *call, enum command_time unit, int64_t number,

@@ -75,8 +75,9 @@ enum varve_status call_refuse(struct call *call, const char *text);
 enum varve_status call_refuse_syntax(struct call *call);
 enum varve_status call_refuse_integer(struct call *call);
 
-/* Replies with a value. A large one must fit into the memory budget for responses. */
-void call_reply_value(struct call *call, struct varve_slice value);
+/* Replies with a value. If it does not fit into the memory budget for responses, replies with an
+ * error and returns false; the command must then write nothing. */
+bool call_reply_value(struct call *call, struct varve_slice value);
 
 /* The expiry time of a key. */
 struct command_expiry {

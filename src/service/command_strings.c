@@ -102,7 +102,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
     bool is_present = status == VARVE_OK;
     bool writes = is_present ? !options->if_absent : !options->if_present;
     if (options->gets && is_present)
-        call_reply_value(call, old.data);
+        writes &= call_reply_value(call, old.data);
     else if (options->gets || !writes)
         reply_null(call->reply);
     else
@@ -169,9 +169,9 @@ enum varve_status string_getdel(struct call *call)
     struct varve_value old = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status == VARVE_OK) {
-        call_reply_value(call, old.data);
+        bool writes = call_reply_value(call, old.data);
         varve_value_release(&old);
-        return transaction_delete(call->transaction, call_argument(call, 1));
+        return writes ? transaction_delete(call->transaction, call_argument(call, 1)) : VARVE_OK;
     }
     if (status != VARVE_NOT_FOUND)
         return status;
@@ -199,7 +199,7 @@ enum varve_status string_getex(struct call *call)
         return status;
     struct varve_slice copy = {0};
     bool writes = call->count > 2 && (!persists || value.expires_at > 0);
-    call_reply_value(call, value.data);
+    writes &= call_reply_value(call, value.data);
     if (writes)
         status = transaction_copy(call->transaction, value.data, &copy);
     varve_value_release(&value);

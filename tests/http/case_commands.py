@@ -401,6 +401,21 @@ class Access(CommandCase):
         self.assertIn("resp_listen", refused.stderr)
 
 
+class NoRoomForReplies(CommandCase):
+    env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "1KiB", "VARVE_RESPONSE_MIN_RATE": "0"}
+
+    def test_command_that_cannot_return_the_value_does_not_change_it(self):
+        conn, size = self.resp(), 16 << 20  # more than the buffers of the sockets hold
+        conn.call("set", "k", bytes(size))
+        with Connection(self.daemon.port) as stalled:
+            stalled.send(b"GET /kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            stalled.socket.recv(1)
+            for call in (("getdel", "k"), ("getset", "k", ""), ("set", "k", "", "get"),
+                         ("getex", "k", "ex", 1000)):
+                self.assertRaisesRegex(ReplyError, "BUSY", conn.call, *call)
+                self.assertEqual((conn.call("strlen", "k"), conn.call("ttl", "k")), (size, -1))
+
+
 class Info(CommandCase):
     def test_fields_of_redis_cli_stat(self):
         conn = self.resp()
