@@ -71,7 +71,8 @@ typedef bool (*varve_check_fn)(void *context, size_t bytes);
 VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on,
                                         void *context);
 
-/* The number of operations added, including repeated keys, and their encoded size. */
+/* The number of operations added, including repeated keys, and their encoded size. Writing the
+ * batch may drop repeated keys and so lower the count. */
 VARVE_API size_t varve_batch_count(const struct varve_batch *batch);
 VARVE_API size_t varve_batch_bytes(const struct varve_batch *batch);
 

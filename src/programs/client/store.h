@@ -37,7 +37,7 @@ struct store_ops {
                                 struct varve_client_backup *ret_backup);
     /* Describes the last failure. */
     const struct varve_client_failure *(*failure)(const struct store *store);
-    /* Frees `store`. VARVE_OK: all writes are on stable storage. */
+    /* Frees `store`. For a directory, VARVE_OK means that all writes are on stable storage. */
     enum varve_status (*close)(struct store *store);
 };
 
