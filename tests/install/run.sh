@@ -118,12 +118,12 @@ names_do_not_clash() {
 }
 
 # In C++ the name of a struct can be used without `struct`, unless a function with the same name
-# hides it.
+# hides it. Options that the program leaves out are meant to be zero.
 headers_are_cxx() {
     sed 's/struct //g' "$work/example.c" >"$work/example.cc"
     # shellcheck disable=SC2046 # a list of flags
-    clang -x c++ -std=c++20 -Wall -Wextra -Werror "$work/example.cc" \
-        $(pkg-config --cflags --libs varve) -o "$work/example-cxx" &&
+    clang -x c++ -std=c++20 -Wall -Wextra -Wno-missing-field-initializers -Werror \
+        "$work/example.cc" $(pkg-config --cflags --libs varve) -o "$work/example-cxx" &&
         program_runs "$work/example-cxx"
 }
 

@@ -48,7 +48,8 @@ as() {
     who=$1
     shift
     unshare --mount sh -ec 'cd "$0"; pivot_root . mnt; umount -l /mnt; exec "$@"' "$system" \
-        chroot --userspec="$who:$who" / env -i HOME=/tmp PATH=/usr/sbin:/usr/bin:/sbin:/bin \
+        chroot --userspec="$who:$who" / env -i HOME=/tmp \
+        PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
         ${NODE_EXTRA_CA_CERTS:+NODE_EXTRA_CA_CERTS=/etc/host-ca.pem} "$@"
 }
 
