@@ -17,6 +17,7 @@ from nemesis import Switches
 from resp import ReplyError, Resp, pack
 
 LARGE = 300 << 10  # bytes of a value that is read from disk, not from the cache
+TTL = range(8700, 9001)  # what is left of 9,000 seconds, also on a slow machine
 
 
 class CommandCase(Case):
@@ -142,6 +143,8 @@ class Commands(CommandCase):
             with self.subTest(call=call):
                 if reply is ReplyError:
                     self.assertRaises(ReplyError, conn.call, *call.split())
+                elif isinstance(reply, range):
+                    self.assertIn(conn.call(*call.split()), reply)
                 else:
                     self.assertEqual(conn.call(*call.split()), reply)
 
@@ -167,16 +170,19 @@ class Commands(CommandCase):
         now = int(time.time())
         conn = self.resp()
         self.assert_calls(conn, [
-            ("set a 1 ex 100", "OK"), ("ttl a", 100), ("set a 2 keepttl", "OK"), ("ttl a", 100),
-            ("incr a", 3), ("ttl a", 100), ("persist a", 1), ("persist a", 0), ("ttl a", -1),
-            ("ttl b", -2), ("expire a 50", 1), ("expire b 50", 0), ("expire a 60 nx", 0),
-            ("expire a 40 gt", 0), ("expire a 40 xx lt", 1), ("expire a 9 nx lt", ReplyError),
+            ("set a 1 ex 9000", "OK"), ("ttl a", TTL), ("set a 2 keepttl", "OK"), ("ttl a", TTL),
+            ("incr a", 3), ("ttl a", TTL), ("persist a", 1), ("persist a", 0), ("ttl a", -1),
+            ("ttl b", -2), ("expire a 5000", 1), ("expire b 50", 0), ("expire a 6000 nx", 0),
+            ("expire a 4000 gt", 0), ("expire a 4000 xx lt", 1), ("expire a 9 nx lt", ReplyError),
             ("expire a -9223372036854775808", ReplyError), ("getex a persist", b"3"), ("ttl a", -1),
             ("set a 1 exat %d" % (now + 1000), "OK"), ("expiretime a", now + 1000),
-            ("set a 1", "OK"), ("ttl a", -1), ("psetex a 1500 1", "OK"), ("expire a 0", 1),
+            ("set a 1", "OK"), ("ttl a", -1), ("psetex a 900500 1", "OK"), ("expire a 0", 1),
             ("get a", None), ("set a 1 ex 0", ReplyError), ("setex a -1 1", ReplyError),
-            ("set a 1 ex 5 px 5", ReplyError), ("set a 1 px 1", "OK"), ("exists a", 1),
+            ("set a 1 ex 5 px 5", ReplyError),
         ])
+        begin = time.monotonic()
+        conn.call("set", "a", 1, "px", 1)  # rounded up to a second
+        self.assertTrue(conn.call("exists", "a") or time.monotonic() - begin > 0.9)
         deadline = time.monotonic() + 30
         while conn.call("exists", "a") and time.monotonic() < deadline:
             time.sleep(0.05)
@@ -563,8 +569,9 @@ class Clients(CommandCase):
             self.skipTest("the package python3-redis is not installed")
         client = redis.Redis(port=self.resp_port, decode_responses=True)
         self.addCleanup(client.close)
-        client.set("foo", "bar", ex=100)
-        self.assertEqual((client.get("foo"), client.ttl("foo")), ("bar", 100))
+        client.set("foo", "bar", ex=9000)
+        self.assertEqual(client.get("foo"), "bar")
+        self.assertIn(client.ttl("foo"), TTL)
         with client.pipeline() as pipe:
             pipe.watch("foo")
             pipe.multi()
