@@ -349,6 +349,9 @@ struct varve_backup_info {
     uint64_t revision, store_time_ms; /* the state that it contains */
     uint64_t files, bytes;
     uint64_t tables_damaged; /* only set by varve_backup_salvage */
+    /* The store's `history` (see varve_stats), or 0 if it had none. Only set by
+     * varve_backup_create, varve_backup_salvage and varve_backup_read. */
+    uint64_t history;
 };
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums. Fails

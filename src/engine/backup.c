@@ -15,6 +15,7 @@
 #include "engine/verify.h"
 #include "engine/write_room.h"
 #include "format/backup_list.h"
+#include "format/manifest_log.h"
 
 static void info_fill(const struct backup_list *list, struct varve_backup_info *ret_info)
 {
@@ -164,6 +165,7 @@ enum varve_status backup_create(struct write_room *room, const char *path, bool 
     if (status == VARVE_OK && ret_info != NULL) {
         info_fill(&list, ret_info);
         ret_info->tables_damaged = checkpoint.state.version->quarantined_count;
+        ret_info->history = checkpoint.state.history;
     }
     backup_list_deinit(&list);
     checkpoint_deinit(&checkpoint);
@@ -364,13 +366,45 @@ enum varve_status varve_backup_remove(const char *path, struct varve_error *ret_
     return backup_remove(path, env_posix(), ret_error);
 }
 
+static enum varve_status history_take(void *history, const struct manifest_edit *edit)
+{
+    if (edit->has_history)
+        *(uint64_t *)history = edit->history;
+    return VARVE_OK;
+}
+
+/* Leaves `*history` unchanged if the backup's manifest has none. */
+static enum varve_status history_read(const char *dir, const struct backup_list *list,
+                                      uint64_t *history, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    const uint64_t id = list->files[list->count - 2].id; /* the manifest precedes CURRENT */
+    uint64_t bad_offset = STATUS_NO_OFFSET;
+    bool valid_follows = false;
+
+    enum varve_status status = filename_path(path, dir, FILE_MANIFEST, id);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+    status = manifest_read(env_posix(), path, id, history_take, history, &bad_offset,
+                           &valid_follows, ret_error);
+    if (status == VARVE_NOT_FOUND || (status == VARVE_OK && bad_offset != UINT64_MAX))
+        return error_set(ret_error, VARVE_CORRUPT, path, bad_offset,
+                         "the manifest of the backup is missing or damaged");
+    return status;
+}
+
 enum varve_status varve_backup_read(const char *path, struct varve_backup_info *ret_info,
                                     struct varve_error *ret_error)
 {
     struct backup_list list = {0};
+    uint64_t history = 0;
     enum varve_status status = list_read(env_posix(), path, &list, ret_error);
     if (status == VARVE_OK)
+        status = history_read(path, &list, &history, ret_error);
+    if (status == VARVE_OK && ret_info != NULL) {
         info_fill(&list, ret_info);
+        ret_info->history = history;
+    }
     backup_list_deinit(&list);
     return status;
 }

@@ -71,7 +71,7 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
 
 struct own_backup {
     char name[BACKUP_NAME_BYTES];
-    uint64_t revision;
+    uint64_t history, revision;
     bool is_ahead; /* the timestamp in the name is later than that of the backup just made */
 };
 
@@ -104,13 +104,14 @@ static enum varve_status content_add(struct content *content, const char *name,
         content->newest_ms = info->store_time_ms;
     if (!is_own(name))
         return VARVE_OK;
-    struct own_backup own = {.revision = info->revision, .is_ahead = strcmp(name, last) > 0};
+    struct own_backup own = {
+        .history = info->history, .revision = info->revision, .is_ahead = strcmp(name, last) > 0};
     memcpy(own.name, name, strlen(name) + 1);
     return buf_append(&content->own, &own, sizeof own);
 }
 
 /*
- * Lists the backups into a zeroed `content`, reading only the file list of each. The caller frees
+ * Lists the backups into a zeroed `content`, reading only the metadata of each. The caller frees
  * `content->own`, even on failure. `last` is the name of the backup just made.
  */
 static enum varve_status content_read(const struct service *service, const char *last,
@@ -152,12 +153,12 @@ static void remove_one(const struct service *service, const char *name, size_t k
 }
 
 /*
- * Removes all but the `keep` newest scheduled backups. `last` is the backup just made, at
- * `revision`. A backup with a higher revision is kept: revisions only grow, so it comes from a
- * store that was lost or is not mounted, and may be that store's only copy.
+ * Removes all but the `keep` newest scheduled backups of this store. `last` and `made` describe the
+ * backup just made. A backup with another history, or with a higher revision, is neither removed
+ * nor counted: it may be the only copy of a store that was lost, rolled back or is not mounted.
  */
-static void remove_oldest(const struct service *service, const char *last, uint64_t revision,
-                          size_t keep)
+static void remove_oldest(const struct service *service, const char *last,
+                          const struct varve_backup_info *made, size_t keep)
 {
     struct content content = {0};
     enum varve_status status = content_read(service, last, &content);
@@ -168,14 +169,14 @@ static void remove_oldest(const struct service *service, const char *last, uint6
                      status_reason(status));
     else if (count > keep)
         qsort(own, count, sizeof *own, newest_first);
-    for (size_t i = count; status == VARVE_OK && i-- > keep;) {
-        if (own[i].revision <= revision)
-            remove_one(service, own[i].name, keep);
-        else
+    for (size_t i = 0, seen = 0; status == VARVE_OK && i < count; i++) {
+        if (own[i].history != made->history || own[i].revision > made->revision)
             logger_print(service->logger, VARVE_LOG_WARNING,
-                         "backup %s is kept, because its revision is above that of the store: "
-                         "check data_dir, then restore or remove this backup",
+                         "backup %s is kept, because it is of another store, or from before a "
+                         "restore or repair: check data_dir, then restore or remove this backup",
                          own[i].name);
+        else if (++seen > keep)
+            remove_one(service, own[i].name, keep);
     }
     buf_deinit(&content.own);
 }
@@ -224,7 +225,7 @@ static void run_due(struct thread_job *job)
     strftime(name, sizeof name, OWN_NAME, &date);
     if (folder_lock(service) && backup_folder_make(service, name, false, &info) == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
-        remove_oldest(service, name, info.revision, settings->config.backup_keep);
+        remove_oldest(service, name, &info, settings->config.backup_keep);
         settings_unref(settings);
     } else {
         service->backups.rest_until_ms = event_loop_clock_ms() + RETRY_MS;

@@ -1,8 +1,10 @@
 """POST /admin/backup, and the content of backups."""
 
+import glob
 import json
 import os
 import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -258,28 +260,65 @@ class Intervals(unittest.TestCase):
             other.stop()
             daemon.stop()
 
+
+class Retention(unittest.TestCase):
+    DAYS = ["auto-2000010%dT000000Z" % day for day in range(1, 6)]
+
+    def setUp(self):
+        self.backups = tempfile.mkdtemp(prefix="varve-backup-")
+        self.addCleanup(shutil.rmtree, self.backups)
+
+    def store(self):
+        daemon = Daemon(env={"VARVE_BACKUP_DIR": self.backups, "VARVE_BACKUP_KEEP": "1"})
+        self.addCleanup(daemon.remove)
+        return daemon
+
+    def back_up(self, daemon, *names):
+        """Makes each backup at a new revision."""
+        daemon.start()
+        for name in names:
+            self.assertEqual(daemon.request("PUT", "/kv/a", {"value": ""}).status, 200)
+            self.assertEqual(daemon.request("POST", "/admin/backup", {"name": name}).status, 200)
+        daemon.stop()
+
+    def days_left(self, daemon):
+        """Returns which of DAYS are left after a scheduled backup."""
+        daemon.args += ["--backup-interval-ms", "1s"]
+        daemon.start()
+        until = time.monotonic() + 60
+        while "removed backup " not in daemon.log():
+            self.assertLess(time.monotonic(), until)
+            time.sleep(0.01)
+        daemon.stop()
+        return [day for day in self.DAYS if day in os.listdir(self.backups)]
+
+    def test_backups_of_other_stores_stay(self):
+        """The store has the highest revision, and was restored from one of the others."""
+        lost, origin, own, damaged, incomplete = self.DAYS
+        self.back_up(self.store(), lost, damaged, incomplete)
+        self.back_up(self.store(), origin)
+        os.truncate(*glob.glob("%s/%s/manifest-*" % (self.backups, damaged)), 40)
+        os.remove(*glob.glob("%s/%s/manifest-*" % (self.backups, incomplete)))
+        daemon = self.store()
+        result = tool("restore", os.path.join(self.backups, origin), daemon.data_dir)
+        self.assertEqual(result.returncode, 0, result)
+        self.back_up(daemon, own)
+        self.assertEqual(self.days_left(daemon), [lost, origin, damaged, incomplete])
+        self.assertIn("backup %s is kept" % lost, daemon.log())
+
     def test_backups_that_stay_do_not_keep_others(self):
-        with tempfile.TemporaryDirectory(prefix="varve-backup-") as backups:
-            env = {"VARVE_BACKUP_DIR": backups, "VARVE_BACKUP_KEEP": "1"}
-            linked, only_copy, old = ("auto-2000010%dT000000Z" % day for day in (1, 2, 3))
-            lost = Daemon(env=env).start()
-            self.addCleanup(lost.remove)
-            for name in ("moved", old, only_copy):
-                if name == only_copy:
-                    self.assertEqual(lost.request("PUT", "/kv/a", {"value": ""}).status, 200)
-                self.assertEqual(lost.request("POST", "/admin/backup", {"name": name}).status, 200)
-            lost.stop()
-            os.symlink("moved", os.path.join(backups, linked))
-            empty = Daemon(["--backup-interval-ms", "1s"], env).start()
-            self.addCleanup(empty.remove)
-            until = time.monotonic() + 30
-            while "removed backup " + old not in empty.log():
-                self.assertLess(time.monotonic(), until)
-                time.sleep(0.01)
-            empty.stop()
-            self.assertIn("removing backup %s failed" % linked, empty.log())
-            self.assertIn("backup %s is kept" % only_copy, empty.log())
-            self.assertEqual(sorted(os.listdir(backups))[:2], [linked, only_copy])
+        """The store is rolled back, as by a snapshot of its file system."""
+        old, linked, only_copy = self.DAYS[:3]
+        lost, earlier = self.store(), self.store()
+        self.back_up(lost, old, "moved")
+        shutil.copytree(lost.data_dir, earlier.data_dir, ignore=shutil.ignore_patterns("manifest*"))
+        for path in glob.glob(lost.data_dir + "/manifest*"):  # a copied one starts a new history
+            os.link(path, os.path.join(earlier.data_dir, os.path.basename(path)))
+        self.back_up(lost, only_copy)
+        os.symlink("moved", os.path.join(self.backups, linked))
+        self.assertEqual(self.days_left(earlier), [linked, only_copy])
+        self.assertIn("removing backup %s failed" % linked, earlier.log())
+        self.assertIn("backup %s is kept" % only_copy, earlier.log())
 
 
 class Unreadable(unittest.TestCase):
