@@ -32,26 +32,35 @@ static enum varve_status current_peek(const struct store_dir *dir, char ret[CURR
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+/* The caller frees `path` and `list`, even on failure. */
+static enum varve_status list_read(const struct store_dir *dir, struct buf *path,
+                                   struct backup_list *list)
+{
+    struct buf text = {0};
+    enum varve_status status = buf_append_format(path, "%s/" BACKUP_LIST_NAME, dir->path);
+    if (status == VARVE_OK)
+        status = env_read_file(dir->env, (const char *)path->data, BACKUP_LIST_BYTES_MAX, &text);
+    if (status == VARVE_OK)
+        status = backup_list_decode(buf_slice(&text), list);
+    buf_deinit(&text);
+    return status;
+}
+
 /* True for a backup that was never opened. Opening turns a backup into a store, whose CURRENT names
  * a newer manifest than the backup list does. */
 static bool backup_is_whole(const struct store_dir *dir, const char *current)
 {
-    struct buf path = {0}, text = {0};
+    struct buf path = {0};
     struct backup_list list = {0};
     uint64_t manifest_id = 0;
     bool whole = false;
     enum varve_status status = current_decode(current, strlen(current), &manifest_id);
     if (status == VARVE_OK)
-        status = buf_append_format(&path, "%s/" BACKUP_LIST_NAME, dir->path);
-    if (status == VARVE_OK)
-        status = env_read_file(dir->env, (const char *)path.data, BACKUP_LIST_BYTES_MAX, &text);
-    if (status == VARVE_OK)
-        status = backup_list_decode(buf_slice(&text), &list);
+        status = list_read(dir, &path, &list);
     for (size_t i = 0; status == VARVE_OK && i < list.count; i++)
         whole = whole || (list.files[i].kind == FILE_MANIFEST && list.files[i].id == manifest_id);
     backup_list_deinit(&list);
     buf_deinit(&path);
-    buf_deinit(&text);
     return whole;
 }
 
@@ -217,6 +226,23 @@ static enum varve_status file_remove(const struct store_dir *dir, enum file_kind
                      status_reason(status));
 }
 
+/* A store that once was a backup may still have its list. A file of that name that cannot be read
+ * as a list may be somebody else's, and stays. */
+static enum varve_status list_remove(const struct store_dir *dir, struct varve_error *ret_error)
+{
+    struct buf path = {0};
+    struct backup_list list = {0};
+    enum varve_status status = VARVE_OK;
+    if (list_read(dir, &path, &list) == VARVE_OK)
+        status = env_remove(dir->env, (const char *)path.data);
+    if (status != VARVE_OK)
+        (void)error_set(ret_error, status, (const char *)path.data, STATUS_NO_OFFSET,
+                        "cannot remove: %s", status_reason(status));
+    backup_list_deinit(&list);
+    buf_deinit(&path);
+    return status;
+}
+
 static enum varve_status anything_refuse(void *context, const char *name)
 {
     (void)context;
@@ -255,6 +281,8 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
         status = file_remove(dir, FILE_LIVE, 0, ret_error);
     if (status == VARVE_OK && scan.has_live)
         status = file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error);
+    if (status == VARVE_OK)
+        status = list_remove(dir, ret_error);
     for (size_t k = 0; k < sizeof lists / sizeof lists[0]; k++)
         for (size_t i = 0; status == VARVE_OK && i < lists[k].ids->count; i++)
             status = file_remove(dir, lists[k].kind, lists[k].ids->ids[i], ret_error);
@@ -262,7 +290,8 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
     return status;
 }
 
-enum varve_status db_destroy(const char *path, struct env *env, struct varve_error *ret_error)
+enum varve_status store_dir_destroy(const char *path, struct env *env, bool keeps_dir,
+                                    struct varve_error *ret_error)
 {
     struct store_dir dir = {0};
     struct env_file_info info = {0};
@@ -278,12 +307,17 @@ enum varve_status db_destroy(const char *path, struct env *env, struct varve_err
         status = status != VARVE_OK ? status : removed;
     }
     store_dir_close(&dir);
-    if (status != VARVE_OK)
+    if (status != VARVE_OK || keeps_dir)
         return status;
     /* The directory remains if it contains other entries, such as lost/. That is not an error. */
     enum varve_status removed = env_remove_dir(env, dir.path);
     (void)removed;
     return VARVE_OK;
+}
+
+enum varve_status db_destroy(const char *path, struct env *env, struct varve_error *ret_error)
+{
+    return store_dir_destroy(path, env, false, ret_error);
 }
 
 enum varve_status varve_destroy(const char *path, struct varve_error *ret_error)

@@ -41,5 +41,8 @@ unsigned store_dir_changes(const struct store_dir *dir);
 /* varve_destroy with an environment as an argument. */
 MUST_CHECK enum varve_status db_destroy(const char *path, struct env *env,
                                         struct varve_error *ret_error);
+/* As db_destroy, but with `keeps_dir` the directory stays even if it is empty. */
+MUST_CHECK enum varve_status store_dir_destroy(const char *path, struct env *env, bool keeps_dir,
+                                               struct varve_error *ret_error);
 
 #endif

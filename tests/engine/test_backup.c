@@ -318,6 +318,14 @@ TEST(test_is_not_opened_as_a_store)
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, &error), VARVE_CORRUPT);
     must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL)); /* an ordinary store now */
     ck_assert_int_eq(varve_close(opened), VARVE_OK);
+    ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
+    ck_assert(!copy_exists(f.env, BACKUP));
+
+    must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL));
+    must_ok(varve_close(opened));
+    must_ok(env_replace_file(f.env, BACKUP, BACKUP "/BACKUP", varve_slice_str("my notes")));
+    ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
+    ck_assert(copy_exists(f.env, BACKUP "/BACKUP"));
     copy_fixture_deinit(&f);
 }
 

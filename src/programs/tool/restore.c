@@ -1,9 +1,11 @@
 /* varve-tool restore: creates a store from a backup. varve-tool drill: tests whether a backup can
  * be restored. */
 #include <stdio.h>
+#include <unistd.h>
 
 #include <varve/db.h>
 
+#include "engine/store_dir.h"
 #include "programs/print_line.h"
 #include "programs/tool/tool.h"
 
@@ -37,13 +39,14 @@ static int run_drill(char **operands, bool json)
 {
     struct varve_error error = {0}, left = {0};
     struct varve_verify_report report = {0};
+    const bool existed = access(operands[1], F_OK) == 0;
 
     (void)json;
     enum varve_status status = varve_backup_restore(operands[0], operands[1], NULL, &error);
     if (status != VARVE_OK)
         return tool_fail("the restore failed", status, &error);
     status = try_store(operands[1], &report, &error);
-    enum varve_status removed = varve_destroy(operands[1], &left);
+    enum varve_status removed = store_dir_destroy(operands[1], env_posix(), existed, &left);
     if (status != VARVE_OK)
         return tool_fail("the restored store cannot be used", status, &error);
     if (removed != VARVE_OK)
