@@ -1,4 +1,4 @@
-/* If the disk fills up, the partial copy in lost/ is removed, because it would only waste space. */
+/* A copy in lost/ that fails is removed, because it wastes space and looks like a complete one. */
 #include "engine/lost_tail.h"
 
 #include <stdio.h>
@@ -49,9 +49,9 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
         enum varve_status closed = env_file_close(file);
         if (status == VARVE_OK)
             status = closed;
-        if (status == VARVE_NO_SPACE) { /* half a copy only wastes space */
+        if (status != VARVE_OK) {
             enum varve_status removed = env_remove(lost, path);
-            (void)removed;
+            (void)removed; /* the first error is reported */
         }
     }
     (void)env_file_close(from); /* it was only read */

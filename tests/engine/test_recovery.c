@@ -46,6 +46,30 @@ TEST(torn_tail_is_saved_and_removed)
     fixture_deinit(&f);
 }
 
+TEST_LOOP(failed_copy_of_a_torn_tail_is_removed, 0, 3)
+{
+    static const unsigned operations[] = {FAULT_WRITE, FAULT_SYNC, FAULT_CLOSE};
+    const struct fault_rule rule = {
+        .operations = operations[_i], .pattern = "*.wal-*", .at = 1, .status = VARVE_IO};
+    struct fixture f;
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
+    rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
+    die(&f);
+    frame_damage(&f, id, 1);
+
+    struct fault_env *fault = fault_env_new(f.env);
+    fault_env_set_rule(fault, &rule);
+    ck_assert_int_eq(rig_try_open(fault_env_env(fault), &f.options, &f.db, NULL), VARVE_IO);
+    fault_env_free(fault);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+    reopen(&f);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 1);
+    fixture_deinit(&f);
+}
+
 TEST(damage_of_synced_frames_is_rejected)
 {
     struct fixture f;
