@@ -195,6 +195,7 @@ static void sample_job_run(struct thread_job *job)
     if (status != VARVE_OK) {
         log_write(&core->log, VARVE_LOG_DEBUG, "cannot estimate the garbage in tables now: %s",
                   status_reason(status));
+        garbage_sample_deinit(&own->sample.result);
         own->sample.keep.sequence = 0; /* so that the sample is repeated */
     }
     own->sample.next_us += SAMPLE_PAUSE_FACTOR * (env_mono_us(core->env) - began_us);

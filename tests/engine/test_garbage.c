@@ -9,6 +9,7 @@
 
 #include "crash_env.h"
 #include "fake_clock.h"
+#include "fault_env.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -380,6 +381,51 @@ TEST_LOOP(large_values_among_small_ones, 0, 8)
     world_deinit(&world);
 }
 
+/* Turns half of the bytes in tables into garbage that only a sample finds. */
+static void overwrite_large_values(struct world *world)
+{
+    static uint8_t large[200000];
+    fill(world);
+    for (size_t b = 0; b < sizeof large; b++)
+        large[b] = (uint8_t)prng_next(&world->prng);
+    for (unsigned i = 0; i < KEYS; i += 100)
+        must_ok(varve_put(world->db, key_of(i), varve_slice_of(large, sizeof large), VARVE_SYNC_OFF,
+                          NULL));
+    must_ok(varve_compact(world->db, true));
+    seconds_pass(world, 60);
+    for (unsigned i = 0; i < KEYS; i += 200)
+        put(world, i, 0);
+    must_ok(varve_flush(world->db, true));
+}
+
+/* The sample has already found enough garbage when one of its reads fails. */
+TEST_LOOP(aborted_sample_starts_no_compaction, 0, 2)
+{
+    const struct fault_rule rule = {
+        .operations = FAULT_READ, .pattern = "*.sst", .at = 90, .status = VARVE_NO_MEMORY};
+    struct world world;
+    world_init(&world, _i);
+    world.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&world);
+    must_ok(varve_close(world.db));
+    struct fault_env *fault = fault_env_new(crash_env_env(world.crash));
+    world.db = rig_open(fault_env_env(fault), &world.options);
+    overwrite_large_values(&world);
+    const uint64_t compactions = compactions_of(&world);
+    fault_env_set_rule(fault, &rule);
+    for (unsigned second = 0; fault_env_chosen(fault) == 0; second++) {
+        ck_assert_uint_lt(second, 60);
+        seconds_pass(&world, 1);
+    }
+    seconds_pass(&world, 3);
+    ck_assert_uint_eq(compactions_of(&world), compactions);
+    seconds_pass(&world, 60);
+    ck_assert_uint_gt(compactions_of(&world), compactions);
+    must_ok(varve_close(world.db));
+    fault_env_free(fault);
+    crash_env_free(world.crash);
+}
+
 static enum varve_status plenty_of_space(struct env *env, const char *path, uint64_t *ret_free,
                                          uint64_t *ret_total)
 {
@@ -392,22 +438,11 @@ static enum varve_status plenty_of_space(struct env *env, const char *path, uint
  */
 TEST_LOOP(failed_compactions_of_samples_become_rare, 0, 2)
 {
-    static uint8_t large[200000];
     struct world world;
     world_init(&world, _i);
     world.options.table_bytes = (uint64_t)64 << 20;
     reopen_with_large_memtables(&world);
-    fill(&world);
-    for (size_t b = 0; b < sizeof large; b++)
-        large[b] = (uint8_t)prng_next(&world.prng);
-    for (unsigned i = 0; i < KEYS; i += 100)
-        must_ok(varve_put(world.db, key_of(i), varve_slice_of(large, sizeof large), VARVE_SYNC_OFF,
-                          NULL));
-    must_ok(varve_compact(world.db, true));
-    seconds_pass(&world, 60);
-    for (unsigned i = 0; i < KEYS; i += 200)
-        put(&world, i, 0);
-    must_ok(varve_flush(world.db, true));
+    overwrite_large_values(&world);
     const uint64_t bytes = stats_of(&world).table_bytes;
     world.ops->space = plenty_of_space;
     crash_env_set_capacity(world.crash, bytes * 3 / 2);
