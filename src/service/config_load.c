@@ -8,6 +8,7 @@
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -20,6 +21,7 @@
 
 #define NAME_BYTES 64u /* longer than any setting's name with its NUL */
 #define ENVIRONMENT_PREFIX "VARVE_"
+#define BYTE_ORDER_MARK "\xef\xbb\xbf"
 
 struct loader {
     struct service_config config;
@@ -105,6 +107,12 @@ static size_t get_line(FILE *file, char *line, int size)
     return length;
 }
 
+/* libinih would ignore whatever follows the ] of such a line. */
+static bool is_section(const char *line)
+{
+    return line[strspn(line, BYTE_ORDER_MARK " \t\v\f\r")] == '[';
+}
+
 static char *read_line(char *line, int size, void *context)
 {
     struct file_reader *reader = context;
@@ -125,17 +133,20 @@ static char *read_line(char *line, int size, void *context)
             reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
             "line %d: it is longer than %d characters or contains a NUL", reader->line, size - 2);
         return NULL;
+    } else if (is_section(line)) {
+        reader->status =
+            error_set(reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
+                      "line %d: sections are not supported: remove the [name]", reader->line);
+        return NULL;
     }
     memmove(line, line + blanks, strlen(line + blanks) + 1);
     return line;
 }
 
-static const char *set_from_file(struct file_reader *reader, const char *section, const char *name,
-                                 const char *value, char *reason)
+static const char *set_from_file(struct file_reader *reader, const char *name, const char *value,
+                                 char *reason)
 {
     const struct config_field *field = config_field_find(name);
-    if (section[0] != '\0')
-        return "sections are not supported: remove the [line] above it";
     if (field == NULL)
         return explain_unknown(name, reason);
     int *set_at = &reader->loader->set_at[field - config_fields];
@@ -151,9 +162,10 @@ static int handle_setting(void *context, const char *section, const char *name, 
 {
     struct file_reader *reader = context;
     char reason[CONFIG_REASON_BYTES];
+    (void)section;
     if (reader->status != VARVE_OK)
         return 0;
-    const char *error = set_from_file(reader, section, name, value, reason);
+    const char *error = set_from_file(reader, name, value, reason);
     if (error != NULL)
         reader->status =
             error_set(reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
@@ -344,6 +356,22 @@ static enum varve_status check_address(const struct service_config *config, cons
                      setting, host);
 }
 
+/* Directories that do not exist yet are the same if their names and their parents are. */
+static bool is_same_dir(const char *one, const char *other)
+{
+    char copies[2][CONFIG_TEXT_BYTES], *a = copies[0], *b = copies[1];
+    snprintf(a, CONFIG_TEXT_BYTES, "%s", one);
+    snprintf(b, CONFIG_TEXT_BYTES, "%s", other);
+    for (; strcmp(a, b) != 0; a = dirname(a), b = dirname(b)) {
+        struct stat x, y;
+        if (stat(a, &x) == 0 && stat(b, &y) == 0)
+            return x.st_dev == y.st_dev && x.st_ino == y.st_ino;
+        if (strcmp(basename(a), basename(b)) != 0)
+            return false;
+    }
+    return true;
+}
+
 static enum varve_status check_together(const struct service_config *config,
                                         struct varve_error *ret_error)
 {
@@ -362,7 +390,7 @@ static enum varve_status check_together(const struct service_config *config,
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                          "error_if_exists is true and create_if_missing is false, so that no store "
                          "can be opened");
-    if (strcmp(config->backup_dir, config->data_dir) == 0)
+    if (config->backup_dir[0] != '\0' && is_same_dir(config->backup_dir, config->data_dir))
         return error_set(
             ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
             "backup_dir is the same as data_dir: backups would be lost with the store");

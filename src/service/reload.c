@@ -7,6 +7,8 @@
 
 #include "service/settings.h"
 
+#define BACKUP_INTERVAL_SHORT_MS 60000u /* a shorter interval probably lacks its unit */
+
 static void report_failure(const struct logger *logger, const struct varve_error *error)
 {
     logger_print(logger, VARVE_LOG_ERROR, "reload failed, and nothing was changed: %s%s%s",
@@ -45,7 +47,13 @@ void reload_report_files(const struct logger *logger, const struct settings *set
                      settings->config.token_file);
     if (settings->tls != NULL)
         report_certificate(logger, settings);
-    if (settings->config.backup_interval_ms > 0 && settings->config.backup_dir[0] == '\0')
+    const size_t interval_ms = settings->config.backup_interval_ms;
+    if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "backup_interval_ms is only %zu milliseconds, so new backups soon replace all "
+                     "older ones: for hours, write for example 24h",
+                     interval_ms);
+    if (interval_ms > 0 && settings->config.backup_dir[0] == '\0')
         logger_print(
             logger, VARVE_LOG_WARNING,
             "backup_interval_ms has no effect: no folder for backups is configured (backup_dir)");

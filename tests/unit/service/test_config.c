@@ -224,6 +224,9 @@ TEST(contradicting_settings_are_rejected)
     ck_refused(ARGS("--bodies-in-flight-bytes=16M"), NULL, "bodies_in_flight_bytes");
     ck_refused(ARGS("--create-if-missing=false", "--error-if-exists"), NULL, "error_if_exists");
     ck_refused(ARGS("--backup-dir=/a", "--data-dir=/a"), NULL, "backup_dir");
+    ck_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NULL, "backup_dir");
+    ck_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NULL, "backup_dir");
+    ck_refused(ARGS("--backup-dir=/proc/self/cwd/a", "--data-dir=a"), NULL, "backup_dir");
 }
 
 TEST(flags)
@@ -353,7 +356,9 @@ TEST(invalid_files_are_rejected)
                     "line 3: log_level: it is already set");
     ck_file_refused(L("log_level = info\n  log_level = debug\n"),
                     "line 2: log_level: it is already set");
-    ck_file_refused(L("[http]\nlog_level = info\n"), "line 2: log_level: sections");
+    ck_file_refused(L("[http]\nlog_level = info\n"), "line 1: sections");
+    ck_file_refused(L("\n [x] data_dir=a\n"), "line 2: sections");
+    ck_file_refused(L("\xef\xbb\xbf[] data_dir=a"), "line 1: sections");
     ck_file_refused(L("log_level = info\nthis is no setting\n"), "line 2: not \"name = value\"");
     ck_file_refused(L("no setting\nlog_level = loud\n"), "line 1: not \"name = value\"");
     ck_file_refused(L("log_level = loud\nno setting\n"), "line 1: log_level");
