@@ -51,11 +51,11 @@ static bool commit_on_worker(struct session *session, struct transaction *transa
 static void run_on_worker(struct thread_job *job)
 {
     struct session *session = session_of_job(job);
-    const struct service_config *config = session->host->service->config;
-    struct transaction transaction = {.db = service_db(session->host->service),
-                                      .value_bytes_max = config->engine.value_bytes_max,
+    struct service *service = session->host->service;
+    struct transaction transaction = {.db = service_db(service),
+                                      .value_bytes_max = service->config->engine.value_bytes_max,
                                       .may_block = true};
-    uint64_t until_ms = event_loop_clock_ms() + config->request_timeout_ms;
+    uint64_t until_ms = event_loop_clock_ms() + atomic_load(&service->request_timeout_ms);
     bool done = false;
     while (!done) {
         (void)commands_serve(session, &transaction, COMMANDS_ON_WORKER);

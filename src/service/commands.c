@@ -232,7 +232,7 @@ static enum varve_status queue_arguments(struct session_queue *queue, const stru
 static void queue_call(struct call *call, const struct command *command)
 {
     struct session_queue *queue = &call->session->queue;
-    size_t bytes_max = call->session->host->service->config->max_body_bytes;
+    size_t bytes_max = service_max_body_bytes(call->session->host->service);
     size_t before = queue->bytes.size;
     bool fits = queue->count < LIMIT_BATCH_OPS && before <= bytes_max &&
                 session_queue_reserve(call->session, call->session->input.at + call->count * 8);
@@ -537,15 +537,15 @@ static void pass_command(struct session *session)
 
 static struct input_limits limits_of(struct session *session, enum commands_place place)
 {
-    const struct service_config *config = session->host->service->config;
-    size_t value = config->engine.value_bytes_max;
+    struct service *service = session->host->service;
+    size_t value = service->config->engine.value_bytes_max;
     if (place == COMMANDS_ON_LOOP && !session_is_known(session))
         return (struct input_limits){STRANGER_ARGUMENTS_MAX, STRANGER_BYTES_MAX,
                                      STRANGER_BYTES_MAX};
     return (struct input_limits){
         .arguments = ARGUMENTS_MAX,
         .argument_bytes = value > VARVE_KEY_BYTES_MAX + 1 ? value : VARVE_KEY_BYTES_MAX + 1,
-        .command_bytes = config->max_body_bytes + VARVE_KEY_BYTES_MAX,
+        .command_bytes = service_max_body_bytes(service) + VARVE_KEY_BYTES_MAX,
     };
 }
 

@@ -15,6 +15,8 @@ void service_set_settings(struct service *service, struct settings *settings)
     service->mu.settings = settings;
     atomic_store_explicit(&service->settings_now, settings, memory_order_relaxed);
     mutex_unlock(&service->mu.lock);
+    atomic_store(&service->max_body_bytes, config->max_body_bytes);
+    atomic_store(&service->request_timeout_ms, config->request_timeout_ms);
     const uint64_t limit = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
     atomic_store_explicit(
         &service->body_bytes_max,

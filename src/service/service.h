@@ -52,6 +52,8 @@ struct service {
         struct settings *settings; /* a reference */
     } mu;
     _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
+    /* Copies from mu.settings, for code that also runs on workers, which hold no reference. */
+    _Atomic size_t max_body_bytes, request_timeout_ms;
 
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
@@ -89,6 +91,11 @@ void service_follow_settings(struct service *service, struct settings **settings
 static inline enum service_state service_state(struct service *service)
 {
     return (enum service_state)atomic_load_explicit(&service->state, memory_order_acquire);
+}
+
+static inline size_t service_max_body_bytes(struct service *service)
+{
+    return atomic_load_explicit(&service->max_body_bytes, memory_order_relaxed);
 }
 
 /* Returns NULL while the store is being opened. */

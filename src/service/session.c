@@ -222,7 +222,7 @@ enum varve_status session_receive(struct session *session)
 bool session_receive_ahead(struct session *session)
 {
     return session->is_readable && !session->has_ended && session_is_known(session) &&
-           session->in.size < session->host->service->config->max_body_bytes &&
+           session->in.size < service_max_body_bytes(session->host->service) &&
            append_input(session) == VARVE_OK;
 }
 

@@ -12,8 +12,9 @@ import time
 
 from case_access import TOKENS, bearer, digest, token_lines, write_private
 from case_process import RAW, ProcessCase
-from harness import (Connection, Daemon, ProtocolError, client_context, make_certificate,
-                     make_request)
+from harness import (Connection, Daemon, ProtocolError, client_context, free_port,
+                     make_certificate, make_request)
+from resp import ReplyError, Resp
 
 CA_CONFIG = """
 [ca]
@@ -400,3 +401,20 @@ class UnderLoad(ReloadCase):
         self.assertEqual(errors, [])
         self.daemon.stop()
         self.daemon.start()
+
+
+class RedisClients(ReloadCase):
+    def prepare(self):
+        self.port = free_port()
+        self.settings = {"resp_listen": "127.0.0.1:%d" % self.port}
+        self.configure(max_body_bytes="4KiB")
+
+    def test_body_limit_changes(self):
+        transaction = [["MULTI"], *[["SET", "a", bytes(3000)]] * 3, ["EXEC"]]
+        with Resp(self.port, self.daemon.tls) as conn:
+            self.assertIsInstance(conn.pipeline(transaction)[-1], ReplyError)
+            self.configure(max_body_bytes="1MiB")
+            self.reload()
+            self.assertIsInstance(conn.pipeline(transaction)[-1], list)
+            conn.call("SET", "a", bytes(200000))
+            self.assertEqual(conn.call("GET", "a"), bytes(200000))
