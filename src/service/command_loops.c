@@ -3,6 +3,7 @@
 #include "service/command_loops.h"
 
 #include <stdlib.h>
+#include <unistd.h>
 
 #include "service/command_loop.h"
 #include "service/listener.h"
@@ -44,6 +45,8 @@ enum varve_status command_loops_open(struct service *service, size_t count,
         else
             (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
                             "cannot make an event loop: %s", status_reason(status));
+        for (size_t unused = i + 1; status != VARVE_OK && unused < count; unused++)
+            close(fds[unused]);
     }
     for (size_t i = 0; i < service->command_loop_count; i++)
         service->command_meters[i] = command_loop_meter(service->command_loops[i]);

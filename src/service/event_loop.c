@@ -35,6 +35,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -329,12 +330,24 @@ static enum varve_status start_daemon(struct event_loop *loop)
     return VARVE_OK;
 }
 
+/* libmicrohttpd closes the listener after some failures of its start, but not after all. No other
+ * thread opens listeners, so a descriptor that still listens has not been reused. */
+static void close_if_listening(int fd)
+{
+    int listens = 0;
+    socklen_t size = sizeof listens;
+    if (getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) == 0 && listens)
+        close(fd);
+}
+
 enum varve_status event_loop_new(const struct event_loop_calls *calls, struct service *service,
                                  unsigned index, int listen_fd, struct event_loop **ret_loop)
 {
     struct event_loop *loop = calloc(1, sizeof *loop);
-    if (loop == NULL)
+    if (loop == NULL) {
+        close(listen_fd);
         return status_raise(VARVE_NO_MEMORY);
+    }
     loop->calls = calls;
     loop->service = service;
     loop->index = index;
@@ -348,6 +361,7 @@ enum varve_status event_loop_new(const struct event_loop_calls *calls, struct se
     if (status == VARVE_OK)
         status = start_daemon(loop);
     if (status != VARVE_OK) {
+        close_if_listening(listen_fd);
         event_loop_free(loop);
         return status;
     }

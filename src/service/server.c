@@ -196,6 +196,8 @@ static enum varve_status make_loops(struct server *server, char *ret_address, bo
         else
             (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
                             "cannot make an event loop: %s", status_reason(status));
+        for (size_t unused = i + 1; status != VARVE_OK && unused < count; unused++)
+            close(fds[unused]);
     }
     free(fds);
     return status;

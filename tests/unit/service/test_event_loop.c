@@ -4,19 +4,24 @@
  */
 #include "service/event_loop.h"
 
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <semaphore.h>
 #include <stdio.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include "must.h"
 #include "os/sync.h"
+#include "service/command_loops.h"
+#include "service/listener.h"
 #include "service/settings.h"
 #include "support.h"
 
 #define TIMEOUT_S 60
 #define REQUESTS 200
+#define FILES_MAX 256
 
 static struct service_config config;
 static struct logger logger;
@@ -124,13 +129,8 @@ static const struct event_loop_calls calls = {
     .on_end = on_end,
 };
 
-/* Starts a loop and connects to it. */
-static void start(void)
+static void service_setup(void)
 {
-    struct sockaddr_in address = {.sin_family = AF_INET,
-                                  .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};
-    socklen_t size = sizeof address;
-    struct timeval patience = {.tv_sec = TIMEOUT_S};
     struct settings *settings = NULL;
     config_init(&config);
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
@@ -138,6 +138,22 @@ static void start(void)
     mutex_init(&service.mu.lock);
     must_ok(settings_load(&config, &settings, NULL));
     service_set_settings(&service, settings);
+}
+
+static void service_teardown(void)
+{
+    settings_unref(service.mu.settings);
+    mutex_deinit(&service.mu.lock);
+}
+
+/* Starts a loop and connects to it. */
+static void start(void)
+{
+    struct sockaddr_in address = {.sin_family = AF_INET,
+                                  .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};
+    socklen_t size = sizeof address;
+    struct timeval patience = {.tv_sec = TIMEOUT_S};
+    service_setup();
     must(sem_init(&waits, 0, 0) == 0 && sem_init(&drains, 0, 0) == 0);
     atomic_store(&is_delivered, false);
 
@@ -157,8 +173,7 @@ static void stop(void)
     event_loop_join(loop);
     event_loop_free(loop);
     close(client);
-    settings_unref(service.mu.settings);
-    mutex_deinit(&service.mu.lock);
+    service_teardown();
 }
 
 /* Sends a request and returns once it waits. */
@@ -247,4 +262,53 @@ TEST(test_end_waits_for_delivery)
     deliver();
     stop();
     ck_assert(!atomic_load(&ended_early));
+}
+
+static int open_file_count(void)
+{
+    int count = 0;
+    for (int fd = 0; fd < FILES_MAX; fd++)
+        count += fcntl(fd, F_GETFD) != -1;
+    return count;
+}
+
+static enum varve_status try_http_loop(void)
+{
+    char address[LISTENER_ADDRESS_BYTES];
+    int fd = -1;
+    config.listen_port = 0;
+    enum varve_status status = listener_open(&config, 1, &fd, address, NULL);
+    if (status == VARVE_OK)
+        status = event_loop_new(&calls, &service, 0, fd, &loop);
+    if (status == VARVE_OK)
+        event_loop_free(loop);
+    return status;
+}
+
+static enum varve_status try_command_loops(void)
+{
+    snprintf(config.resp_listen, sizeof config.resp_listen, "127.0.0.1:0");
+    snprintf(config.resp_host, sizeof config.resp_host, "127.0.0.1");
+    enum varve_status status = command_loops_open(&service, 3, NULL);
+    command_loops_free(&service);
+    return status;
+}
+
+/* The descriptors run out at each step of a start in turn. */
+TEST_LOOP(test_failed_start_closes_its_listeners, 0, 2)
+{
+    struct rlimit usual;
+    must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
+    enum varve_status status = VARVE_NO_FILES;
+    for (rlim_t limit = 0; status != VARVE_OK; limit++) {
+        ck_assert_uint_lt(limit, FILES_MAX);
+        const struct rlimit low = {.rlim_cur = limit, .rlim_max = usual.rlim_max};
+        const int before = open_file_count();
+        service_setup();
+        must(setrlimit(RLIMIT_NOFILE, &low) == 0);
+        status = _i == 0 ? try_http_loop() : try_command_loops();
+        must(setrlimit(RLIMIT_NOFILE, &usual) == 0);
+        service_teardown();
+        ck_assert_int_eq(open_file_count(), before);
+    }
 }
