@@ -50,7 +50,8 @@ struct varve_client_options {
      * backups, compactions), it only applies to connecting. */
     uint32_t timeout_ms;
     /* Whether to retry, until timeout_ms has passed, a request that the server refused temporarily;
-     * default true. A write whose outcome is unknown is never retried. */
+     * default true. The client waits as long as the server's Retry-After says, and fails at once if
+     * that would exceed timeout_ms. A write whose outcome is unknown is never retried. */
     bool retry;
 };
 VARVE_API void varve_client_options_init(struct varve_client_options *options);

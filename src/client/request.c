@@ -16,9 +16,6 @@
 #include "os/pipe_guard.h"
 #include "os/sync.h"
 
-#define RETRY_FIRST_MS 50u
-#define RETRY_MOST_MS 1000u
-
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...)
 {
@@ -163,7 +160,8 @@ static enum varve_status read_response(struct varve_client *client, struct reque
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
     read_problem(client);
-    *ret_wait_ms = wait != NULL ? strtoull(wait, NULL, 10) * 1000 : 0;
+    const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
+    *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
     failure->status = status_of(failure->http_status, failure->code, wait != NULL);
     return status_raise(failure->status);
 }
@@ -277,14 +275,12 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
     uint64_t end_ms = now_ms() + client->timeout_ms;
-    for (uint64_t pause_ms = RETRY_FIRST_MS;; pause_ms *= 2) {
+    for (;;) {
         uint64_t begun_ms = now_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
         enum varve_status status = try_once(client, request, left_ms, &wait_ms);
-        if (pause_ms > RETRY_MOST_MS)
-            pause_ms = RETRY_MOST_MS;
-        if (wait_ms == 0 || !client->retry || now_ms() + pause_ms >= end_ms)
+        if (wait_ms == 0 || !client->retry || now_ms() + wait_ms >= end_ms)
             return status;
-        sleep_us(pause_ms * 1000);
+        sleep_us(wait_ms * 1000);
     }
 }

@@ -366,8 +366,14 @@ class Outcomes(harness.Case):
         code, said, count = self.with_answers([good, None, good], "shell",
                                               given=b"put a 1\nput b 2\n")
         self.assertEqual((code, count), (6, 2), said)
+        begin = time.monotonic()
         code, said, count = self.with_answers([busy, busy, good], "put", "a", "1")
         self.assertEqual((code, count), (0, 3), said)
+        self.assertGreaterEqual(time.monotonic() - begin, 2)
+        for seconds in (3600, 2**61 + 1):  # beyond the time limit
+            later = busy.replace(b"After: 1", b"After: %d" % seconds)
+            code, said, count = self.with_answers([later, good], "put", "a", "1")
+            self.assertEqual((code, count), (4, 1), said)
         code, said, count = self.with_answers([busy.replace(b"Retry-After: 1\r\n", b""), good],
                                               "put", "a", "1")
         self.assertEqual((code, count), (4, 1), said)
