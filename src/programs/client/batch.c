@@ -141,9 +141,11 @@ static enum cli_exit write_batch(struct cli *cli, struct batch *batch)
 static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
 {
     const char *path = count > 0 ? operands[0] : "standard input";
-    FILE *file = count > 0 ? fopen(path, "re") : stdin;
     struct batch *batch = calloc(1, sizeof *batch);
-    if (file == NULL || batch == NULL) {
+    if (batch == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    FILE *file = count > 0 ? fopen(path, "re") : stdin;
+    if (file == NULL) {
         free(batch);
         return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
     }
