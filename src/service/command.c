@@ -59,17 +59,20 @@ enum varve_status call_refuse_integer(struct call *call)
     return call_refuse(call, "ERR value is not an integer or out of range");
 }
 
-bool call_reply_value(struct call *call, struct varve_slice value)
+/* The budget always admits one response, so the reply to MGET or EXEC needs a limit of its own. */
+enum varve_status call_reply_value(struct call *call, struct varve_slice value)
 {
-    if (value.size > LIMIT_FREE_RESPONSE_BYTES / 4 &&
-        !session_reserve_reply(call->session, value.size)) {
-        reply_error(
-            call->reply,
-            "BUSY other responses use all the memory for responses (responses_in_flight_bytes)");
-        return false;
+    const size_t so_far = call->reply->out.size - call->reply_at;
+    if (value.size > LIMIT_FREE_RESPONSE_BYTES / 4 || so_far > LIMIT_FREE_RESPONSE_BYTES) {
+        struct service *service = call->session->host->service;
+        if (so_far > LIMIT_BATCH_RESPONSE_BYTES &&
+            so_far > atomic_load_explicit(&service->response_bytes_max, memory_order_relaxed))
+            return VARVE_NO_MEMORY;
+        if (!session_reserve_reply(call->session, value.size))
+            return VARVE_BUSY;
     }
     reply_bulk(call->reply, value);
-    return true;
+    return VARVE_OK;
 }
 
 bool call_expiry(const struct call *call, enum command_time unit, int64_t number,

@@ -25,6 +25,7 @@ struct call {
     struct session *session;
     struct transaction *transaction;
     struct reply *reply; /* the session's reply buffer */
+    size_t reply_at;     /* where the reply to this command, or to its EXEC, begins there */
     struct varve_db *db;
     const struct varve_slice *arguments; /* the first is the command's name */
     size_t count;
@@ -43,8 +44,8 @@ enum command_flag {
 };
 
 /* VARVE_OK: there is a reply, which may be an error. VARVE_WOULD_BLOCK: the command must run on a
- * worker. VARVE_BUSY, only with COMMAND_WALKS: it needs another step. Any other status is converted
- * to an error reply. */
+ * worker. VARVE_BUSY with COMMAND_WALKS: it needs another step. Any other status discards the reply
+ * and the writes, and is converted to an error reply. */
 typedef enum varve_status command_fn(struct call *call);
 
 struct command {
@@ -75,9 +76,9 @@ enum varve_status call_refuse(struct call *call, const char *text);
 enum varve_status call_refuse_syntax(struct call *call);
 enum varve_status call_refuse_integer(struct call *call);
 
-/* Replies with a value. If it does not fit into the memory budget for responses, replies with an
- * error and returns false; the command must then write nothing. */
-bool call_reply_value(struct call *call, struct varve_slice value);
+/* Replies with a value. VARVE_BUSY: other responses use the memory budget. VARVE_NO_MEMORY: this
+ * reply alone is larger than both the budget and LIMIT_BATCH_RESPONSE_BYTES already. */
+MUST_CHECK enum varve_status call_reply_value(struct call *call, struct varve_slice value);
 
 /* The expiry time of a key. */
 struct command_expiry {

@@ -24,8 +24,7 @@ enum varve_status client_ping(struct call *call)
 
 enum varve_status client_echo(struct call *call)
 {
-    call_reply_value(call, call_argument(call, 1));
-    return VARVE_OK;
+    return call_reply_value(call, call_argument(call, 1));
 }
 
 enum varve_status client_quit(struct call *call)

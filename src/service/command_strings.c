@@ -15,14 +15,14 @@ enum varve_status string_get(struct call *call)
 {
     struct varve_value value = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
-    if (status == VARVE_OK)
-        call_reply_value(call, value.data);
-    else if (status == VARVE_NOT_FOUND)
+    if (status == VARVE_NOT_FOUND) {
         reply_null(call->reply);
-    else
-        return status;
+        return VARVE_OK;
+    }
+    if (status == VARVE_OK)
+        status = call_reply_value(call, value.data);
     varve_value_release(&value);
-    return VARVE_OK;
+    return status;
 }
 
 /* SET */
@@ -101,8 +101,9 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
         return status;
     bool is_present = status == VARVE_OK;
     bool writes = is_present ? !options->if_absent : !options->if_present;
+    status = VARVE_OK;
     if (options->gets && is_present)
-        writes &= call_reply_value(call, old.data);
+        status = call_reply_value(call, old.data);
     else if (options->gets || !writes)
         reply_null(call->reply);
     else
@@ -110,7 +111,9 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
     if (options->keeps_ttl)
         options->expiry.at = old.expires_at;
     varve_value_release(&old);
-    return writes ? call_put(call, key, call_argument(call, 2), &options->expiry) : VARVE_OK;
+    if (status != VARVE_OK || !writes)
+        return status;
+    return call_put(call, key, call_argument(call, 2), &options->expiry);
 }
 
 enum varve_status string_set(struct call *call)
@@ -169,9 +172,10 @@ enum varve_status string_getdel(struct call *call)
     struct varve_value old = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status == VARVE_OK) {
-        bool writes = call_reply_value(call, old.data);
+        status = call_reply_value(call, old.data);
         varve_value_release(&old);
-        return writes ? transaction_delete(call->transaction, call_argument(call, 1)) : VARVE_OK;
+        return status == VARVE_OK ? transaction_delete(call->transaction, call_argument(call, 1))
+                                  : status;
     }
     if (status != VARVE_NOT_FOUND)
         return status;
@@ -199,8 +203,8 @@ enum varve_status string_getex(struct call *call)
         return status;
     struct varve_slice copy = {0};
     bool writes = call->count > 2 && (!persists || value.expires_at > 0);
-    writes &= call_reply_value(call, value.data);
-    if (writes)
+    status = call_reply_value(call, value.data);
+    if (writes && status == VARVE_OK)
         status = transaction_copy(call->transaction, value.data, &copy);
     varve_value_release(&value);
     return writes && status == VARVE_OK ? call_put(call, call_argument(call, 1), copy, &expiry)
@@ -217,7 +221,7 @@ enum varve_status string_mget(struct call *call)
         struct varve_value value = {0};
         status = transaction_read(call->transaction, call_argument(call, at), &value);
         if (status == VARVE_OK)
-            call_reply_value(call, value.data);
+            status = call_reply_value(call, value.data);
         else if (status == VARVE_NOT_FOUND)
             reply_null(call->reply);
         if (status == VARVE_NOT_FOUND)
@@ -301,10 +305,12 @@ enum varve_status string_getrange(struct call *call)
     size_t size = value.data.size, begin = find_place(first, size);
     size_t end = last < -(int64_t)size ? 0 : find_place(last, size);
     end += end < size && last >= -(int64_t)size;
-    call_reply_value(call, begin < end ? varve_slice_of(value.data.data + begin, end - begin)
-                                       : (struct varve_slice){0});
+    struct varve_slice part = {0};
+    if (begin < end)
+        part = varve_slice_of(value.data.data + begin, end - begin);
+    status = call_reply_value(call, part);
     varve_value_release(&value);
-    return VARVE_OK;
+    return status;
 }
 
 enum varve_status string_setrange(struct call *call)

@@ -465,15 +465,21 @@ static enum commands_outcome run_call(struct call *call, const struct command *c
     bool began = is_writer && !session->is_joined;
     if (is_writer)
         session_join(session);
-    size_t before = out->size;
+    call->reply_at = out->size;
     struct transaction_mark mark = transaction_mark(call->transaction);
     enum varve_status status = run_handler(call, command);
     if (status == VARVE_OK)
         return COMMANDS_SERVED;
-    out->size = before;
+    out->size = call->reply_at;
     transaction_go_back(call->transaction, mark);
     if (status == VARVE_BUSY && place == COMMANDS_ON_SCANNER)
         return COMMANDS_NEED_WALK;
+    if (status == VARVE_BUSY) {
+        reply_error(
+            call->reply,
+            "BUSY other responses use all the memory for responses (responses_in_flight_bytes)");
+        return COMMANDS_SERVED;
+    }
     if (status != VARVE_WOULD_BLOCK) {
         reply_status(call->reply, status);
         return COMMANDS_SERVED;

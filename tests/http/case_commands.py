@@ -420,6 +420,27 @@ class NoRoomForReplies(CommandCase):
                          ("getex", "k", "ex", 1000)):
                 self.assertRaisesRegex(ReplyError, "BUSY", conn.call, *call)
                 self.assertEqual((conn.call("strlen", "k"), conn.call("ttl", "k")), (size, -1))
+                replies = conn.pipeline([("multi",), ("set", "other", 1), call, ("exec",)])
+                self.assertRegex(str(replies[-1]), "^BUSY")
+                self.assertEqual(conn.call("exists", "other"), 0)
+            conn.call("set", "small", bytes(1000))
+            self.assertEqual(conn.call("mget", "small", "small"), [bytes(1000)] * 2)
+            self.assertRaisesRegex(ReplyError, "BUSY", conn.call, "mget", *["small"] * 100)
+
+
+class HugeReplies(CommandCase):
+    env = NoRoomForReplies.env
+
+    def test_one_reply_cannot_take_all_memory(self):
+        conn = self.resp()
+        for size in (8 << 10, 1 << 20):
+            conn.call("set", "k", bytes(size))
+            count = (34 << 20) // size
+            self.assertRaisesRegex(ReplyError, "OOM", conn.call, "mget", *["k"] * count)
+            self.assertEqual(conn.call("mget", "k", "k"), [bytes(size)] * 2)
+        replies = conn.pipeline([("multi",), *[("get", "k")] * count, ("del", "k"), ("exec",)])
+        self.assertRegex(str(replies[-1]), "^OOM")
+        self.assertEqual(conn.call("exists", "k"), 1)
 
 
 class Info(CommandCase):
