@@ -20,7 +20,10 @@ static bool begin_tls(struct event_loop *loop, struct connection *connection,
     const union MHD_ConnectionInfo *info =
         MHD_get_connection_info(mhd_connection, MHD_CONNECTION_INFO_GNUTLS_SESSION);
     connection->settings = settings_ref(loop->settings);
-    return info != NULL && tls_use(loop->settings->tls, info->tls_session) == VARVE_OK;
+    if (info == NULL || tls_use(loop->settings->tls, info->tls_session) != VARVE_OK)
+        return false;
+    handshakes_add(&loop->handshakes, &connection->handshake, mhd_connection);
+    return true;
 }
 
 /*
@@ -73,6 +76,7 @@ static void end(struct event_loop *loop, struct connection *connection)
     if (connection == NULL)
         return;
     connection_list_remove(&loop->connections, connection);
+    handshakes_remove(&loop->handshakes, &connection->handshake);
     bool may_send =
         !connection->shut && (!connection->request_read || connection_has_unread(connection));
     if (!may_send || !half_closed_add(&loop->half_closed, connection->fd, loop->now_ms))

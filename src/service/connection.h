@@ -12,6 +12,7 @@
 #include <stdint.h>
 
 #include "service/config.h"
+#include "service/handshakes.h"
 #include "service/scan.h"
 
 struct settings;
@@ -46,6 +47,7 @@ struct connection {
     bool starved;       /* STREAM: there is no data to send yet */
     uint64_t looked_ms; /* STREAM: when it was last checked */
     int64_t lag_ms, busy_lag_ms; /* STREAM: lag behind body_min_rate, response_min_rate */
+    struct handshake handshake;
 };
 
 /* The connections of an event loop. A zeroed list is empty. */

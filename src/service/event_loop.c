@@ -155,10 +155,12 @@ static void take_delivered(struct event_loop *loop)
 static void sleep_for_events(struct event_loop *loop)
 {
     bool draining = atomic_load_explicit(&loop->drain_until_ms, memory_order_relaxed) != 0;
-    struct pollfd polled[2 + HALF_CLOSED_MAX];
+    struct pollfd polled[3 + HALF_CLOSED_MAX];
     polled[0] = (struct pollfd){.fd = loop->epoll_fd, .events = POLLIN};
     polled[1] = (struct pollfd){.fd = loop->mailbox.wake_fd, .events = POLLIN};
     size_t count = 2 + half_closed_watch(&loop->half_closed, &polled[2]);
+    if (loop->handshakes.suspended > 0)
+        polled[count++] = (struct pollfd){.fd = loop->handshakes.epoll_fd, .events = POLLIN};
     int ready = poll(polled, count, draining ? DRAIN_SLEEP_MS : SLEEP_MS);
     if (ready > 0 && polled[1].revents != 0)
         mailbox_clear_signal(&loop->mailbox);
@@ -180,7 +182,11 @@ static void run_daemon(struct event_loop *loop, int sleep_ms)
     loop->resumed = false;
     loop->moved = false;
     const uint64_t serial = loop->serial;
+    if (loop->handshakes.suspended > 0)
+        handshakes_resume_ready(&loop->handshakes);
     MHD_run_wait(loop->daemon, sleep_ms);
+    if (loop->handshakes.running != NULL)
+        handshakes_suspend_incomplete(&loop->handshakes);
     if (loop->is_stale)
         refresh(loop);
     mailbox_submit(&loop->mailbox);
@@ -191,6 +197,7 @@ static void run_daemon(struct event_loop *loop, int sleep_ms)
 static bool may_sleep_in_daemon(const struct event_loop *loop)
 {
     return loop->moved && !loop->quiesced && loop->waiting == 0 && loop->half_closed.count == 0 &&
+           loop->handshakes.suspended == 0 &&
            loop->connections.count <= DAEMON_SLEEP_CONNECTIONS_MAX;
 }
 
@@ -261,6 +268,8 @@ static void *loop_main(void *context)
         if (until_ms != 0)
             ended = drain(loop, until_ms);
     }
+    for (struct connection *c = loop->connections.first; c != NULL; c = c->next)
+        handshakes_resume(&loop->handshakes, &c->handshake);
     MHD_stop_daemon(loop->daemon);
     loop->daemon = NULL;
     loop->epoll_fd = -1;
@@ -357,7 +366,10 @@ enum varve_status event_loop_new(const struct event_loop_calls *calls, struct se
     loop->now_ms = event_loop_clock_ms();
     loop->ticked_ms = loop->now_ms;
     atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
+    loop->handshakes.epoll_fd = -1;
     enum varve_status status = mailbox_init(&loop->mailbox);
+    if (status == VARVE_OK)
+        status = handshakes_init(&loop->handshakes, loop->settings->tls != NULL);
     if (status == VARVE_OK)
         status = start_daemon(loop);
     if (status != VARVE_OK) {
@@ -375,6 +387,7 @@ void event_loop_free(struct event_loop *loop)
         return;
     if (loop->daemon != NULL)
         MHD_stop_daemon(loop->daemon); /* also closes the listener */
+    handshakes_deinit(&loop->handshakes);
     mailbox_deinit(&loop->mailbox);
     settings_unref(loop->settings);
     free(loop);

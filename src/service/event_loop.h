@@ -95,6 +95,7 @@ struct event_loop {
 
     /* state of the files that handle connections and requests */
     struct connection_list connections;
+    struct handshakes handshakes;
     struct half_closed half_closed;               /* closed connections that are still read from */
     uint64_t refused_before;                      /* service->responses_refused at the last tick */
     uint64_t serial;                              /* number of the last request */

@@ -12,7 +12,7 @@ service_sources = files(
   'process_info.c', 'disk_space.c',
   # State that the event loops share; scans; the event loop.
   'file_shares.c', 'memory_shares.c',
-  'service.c', 'range_query.c', 'scan.c', 'meter.c', 'lifecycle.c', 'connection.c',
+  'service.c', 'range_query.c', 'scan.c', 'meter.c', 'lifecycle.c', 'handshakes.c', 'connection.c',
   'half_closed.c', 'mailbox.c', 'event_loop.c', 'clients.c', 'backup_folder.c',
   # Commands of resp_listen: parsing and replies; handlers; the event loop.
   'command_input.c', 'reply.c', 'transaction.c', 'scan_cursors.c', 'transport.c', 'session.c',

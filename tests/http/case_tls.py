@@ -6,11 +6,12 @@ import socket
 import ssl
 import subprocess
 import sys
+from pathlib import Path
 
 from case_access import TOKENS, bearer, token_lines, write_private
 from case_process import RAW, ProcessCase
-from harness import (Daemon, clean_env, client_context, free_port, make_certificate, run_varved,
-                     varved_path)
+from harness import (Connection, Daemon, clean_env, client_context, free_port, make_certificate,
+                     run_varved, varved_path)
 
 HAND_OVER = """
 import os, sys
@@ -104,6 +105,39 @@ class HandshakeDeadline(TlsCase):
                 except ConnectionResetError:
                     pass
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
+
+
+class StalledHandshake(TlsCase):
+    env = {"VARVE_HEADER_TIMEOUT_MS": "10m", "VARVE_HTTP_THREADS": "1",
+           "VARVE_DRAIN_TIMEOUT_MS": "100ms"}
+
+    def stall(self):
+        """Sends the first message of a handshake, and waits for the server's."""
+        hello = ssl.MemoryBIO()
+        client = self.daemon.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1")
+        self.assertRaises(ssl.SSLWantReadError, client.do_handshake)
+        plain = Connection(self.daemon.port)
+        self.addCleanup(plain.close)
+        plain.send(hello.read())
+        plain.read_exactly(1)
+
+    def sleeps_of_the_loop(self):
+        for path in Path("/proc/%d/task" % self.daemon.process.pid).iterdir():
+            try:
+                status = (path / "status").read_text()
+            except (FileNotFoundError, ProcessLookupError):
+                continue  # a worker has ended
+            if status.startswith("Name:\thttp-0\n"):
+                return int(re.search(r"\nvoluntary_ctxt_switches:\s*(\d+)", status)[1])
+        raise AssertionError("there is no event loop")
+
+    def test_loop_sleeps_serves_others_and_stops(self):
+        self.stall()
+        before = self.sleeps_of_the_loop()
+        self.daemon.until(lambda: self.sleeps_of_the_loop() > before + 3, "the loop never sleeps")
+        self.assertEqual(self.daemon.request("GET", "/health").status, 200)
+        self.stall()
+        self.daemon.stop()
 
 
 class Starting(TlsCase):
