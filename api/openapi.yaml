@@ -51,14 +51,14 @@ info:
     in the setting `server_names`; clients that are not browsers may also use names without a dot.
     `/health` also accepts any address.
 
-    **The HTTP layer.** Requests that are refused before they reach a handler get a short text
-    without a media type and without `X-Request-Id`, and the connection closes:
+    **The HTTP layer.** Requests that are refused before they reach a handler get at most a short
+    text, without a media type and without `X-Request-Id`, and the connection closes:
 
     | status | reason |
     |---|---|
     | 400 | a malformed request line, header field, Content-Length or chunk; with libmicrohttpd 1.0 also a chunk with an extension |
     | 413 | a Content-Length or chunk size beyond 64 bits |
-    | 414 | a request line that fills the memory of the connection, about 20 KiB |
+    | 414 | a request line that fills the memory of the connection, about 19 KiB |
     | 431 | a header that, with the request line, fills the memory of the connection |
     | 505 | a version of HTTP other than 1.0 and 1.x |
 

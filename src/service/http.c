@@ -14,17 +14,22 @@
 #include "service/http.h"
 
 #include <assert.h>
+#include <gnutls/gnutls.h>
 #include <string.h>
+#include <sys/socket.h>
 
 #include "service/admission.h"
 #include "service/audit.h"
 #include "service/clients.h"
 #include "service/exchange.h"
 #include "service/exchange_pool.h"
+#include "service/limits.h"
 #include "service/request_body.h"
 #include "service/response.h"
 #include "service/stream.h"
 #include "service/wire.h"
+
+#define FIELD_MEMORY_BYTES 64u /* what libmicrohttpd needs for a field beside its text */
 
 /* Responses */
 
@@ -197,7 +202,7 @@ static bool collect_headers(struct exchange *exchange)
     return count > 0 && (size_t)count == header_count(exchange) + 1; /* + 1: the inserted Cookie */
 }
 
-static enum varve_status check_wire(struct exchange *exchange, const char *version)
+static enum varve_status check_wire(struct exchange *exchange, const char *version, size_t size)
 {
     struct wire_header wire = {
         .method = exchange->method_text,
@@ -205,11 +210,28 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
         .target = buf_slice(&exchange->raw_target),
         .version = version,
         .fields = &exchange->fields,
-        .size = MHD_get_connection_info(exchange->wait.connection,
-                                        MHD_CONNECTION_INFO_REQUEST_HEADER_SIZE)
-                    ->header_size,
+        .size = size,
     };
     return wire_check(&wire, &exchange->problem);
+}
+
+#define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+
+/* Refuses a request that may leave libmicrohttpd no memory for the header of a response. Earlier
+ * responses have been sent completely, so this one can go to the socket directly. The connection
+ * closes whether or not that succeeds. */
+static enum MHD_Result refuse_directly(const struct exchange *exchange)
+{
+    const char *text = exchange->raw_target.size > LIMIT_TARGET_BYTES
+                           ? BARE_RESPONSE("414 URI Too Long")
+                           : BARE_RESPONSE("431 Request Header Fields Too Large");
+    const union MHD_ConnectionInfo *tls =
+        MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    if (tls != NULL)
+        (void)gnutls_record_send(tls->tls_session, text, strlen(text));
+    else
+        (void)send(exchange->peer->fd, text, strlen(text), MSG_NOSIGNAL);
+    return MHD_NO;
 }
 
 static enum MHD_Result begin(struct exchange *exchange, const char *method, const char *version)
@@ -221,13 +243,18 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     connection_enter(exchange->peer, CONNECTION_BODY, loop->now_ms);
     if (!collect_headers(exchange))
         return MHD_NO;
+    const size_t size =
+        MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_REQUEST_HEADER_SIZE)
+            ->header_size;
+    if (size + header_count(exchange) * FIELD_MEMORY_BYTES > LIMIT_HEAD_BYTES)
+        return refuse_directly(exchange);
     enum varve_status status =
         fields_read((const struct header *)(const void *)exchange->header_list.data,
                     header_count(exchange), &exchange->fields, &exchange->problem);
     uint64_t serial = (uint64_t)loop->index << 48 | loop->serial++;
     request_id_choose(&exchange->id, &exchange->fields, loop->service->random, serial);
     if (status == VARVE_OK)
-        status = check_wire(exchange, version);
+        status = check_wire(exchange, version, size);
     if (status == VARVE_OK)
         status = admission_check(exchange);
     if (status == VARVE_OK)

@@ -7,6 +7,7 @@
 
 #define LIMIT_TARGET_BYTES (15u << 10) /* path and query of a request; above: 414 */
 #define LIMIT_HEADER_BYTES (16u << 10) /* a request's header without its target; above: 431 */
+#define LIMIT_HEAD_BYTES (19u << 10)   /* both, with 64 bytes more per field; above: 414 or 431 */
 #define LIMIT_QUERY_PARAMS 16u         /* query parameters of a request */
 #define LIMIT_REQUEST_ID_BYTES 128u    /* length of a client's X-Request-Id */
 #define LIMIT_TOKENS 128u              /* in the token file */

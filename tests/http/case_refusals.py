@@ -70,6 +70,15 @@ class Closing(Case):
         self.closes(make_request("GET", "/health", None, headers), 431)
         self.closes(make_request("GET", "/kv/a", None, [("X", "x" * 17000)]), 431)
 
+    def test_header_that_leaves_no_memory_for_a_response(self):
+        """Target and header are each within their limit. The write must not happen unanswered."""
+        target = "/kv/" + self.prefix + "%41" * 3000
+        for size in range(19500, 20800, 50):
+            headers = RAW + [("X", "x" * (size - len(target)))]
+            self.closes(make_request("PUT", target, bytes(50000), headers), 431)
+        self.assertEqual(self.request("GET", target).status, 404)
+        self.closes(make_request("GET", "/kv/" + "x" * 19800), 414)
+
     def test_cookies_may_fill_the_header(self):
         """Browsers send the cookies of all services on localhost, whatever their ports are."""
         for size in (9000, 10020, 12000, 16000):
