@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #include <varve/client.h>
 
@@ -50,11 +51,13 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     return status;
 }
 
-/* `host` may be followed by a port and a path. */
+/* `host` may be followed by a port and a path. The wildcard addresses mean this machine, too. */
 static bool is_loopback(const char *host)
 {
     const size_t size = strcspn(host, ":/");
-    return strncmp(host, "[::1]", 5) == 0 || (size == 9 && strncmp(host, "localhost", size) == 0) ||
+    return strncmp(host, "[::1]", 5) == 0 || strncmp(host, "[::]", 4) == 0 ||
+           (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
+           (size == 7 && strncmp(host, "0.0.0.0", size) == 0) ||
            (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") == size);
 }
 

@@ -40,7 +40,8 @@ def run_varve(url, *args, given=b"", **more):
 class Proxy(harness.Case):
     def test_only_other_machines_are_reached_through_it(self):
         env = {"http_proxy": "http://127.0.0.1:1", "no_proxy": "", "NO_PROXY": ""}
-        for host, direct in (("127.0.0.1", True), ("localhost", True), ("127.localhost", False)):
+        for host, direct in (("127.0.0.1", True), ("localhost", True), ("LocalHost", True),
+                             ("0.0.0.0", True), ("127.localhost", False)):
             done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
             self.assertEqual(done.returncode, 0 if direct else 3, done.stderr)
 
