@@ -113,6 +113,13 @@ static bool is_section(const char *line)
     return line[strspn(line, BYTE_ORDER_MARK " \t\v\f\r")] == '[';
 }
 
+/* Editors show a line break there, but the text behind it would be part of a comment or a value. */
+static bool has_inner_return(const char *line)
+{
+    const char *rest = line + strcspn(line, "\r");
+    return rest[strspn(rest, "\r\n")] != '\0';
+}
+
 static char *read_line(char *line, int size, void *context)
 {
     struct file_reader *reader = context;
@@ -123,6 +130,12 @@ static char *read_line(char *line, int size, void *context)
         return NULL;
     }
     reader->line++;
+    if (has_inner_return(line)) {
+        reader->status =
+            error_set(reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
+                      "line %d: it has a carriage return without a line feed", reader->line);
+        return NULL;
+    }
     size_t blanks = strspn(line, " \t");
     bool is_whole = strchr(line, '\n') != NULL || (feof(reader->file) && strlen(line) == length);
     bool is_comment = line[blanks] == '#' || line[blanks] == ';';

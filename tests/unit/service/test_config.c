@@ -363,6 +363,7 @@ TEST(invalid_files_are_rejected)
     ck_file_refused(L("no setting\nlog_level = loud\n"), "line 1: not \"name = value\"");
     ck_file_refused(L("log_level = loud\nno setting\n"), "line 1: log_level");
     ck_file_refused(L("[http\n"), "line 1");
+    ck_file_refused(L("# a comment\rsync = false\r"), "line 1: it has a carriage return");
     ck_file_refused(L("log_level =\n"), "line 1: log_level");
     ck_file_refused(L("= info\n"), "line 1");
     ck_file_refused(L("Log_Level = info\n"), "line 1: Log_Level");
