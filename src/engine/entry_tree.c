@@ -126,13 +126,20 @@ static void node_prefetch(const struct tree_node *node)
 }
 
 /* Finishes node_rank when the slot at `rank` has the probe's prefix: searches from that slot on,
- * and compares whole keys where the prefixes are equal. */
+ * and compares whole keys where the prefixes are equal.
+ *
+ * Each comparison is likely to miss the cache. A run of equal prefixes that begins in this node
+ * usually holds the versions of one key, and most probes sort before the newest. So the run's first
+ * slot is tried first, while the entry before it, which the caller then needs, is prefetched. */
 static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *node, size_t rank,
                                                      size_t count, const struct probe *probe)
 {
-    size_t end = count;
-    while (rank < end) {
-        size_t middle = rank + (end - rank) / 2;
+    size_t middle = rank + (count - rank) / 2;
+    if (node_prefix(node, rank - 1) != probe->prefix) {
+        __builtin_prefetch(node_entry(node, rank - 1));
+        middle = rank;
+    }
+    for (size_t end = count; rank < end; middle = rank + (end - rank) / 2) {
         uint64_t prefix = node_prefix(node, middle);
         bool is_before = prefix != probe->prefix ? prefix < probe->prefix
                                                  : entry_is_before(node_entry(node, middle), probe);
