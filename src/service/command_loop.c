@@ -374,7 +374,7 @@ static void check_deadline(struct command_loop *loop, struct session *session, b
     bool is_overdue = false;
     if (peer->phase <= CONNECTION_IDLE) {
         uint64_t age_ms = loop->host.now_ms - peer->since_ms;
-        is_overdue = slots_full && age_ms > config->idle_timeout_ms;
+        is_overdue = slots_full && age_ms > config->idle_timeout_ms && !connection_has_unread(peer);
         if (age_ms > TRIM_MS)
             session_trim(session);
     } else {

@@ -43,6 +43,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->since_ms = now_ms;
     connection->body_bytes = 0;
     connection->response_bytes = 0;
+    connection->is_extended = false;
     connection->is_charged = false;
     connection->acked_ms = 0;
     connection->starved = false;
@@ -106,6 +107,16 @@ static enum connection_verdict overdue_if(bool overdue)
     return overdue ? CONNECTION_OVERDUE : CONNECTION_STAYS;
 }
 
+/* If data is waiting to be read, the server may be the late one, for example because it was paused.
+ * So the deadline moves to the next check, but only once: a client can always send more. */
+static enum connection_verdict request_overdue_if(struct connection *connection, bool overdue)
+{
+    if (!overdue || connection->is_extended || !connection_has_unread(connection))
+        return overdue_if(overdue);
+    connection->is_extended = true;
+    return CONNECTION_STAYS;
+}
+
 static enum connection_verdict check_header(struct connection *connection,
                                             const struct service_config *config, uint64_t now_ms,
                                             uint64_t age_ms)
@@ -114,10 +125,11 @@ static enum connection_verdict check_header(struct connection *connection,
     if (view.peer_ended && !connection_has_unread(connection))
         return CONNECTION_GONE;
     if (connection->phase != CONNECTION_IDLE)
-        return overdue_if(age_ms > config->header_timeout_ms);
-    if (view.quiet_ms + KERNEL_CLOCK_SLACK_MS < age_ms)
-        connection_enter(connection, CONNECTION_HEADER, now_ms);
-    return overdue_if(age_ms > config->idle_timeout_ms);
+        return request_overdue_if(connection, age_ms > config->header_timeout_ms);
+    if (view.quiet_ms + KERNEL_CLOCK_SLACK_MS >= age_ms)
+        return request_overdue_if(connection, age_ms > config->idle_timeout_ms);
+    connection_enter(connection, CONNECTION_HEADER, now_ms);
+    return CONNECTION_STAYS;
 }
 
 /* Returns for how long the client has received nothing although there was data to send. */
@@ -171,9 +183,10 @@ enum connection_verdict connection_check(struct connection *connection,
     case CONNECTION_HEADER:
         return check_header(connection, config, now_ms, age_ms);
     case CONNECTION_BODY:
-        return overdue_if(age_ms > config->request_timeout_ms ||
-                          is_too_slow(age_ms, config->header_timeout_ms, connection->body_bytes,
-                                      config->body_min_rate));
+        return request_overdue_if(connection,
+                                  age_ms > config->request_timeout_ms ||
+                                      is_too_slow(age_ms, config->header_timeout_ms,
+                                                  connection->body_bytes, config->body_min_rate));
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
         return CONNECTION_STAYS; /* connection_check_scan checks streams */

@@ -38,6 +38,7 @@ struct connection {
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;
     uint64_t since_ms;       /* when the phase began */
+    bool is_extended;        /* NEW to BODY: the deadline has passed, but there was unread data */
     uint64_t body_bytes;     /* BODY: received so far */
     uint64_t response_bytes; /* RESPONSE: its size; STREAM: passed to libmicrohttpd so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */

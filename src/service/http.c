@@ -338,7 +338,8 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
         return;
     if (done->response.streams)
         record(done);
-    connection_enter(done->peer, CONNECTION_IDLE, loop->now_ms);
+    /* Data that arrives after this time counts as the next request. now_ms may be too early. */
+    connection_enter(done->peer, CONNECTION_IDLE, loop->now_us / 1000);
     done->peer->scan = NULL;
     done->peer->abandoned = NULL;
     done->peer = NULL;

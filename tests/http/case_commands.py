@@ -547,6 +547,29 @@ class Limits(CommandCase):
             self.assertEqual(other.call("ping"), "PONG")
 
 
+class Paused(CommandCase):
+    env = {"VARVE_REQUEST_TIMEOUT_MS": "4s", "VARVE_HEADER_TIMEOUT_MS": "4s"}
+
+    def test_requests_that_arrived_in_time_are_served(self):
+        """The server is stopped for longer than its timeouts, as by `docker pause`."""
+        resp, ping = self.resp(), pack("ping")
+        resp.send(ping + ping[:5])
+        self.assertEqual(resp.reply(), "PONG")
+        with self.daemon.connect() as http:
+            http.send(b"GET /health HTTP/1.1\r\n")
+            time.sleep(0.005)
+            self.daemon.signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, self.daemon.process.pid, os.WSTOPPED)
+            resp.send(ping[5:])
+            http.send(b"Host: localhost\r\n\r\n")
+            time.sleep(4.2)
+            self.daemon.signal(signal.SIGCONT)
+            with self.subTest("HTTP"):
+                self.assertEqual(http.response().status, 200)
+            with self.subTest("RESP"):
+                self.assertEqual(resp.reply(), "PONG")
+
+
 class Draining(CommandCase):
     def test_commands_in_flight_get_their_replies(self):
         busy, idle = self.resp(), self.resp()
