@@ -64,23 +64,6 @@ static void prepare_request(struct run *run, unsigned number)
     text_deinit(&body);
 }
 
-static int connect_all(struct run *run)
-{
-    for (unsigned i = 0; i < run->clients_count; i++) {
-        struct client *client = &run->clients[i];
-        prepare_request(run, i);
-        client->fd = http_connect(run->address);
-        struct epoll_event event = {.events = EPOLLIN, .data.ptr = client};
-        if (client->fd < 0 || fcntl(client->fd, F_SETFL, O_NONBLOCK) != 0 ||
-            epoll_ctl(run->epoll, EPOLL_CTL_ADD, client->fd, &event) != 0) {
-            fprintf(stderr, "client %u cannot connect to %s: %s\n", i, run->address,
-                    strerror(errno));
-            return -1;
-        }
-    }
-    return 0;
-}
-
 /* A failed client is not used any more. */
 static void fail_client(struct run *run, struct client *client, const char *why)
 {
@@ -98,6 +81,9 @@ static void fail_client(struct run *run, struct client *client, const char *why)
 
 static void send_request(struct run *run, struct client *client)
 {
+    client->answered = false;
+    client->sent = client->received = 0;
+    run->waiting++;
     while (client->sent < client->request.bytes) {
         ssize_t sent = send(client->fd, client->request.data + client->sent,
                             client->request.bytes - client->sent, MSG_NOSIGNAL);
@@ -109,6 +95,26 @@ static void send_request(struct run *run, struct client *client)
         }
         client->sent += (size_t)sent;
     }
+}
+
+/* Each client sends at once. Connecting the others may take longer than the server's header
+ * timeout, because the kernel retries only after seconds when the listener's backlog is full. */
+static int connect_all(struct run *run)
+{
+    for (unsigned i = 0; i < run->clients_count; i++) {
+        struct client *client = &run->clients[i];
+        prepare_request(run, i);
+        client->fd = http_connect(run->address);
+        struct epoll_event event = {.events = EPOLLIN, .data.ptr = client};
+        if (client->fd < 0 || fcntl(client->fd, F_SETFL, O_NONBLOCK) != 0 ||
+            epoll_ctl(run->epoll, EPOLL_CTL_ADD, client->fd, &event) != 0) {
+            fprintf(stderr, "client %u cannot connect to %s: %s\n", i, run->address,
+                    strerror(errno));
+            return -1;
+        }
+        send_request(run, client);
+    }
+    return 0;
 }
 
 static void receive_response(struct run *run, struct client *client)
@@ -149,16 +155,9 @@ static bool run_round(struct run *run)
 {
     struct epoll_event events[EVENTS_MAX];
     uint64_t start = http_now_us();
-    run->waiting = 0;
-    for (unsigned i = 0; i < run->clients_count; i++) {
-        struct client *client = &run->clients[i];
-        if (client->fd < 0)
-            continue;
-        client->answered = false;
-        client->sent = client->received = 0;
-        run->waiting++;
-        send_request(run, client);
-    }
+    for (unsigned i = 0; i < run->clients_count; i++)
+        if (run->clients[i].fd >= 0 && run->clients[i].answered)
+            send_request(run, &run->clients[i]);
     bool any = run->waiting > 0;
     while (run->waiting > 0) {
         uint64_t spent = http_now_us() - start;
@@ -190,7 +189,7 @@ static int run_all(struct run *run)
         return 1;
     uint64_t start = http_now_us();
     uint64_t end = start + (uint64_t)run->seconds * 1000000u;
-    while (http_now_us() < end && run_round(run))
+    while ((run->rounds < 2 || http_now_us() < end) && run_round(run))
         continue;
     double seconds = (double)(http_now_us() - start) / 1e6;
     printf("%u clients: %llu rounds, %.0f requests/s, longest round %.1f ms, %llu failures\n",
