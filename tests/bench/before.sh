@@ -18,7 +18,7 @@ num=${NUM:-600000}
 rounds=${ROUNDS:-5}
 # Short workloads are repeated, because one build may reach them a little before the other.
 missing=readmissing,readmissing,readmissing scans=readseq,readseq,readseq,readseq,readseq
-syncs=fillsync,fillsync,fillsync
+syncs=fillsync,fillsync,fillsync,fillsync,fillsync
 alone=${WORKLOADS:-$syncs,fillseq,fillrandom,filluniquerandom,overwrite,$(
     )readrandom,$missing,$scans,seekrandom,compact,readrandom,readhot,readhot,$scans}
 together=${WORKLOADS:-$syncs,filluniquerandom,readrandom,readwhilewriting}
@@ -56,7 +56,8 @@ engine_start() {
     # Processors differ in speed too, so both builds get the same ones, one for each thread.
     taskset -c "0-$((threads - 1))" \
         "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
-        --benchmarks="$workloads" --json --db="$work/$1.db" >"$work/$1.out" &
+        ${duration:+"--duration=$duration"} --benchmarks="$workloads" --json \
+        --db="$work/$1.db" >"$work/$1.out" &
     group=$!
 }
 
@@ -69,9 +70,9 @@ engine_note() {
         done
 }
 
-# compare_workloads THREADS WORKLOADS
+# compare_workloads THREADS WORKLOADS [SECONDS]: with SECONDS, random workloads run for that time.
 compare_workloads() {
-    threads=$1 workloads=$2
+    threads=$1 workloads=$2 duration=${3:-}
     for round in $(seq "$rounds"); do
         pair engine_start engine_note
     done
@@ -82,9 +83,10 @@ compare_engine() {
     compare_workloads 1 "$alone"
 }
 
+# NUM reads take several threads so little time that one build may be done before the other starts.
 compare_threads() {
     for count in ${THREADS:-2 4}; do
-        compare_workloads "$count" "$together"
+        compare_workloads "$count" "$together" "${SECONDS_EACH:-4}"
     done
 }
 
@@ -107,7 +109,7 @@ service_note() {
         "$(awk -v t=$used -v hz="$ticks_per_s" -v n="$2" 'BEGIN { print t / hz * 1e6 / n }')"
 }
 
-compare_service() {
+start_servers() {
     for column in before after; do
         port=$((port + 1))
         "$work/$column/src/programs/varved" --listen "127.0.0.1:$port" \
@@ -116,18 +118,33 @@ compare_service() {
         echo "$daemon http://127.0.0.1:$port" >"$work/$column.daemon"
         wait_for "http://127.0.0.1:$port/health/ready"
     done
-    clients=256 round=0
-    for kind in put put get batch; do # fills both, and warms them up
+    clients=256
+    for kind in put put; do # fills both, and warms them up
         pair service_start true
     done
+}
+
+stop_servers() {
+    for daemon in $daemons; do
+        { kill "$daemon" && wait "$daemon"; } || fail "varved did not stop cleanly"
+    done
+    daemon='' daemons=''
+    rm -rf "$work/before.db" "$work/after.db"
+}
+
+# Each round has new servers, or a lucky memory layout would count in all rounds. Batches come last,
+# because they leave the two memtables at different sizes, on which the cost of a read depends.
+compare_service() {
     for round in $(seq "$rounds"); do
-        for clients in ${CONNECTIONS:-1 32 256 1024}; do
-            for kind in ${KINDS:-put batch get get-raw}; do
+        start_servers
+        for kind in ${KINDS:-get get-raw scan put batch}; do
+            counts=${CONNECTIONS:-1 32 256 1024}
+            [ "$kind" != scan ] || counts=1
+            for clients in $counts; do
                 pair service_start service_note
             done
         done
-        clients=1 kind=scan
-        pair service_start service_note
+        stop_servers
     done
     table rates "requests per second; connections"
     table costs "microseconds of the server's processor time per request" --less-is-better
