@@ -162,6 +162,8 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
         MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
     if (peer == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
+    if (peer->phase == CONNECTION_NEW) /* from now on only its handler may suspend it */
+        handshakes_remove(&loop->handshakes, &peer->handshake);
     struct exchange *exchange = exchange_take(loop);
     if (exchange == NULL)
         return NULL;
