@@ -5,7 +5,7 @@
  * header timeout applies from then on. In a new connection the header timeout applies from the
  * start.
  *
- * The reaper also finds clients that disconnected in the middle of a header. libmicrohttpd misses
+ * The reaper also finds clients that disconnected in the middle of a request. libmicrohttpd misses
  * them if the last bytes and the end of the connection arrive in one event.
  */
 #include "service/connection.h"
@@ -107,14 +107,19 @@ static enum connection_verdict overdue_if(bool overdue)
     return overdue ? CONNECTION_OVERDUE : CONNECTION_STAYS;
 }
 
+/* Gives the client time until the next check. False if it had that already in this phase. */
+static bool extend_once(struct connection *connection)
+{
+    bool is_first = !connection->is_extended;
+    connection->is_extended = true;
+    return is_first;
+}
+
 /* If data is waiting to be read, the server may be the late one, for example because it was paused.
  * So the deadline moves to the next check, but only once: a client can always send more. */
 static enum connection_verdict request_overdue_if(struct connection *connection, bool overdue)
 {
-    if (!overdue || connection->is_extended || !connection_has_unread(connection))
-        return overdue_if(overdue);
-    connection->is_extended = true;
-    return CONNECTION_STAYS;
+    return overdue_if(overdue && !(connection_has_unread(connection) && extend_once(connection)));
 }
 
 static enum connection_verdict check_header(struct connection *connection,
@@ -151,6 +156,19 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
     return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
 }
 
+static enum connection_verdict check_body(struct connection *connection,
+                                          const struct service_config *config, uint64_t age_ms)
+{
+    if (age_ms > config->request_timeout_ms ||
+        is_too_slow(age_ms, config->header_timeout_ms, connection->body_bytes,
+                    config->body_min_rate))
+        return request_overdue_if(connection, true);
+    if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
+        return CONNECTION_STAYS;
+    /* The rest of the body may have been read, but not parsed yet. */
+    return extend_once(connection) ? CONNECTION_STAYS : CONNECTION_GONE;
+}
+
 /*
  * A response that is charged to the memory budget may hold up other responses, so the client must
  * keep receiving it at the minimum rate. For a small response only the total time is limited.
@@ -183,10 +201,7 @@ enum connection_verdict connection_check(struct connection *connection,
     case CONNECTION_HEADER:
         return check_header(connection, config, now_ms, age_ms);
     case CONNECTION_BODY:
-        return request_overdue_if(connection,
-                                  age_ms > config->request_timeout_ms ||
-                                      is_too_slow(age_ms, config->header_timeout_ms,
-                                                  connection->body_bytes, config->body_min_rate));
+        return check_body(connection, config, age_ms);
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
         return CONNECTION_STAYS; /* connection_check_scan checks streams */

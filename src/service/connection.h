@@ -38,7 +38,7 @@ struct connection {
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;
     uint64_t since_ms;       /* when the phase began */
-    bool is_extended;        /* NEW to BODY: the deadline has passed, but there was unread data */
+    bool is_extended;        /* NEW to BODY: was given time until the next check */
     uint64_t body_bytes;     /* BODY: received so far */
     uint64_t response_bytes; /* RESPONSE: its size; STREAM: passed to libmicrohttpd so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
@@ -66,7 +66,7 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
 
 enum connection_verdict {
     CONNECTION_STAYS,
-    CONNECTION_GONE,    /* the client has disconnected before it sent a whole header */
+    CONNECTION_GONE,    /* the client has disconnected before it sent a whole request */
     CONNECTION_OVERDUE, /* it has exceeded a time limit */
 };
 /* Checks the time limits of a connection. Also detects that an idle connection has begun a request.

@@ -36,6 +36,8 @@ class ClientsThatLeave(ProcessCase):
         with self.daemon.connect() as conn:
             self.assertEqual(conn.request("GET", "/health").status, 200)
             conn.send(b"GET /hea")
+        with self.daemon.connect() as conn:  # a part of the body and the FIN in one packet
+            conn.socket.send(make_request("PUT", "/kv/a", b"abc", RAW)[:-1], socket.MSG_MORE)
         deadline = time.monotonic() + 30
         while True:
             server = self.daemon.request("GET", "/stats").json()["server"]
