@@ -56,7 +56,7 @@ engine_start() {
     # Processors differ in speed too, so both builds get the same ones, one for each thread.
     taskset -c "0-$((threads - 1))" \
         "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
-        ${duration:+"--duration=$duration"} --benchmarks="$workloads" --json \
+        --reads="$reads" ${DURATION:+"--duration=$DURATION"} --benchmarks="$workloads" --json \
         --db="$work/$1.db" >"$work/$1.out" &
     group=$!
 }
@@ -70,9 +70,9 @@ engine_note() {
         done
 }
 
-# compare_workloads THREADS WORKLOADS [SECONDS]: with SECONDS, random workloads run for that time.
+# compare_workloads THREADS WORKLOADS READS
 compare_workloads() {
-    threads=$1 workloads=$2 duration=${3:-}
+    threads=$1 workloads=$2 reads=$3
     for round in $(seq "$rounds"); do
         pair engine_start engine_note
     done
@@ -80,13 +80,14 @@ compare_workloads() {
 }
 
 compare_engine() {
-    compare_workloads 1 "$alone"
+    compare_workloads 1 "$alone" "$num"
 }
 
-# NUM reads take several threads so little time that one build may be done before the other starts.
+# As many reads as in engine.sh. They are over so soon that single rounds differ by 20 %, so take 30
+# rounds or more. With DURATION, random workloads run for that many seconds instead.
 compare_threads() {
     for count in ${THREADS:-2 4}; do
-        compare_workloads "$count" "$together" "${SECONDS_EACH:-4}"
+        compare_workloads "$count" "$together" $((num / 3 + 1))
     done
 }
 
