@@ -358,7 +358,8 @@ enum varve_status backup_remove(const char *path, struct env *env, struct varve_
     if (status == VARVE_OK)
         return VARVE_OK;
     return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be removed: %s",
-                     status_reason(status));
+                     status == VARVE_EXISTS ? "other files remain in its .partial directory"
+                                            : status_reason(status));
 }
 
 enum varve_status varve_backup_remove(const char *path, struct varve_error *ret_error)

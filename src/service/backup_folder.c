@@ -1,6 +1,6 @@
 /*
  * Only workers access the folder, because it may be on a disk that does not respond. The newest
- * backup in the folder decides when the next one is due, even if a client requested it. So a
+ * backup of this store decides when the next one is due, even if a client requested it. So a
  * restart neither delays the next backup nor causes one.
  */
 #include "service/backup_folder.h"
@@ -71,13 +71,14 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
 
 struct own_backup {
     char name[BACKUP_NAME_BYTES];
-    uint64_t history, revision;
-    bool is_ahead; /* the timestamp in the name is later than that of the backup just made */
+    bool is_foreign; /* it has another history, or a higher revision, than the store */
+    bool is_ahead;   /* the timestamp in the name is later than that of the backup just made */
 };
 
 struct content {
-    uint64_t newest_ms;
-    struct buf own; /* the scheduled backups, as struct own_backup */
+    uint64_t history, revision; /* the store's; set by the caller of content_read */
+    uint64_t newest_ms;         /* time of the newest backup that is not foreign */
+    struct buf own;             /* the scheduled backups, as struct own_backup */
 };
 
 static bool is_own(const char *name)
@@ -100,18 +101,18 @@ static int newest_first(const void *a, const void *b)
 static enum varve_status content_add(struct content *content, const char *name,
                                      const struct varve_backup_info *info, const char *last)
 {
-    if (info->store_time_ms > content->newest_ms)
+    const bool is_foreign = info->history != content->history || info->revision > content->revision;
+    if (!is_foreign && info->store_time_ms > content->newest_ms)
         content->newest_ms = info->store_time_ms;
     if (!is_own(name))
         return VARVE_OK;
-    struct own_backup own = {
-        .history = info->history, .revision = info->revision, .is_ahead = strcmp(name, last) > 0};
+    struct own_backup own = {.is_foreign = is_foreign, .is_ahead = strcmp(name, last) > 0};
     memcpy(own.name, name, strlen(name) + 1);
     return buf_append(&content->own, &own, sizeof own);
 }
 
 /*
- * Lists the backups into a zeroed `content`, reading only the metadata of each. The caller frees
+ * Lists the backups into `content`, reading only the metadata of each. The caller frees
  * `content->own`, even on failure. `last` is the name of the backup just made.
  */
 static enum varve_status content_read(const struct service *service, const char *last,
@@ -125,12 +126,18 @@ static enum varve_status content_read(const struct service *service, const char 
     for (struct dirent *entry = readdir(dir); status == VARVE_OK && entry != NULL;
          entry = readdir(dir)) {
         struct varve_backup_info info = {0};
+        struct varve_error error = {.offset = STATUS_NO_OFFSET};
         if (!json_body_is_backup_name(varve_slice_str(entry->d_name)))
             continue;
         status = path_make(service, entry->d_name, &path);
-        if (status == VARVE_OK &&
-            varve_backup_read((const char *)path.data, &info, NULL) == VARVE_OK)
+        if (status != VARVE_OK)
+            break;
+        if (varve_backup_read((const char *)path.data, &info, &error) == VARVE_OK)
             status = content_add(content, entry->d_name, &info, last);
+        else if (is_own(entry->d_name))
+            logger_print(service->logger, VARVE_LOG_WARNING,
+                         "backup %s cannot be read, so it is neither counted nor removed: %s: %s",
+                         entry->d_name, error.path, error.text);
     }
     buf_deinit(&path);
     closedir(dir);
@@ -160,7 +167,7 @@ static void remove_one(const struct service *service, const char *name, size_t k
 static void remove_oldest(const struct service *service, const char *last,
                           const struct varve_backup_info *made, size_t keep)
 {
-    struct content content = {0};
+    struct content content = {.history = made->history, .revision = made->revision};
     enum varve_status status = content_read(service, last, &content);
     struct own_backup *own = (void *)content.own.data;
     const size_t count = content.own.size / sizeof *own;
@@ -170,9 +177,9 @@ static void remove_oldest(const struct service *service, const char *last,
     else if (count > keep)
         qsort(own, count, sizeof *own, newest_first);
     for (size_t i = 0, seen = 0; status == VARVE_OK && i < count; i++) {
-        if (own[i].history != made->history || own[i].revision > made->revision)
+        if (own[i].is_foreign)
             logger_print(service->logger, VARVE_LOG_WARNING,
-                         "backup %s is kept, because it is of another store, or from before a "
+                         "backup %s is kept, because it belongs to another store or predates a "
                          "restore or repair: check data_dir, then restore or remove this backup",
                          own[i].name);
         else if (++seen > keep)
@@ -237,7 +244,9 @@ static void run_opening(struct thread_job *job)
 {
     struct service *service = service_of_job(job);
     const char *dir = service->config->backup_dir;
-    struct content content = {0};
+    struct varve_stats stats = {0};
+    varve_stats_read(service_db(service), &stats);
+    struct content content = {.history = stats.history, .revision = stats.revision};
     uint64_t count = 0;
     enum varve_status status = varve_backup_clear(dir, &count);
     if (status == VARVE_OK)
@@ -250,7 +259,8 @@ static void run_opening(struct thread_job *job)
     else if (count > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);
-    atomic_store(&service->backups.newest_ms, content.newest_ms);
+    uint64_t none = 0; /* a backup that a client has made meanwhile is newer */
+    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
     buf_deinit(&content.own);
     atomic_store(&service->backups.is_busy, false);
 }

@@ -313,12 +313,29 @@ class Retention(unittest.TestCase):
         self.back_up(daemon, own)
         self.assertEqual(self.days_left(daemon), [lost, origin, damaged, incomplete])
         self.assertIn("backup %s is kept" % lost, daemon.log())
+        for name in (damaged, incomplete):
+            self.assertRegex(daemon.log(), "backup %s cannot be read.*/manifest-" % name)
+
+    def test_only_backups_of_this_store_delay_the_next(self):
+        first, second = self.store(), self.store()
+        self.back_up(first, "recent")
+        for daemon, count in ((first, 1), (second, 2)):
+            daemon.args += ["--backup-interval-ms", "24h"]
+            daemon.start()
+            until = time.monotonic() + 60
+            while b"backup_timestamp_seconds 0\n" in daemon.request("GET", "/metrics").body:
+                self.assertLess(time.monotonic(), until)
+                time.sleep(0.01)
+            daemon.stop()
+            self.assertEqual(len(os.listdir(self.backups)), count)
 
     def test_backups_that_stay_do_not_keep_others(self):
         """The store is rolled back, as by a snapshot of its file system."""
-        old, linked, only_copy = self.DAYS[:3]
+        old, linked, only_copy, annotated = self.DAYS[:4]
         lost, earlier = self.store(), self.store()
-        self.back_up(lost, old, "moved")
+        self.back_up(lost, old, "moved", annotated)
+        with open(os.path.join(self.backups, annotated, "notes"), "wb"):
+            pass
         shutil.copytree(lost.data_dir, earlier.data_dir, ignore=shutil.ignore_patterns("manifest*"))
         for path in glob.glob(lost.data_dir + "/manifest*"):  # a copied one starts a new history
             os.link(path, os.path.join(earlier.data_dir, os.path.basename(path)))
@@ -326,6 +343,7 @@ class Retention(unittest.TestCase):
         os.symlink("moved", os.path.join(self.backups, linked))
         self.assertEqual(self.days_left(earlier), [linked, only_copy])
         self.assertIn("removing backup %s failed" % linked, earlier.log())
+        self.assertIn(annotated + ": cannot be removed: other files remain", earlier.log())
         self.assertIn("backup %s is kept" % only_copy, earlier.log())
 
 
