@@ -117,7 +117,8 @@ stands behind *--*.
 # ENVIRONMENT
 
 *http_proxy*, *https_proxy*, *no_proxy*
-	As for *curl*(1), but localhost and loopback addresses are always reached directly.
+	As for *curl*(1), but localhost, its subdomains and loopback addresses are always reached
+	directly.
 
 *VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
 	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own

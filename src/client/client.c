@@ -54,9 +54,12 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
 /* `host` may be followed by a port and a path. The wildcard addresses mean this machine, too. */
 static bool is_loopback(const char *host)
 {
-    const size_t size = strcspn(host, ":/");
+    size_t size = strcspn(host, ":/");
+    if (size > 0 && host[size - 1] == '.')
+        size--; /* the root of DNS */
     return strncmp(host, "[::1]", 5) == 0 || strncmp(host, "[::]", 4) == 0 ||
            (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
+           (size > 10 && strncasecmp(host + size - 10, ".localhost", 10) == 0) || /* RFC 6761 */
            (size == 7 && strncmp(host, "0.0.0.0", size) == 0) ||
            (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") == size);
 }

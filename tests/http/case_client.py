@@ -40,10 +40,14 @@ def run_varve(url, *args, given=b"", **more):
 class Proxy(harness.Case):
     def test_only_other_machines_are_reached_through_it(self):
         env = {"http_proxy": "http://127.0.0.1:1", "no_proxy": "", "NO_PROXY": ""}
-        for host, direct in (("127.0.0.1", True), ("localhost", True), ("LocalHost", True),
-                             ("0.0.0.0", True), ("127.localhost", False)):
+        served, proxied, unknown_host = 0, 3, 4  # exit codes; the last is the server's refusal
+        for host, code in (("127.0.0.1", served), ("localhost", served), ("LocalHost", served),
+                           ("0.0.0.0", served), ("app.LocalHost", unknown_host),
+                           ("127.example", proxied), ("not-localhost", proxied),
+                           ("localhost.example", proxied)):
             done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
-            self.assertEqual(done.returncode, 0 if direct else 3, done.stderr)
+            self.assertEqual(done.returncode, code, done.stderr)
+            self.assertEqual(b"127.0.0.1 port 1 " in done.stderr, code == proxied, done.stderr)
 
 
 class Client(harness.Case):
