@@ -89,12 +89,14 @@ static bool set_field(struct loader *loader, const struct config_field *field, c
 
 /* The file. */
 
-/* Skips the rest of a comment, which may be longer than libinih allows. */
-static void skip_rest(FILE *file)
+/* Skips the rest of a comment, which may be longer than libinih allows. `last` is the byte
+ * read last. Returns false at a NUL, or at text after a carriage return. */
+static bool skip_rest(FILE *file, int last)
 {
-    int c = 0;
-    while (c != '\n' && c != EOF)
-        c = fgetc(file);
+    for (int c = fgetc(file); c != '\n' && c != EOF; last = c, c = fgetc(file))
+        if (c == '\0' || (last == '\r' && c != '\r'))
+            return false;
+    return true;
 }
 
 /* Like fgets, but returns the number of bytes, so that a NUL among them is noticed. */
@@ -140,7 +142,12 @@ static char *read_line(char *line, int size, void *context)
     bool is_whole = strchr(line, '\n') != NULL || (feof(reader->file) && strlen(line) == length);
     bool is_comment = line[blanks] == '#' || line[blanks] == ';';
     if (!is_whole && is_comment && strlen(line) == (size_t)size - 1) {
-        skip_rest(reader->file);
+        if (!skip_rest(reader->file, (unsigned char)line[length - 1])) {
+            reader->status = error_set(
+                reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
+                "line %d: it has a carriage return without a line feed, or a NUL", reader->line);
+            return NULL;
+        }
     } else if (!is_whole) {
         reader->status = error_set(
             reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,

@@ -384,6 +384,22 @@ TEST(invalid_files_are_rejected)
     buf_deinit(&text);
 }
 
+/* The lengths lie on both sides of libinih's line limit. */
+TEST(long_comments_hide_no_settings)
+{
+    struct buf text = {0};
+    for (int length = 190; length < 210; length++) {
+        buf_clear(&text);
+        ck_ok(buf_append_format(&text, "#%0*d\r\nsync = maybe\n", length, 0));
+        ck_file_refused(buf_slice(&text), "line 2: sync");
+        text.data[length + 2] = ' ';
+        ck_file_refused(buf_slice(&text), "line 1: it has a carriage return");
+        text.data[length + 1] = '\0';
+        ck_file_refused(buf_slice(&text), "NUL");
+    }
+    buf_deinit(&text);
+}
+
 TEST(unreadable_files)
 {
     struct tmpdir dir = {0};
