@@ -18,7 +18,7 @@
 #include "service/server.h"
 #include "service/settings.h"
 
-#define LOG_PATIENCE_MS 1000 /* how long shutdown waits for a stalled log reader */
+#define LOG_TIMEOUT_MS 1000 /* how long shutdown waits for a stalled log reader */
 
 extern char **environ;
 
@@ -69,7 +69,7 @@ static int serve(const struct service_config *config, const struct reload_source
     crash_save_log(&logger);
     int result = server_run(config, sources, &logger);
     crash_forget_log();
-    logger_stop_writer(&logger, LOG_PATIENCE_MS);
+    logger_stop_writer(&logger, LOG_TIMEOUT_MS);
     return result;
 }
 

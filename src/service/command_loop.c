@@ -41,12 +41,12 @@ struct command_loop {
 
     /* used by any thread */
     struct mailbox mailbox; /* other threads use only its receiver */
-    _Atomic uint64_t drain_until_ms, patient_until_ms, heartbeat_ms;
+    _Atomic uint64_t drain_until_ms, interrupt_at_ms, heartbeat_ms;
 
     struct connection_list sessions;
     struct half_closed half_closed;
     struct session_list ready; /* to be served in this iteration or the next */
-    size_t lent;               /* sessions that workers are using */
+    size_t offloaded;          /* sessions that workers are using */
     uint64_t ticked_ms;
     uint64_t refused_before; /* service->responses_refused at the last tick */
     bool accepts;            /* epoll watches the listener */
@@ -154,12 +154,12 @@ static void accept_clients(struct command_loop *loop)
 
 /* Serving commands. */
 
-static void lend(struct command_loop *loop, struct session *session, bool walks)
+static void offload(struct command_loop *loop, struct session *session, bool walks)
 {
     (void)session_send(session); /* otherwise the worker would also own unsent replies */
     connection_enter(&session->peer, CONNECTION_WORK, loop->host.now_ms);
-    session->is_lent = true;
-    loop->lent++;
+    session->is_offloaded = true;
+    loop->offloaded++;
     meter_add(&loop->host.meter.commands_deferred, 1);
     command_workers_serve(session, walks, &loop->mailbox.receiver);
 }
@@ -173,8 +173,8 @@ static void on_delivered(void *context, struct varve_write_request *request)
     }
     struct session *session =
         (struct session *)(void *)((char *)request - offsetof(struct session, delivery));
-    session->is_lent = false;
-    loop->lent--;
+    session->is_offloaded = false;
+    loop->offloaded--;
     make_ready(loop, session);
 }
 
@@ -225,7 +225,7 @@ static void follow_outcome(struct command_loop *loop, struct session *session,
         return;
     case COMMANDS_NEED_DISK:
     case COMMANDS_NEED_WALK:
-        lend(loop, session, outcome == COMMANDS_NEED_WALK);
+        offload(loop, session, outcome == COMMANDS_NEED_WALK);
         return;
     case COMMANDS_BROWSER:
         refuse_browser(loop, session);
@@ -247,7 +247,7 @@ static void follow_phase(struct session *session, bool has_sent, bool has_moved)
 {
     struct connection *peer = &session->peer;
     uint64_t now_ms = session->host->now_ms;
-    enum connection_phase phase = session->is_lent || session->is_joined || session->is_waiting
+    enum connection_phase phase = session->is_offloaded || session->is_joined || session->is_waiting
                                       ? CONNECTION_WORK
                                   : !has_sent ? CONNECTION_RESPONSE
                                   : session_unread(session).size > 0 ||
@@ -278,7 +278,7 @@ static void count_served(struct session *session)
 
 static void serve(struct command_loop *loop, struct session *session)
 {
-    if (session->is_lent || session->is_joined)
+    if (session->is_offloaded || session->is_joined)
         return;
     size_t out_before = session->out_at;
     if (!session->is_gone && session->is_waiting)
@@ -291,7 +291,7 @@ static void serve(struct command_loop *loop, struct session *session)
         follow_outcome(loop, session,
                        commands_serve(session, command_runs_open(&loop->runs), COMMANDS_ON_LOOP));
     }
-    if (session->is_lent)
+    if (session->is_offloaded)
         return;
     bool has_sent = session_send(session);
     bool has_moved = session->served > 0 || session->out_at != out_before;
@@ -401,7 +401,8 @@ static void tick(struct command_loop *loop)
     watch_listener(loop, true);
     for (struct connection *c = loop->sessions.first; c != NULL; c = c->next) {
         struct session *session = session_of_connection(c);
-        if (!session->is_lent && !session->is_joined && !session->is_waiting && !session->is_gone)
+        if (!session->is_offloaded && !session->is_joined && !session->is_waiting &&
+            !session->is_gone)
             check_deadline(loop, session, budget_full, slots_full);
     }
 }
@@ -417,8 +418,8 @@ static bool drain(struct command_loop *loop, uint64_t until_ms)
         close(loop->listen_fd);
         loop->listen_fd = -1;
     }
-    if ((loop->lent > 0 || loop->runs.pending > 0) && db != NULL &&
-        now_ms >= atomic_load_explicit(&loop->patient_until_ms, memory_order_relaxed))
+    if ((loop->offloaded > 0 || loop->runs.pending > 0) && db != NULL &&
+        now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed))
         varve_interrupt(db);
     bool is_over = now_ms >= until_ms;
     for (struct connection *c = loop->sessions.first; c != NULL; c = c->next) {
@@ -522,9 +523,9 @@ enum varve_status command_loop_start(struct command_loop *loop)
     return VARVE_OK;
 }
 
-void command_loop_drain(struct command_loop *loop, uint64_t patient_until_ms, uint64_t until_ms)
+void command_loop_drain(struct command_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms)
 {
-    atomic_store_explicit(&loop->patient_until_ms, patient_until_ms, memory_order_relaxed);
+    atomic_store_explicit(&loop->interrupt_at_ms, interrupt_at_ms, memory_order_relaxed);
     atomic_store_explicit(&loop->drain_until_ms, until_ms, memory_order_release);
     mailbox_signal(&loop->mailbox);
 }

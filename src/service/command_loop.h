@@ -26,7 +26,7 @@ void command_loop_free(struct command_loop *loop); /* accepts NULL */
  * event_loop_join, and have no effect if the thread was not started.
  */
 MUST_CHECK enum varve_status command_loop_start(struct command_loop *loop);
-void command_loop_drain(struct command_loop *loop, uint64_t patient_until_ms, uint64_t until_ms);
+void command_loop_drain(struct command_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms);
 void command_loop_join(struct command_loop *loop);
 
 /* Any thread may call these functions. */

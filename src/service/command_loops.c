@@ -64,10 +64,10 @@ enum varve_status command_loops_start(struct service *service)
     return status;
 }
 
-void command_loops_drain(struct service *service, uint64_t patient_until_ms, uint64_t until_ms)
+void command_loops_drain(struct service *service, uint64_t interrupt_at_ms, uint64_t until_ms)
 {
     for (size_t i = 0; i < service->command_loop_count; i++)
-        command_loop_drain(service->command_loops[i], patient_until_ms, until_ms);
+        command_loop_drain(service->command_loops[i], interrupt_at_ms, until_ms);
 }
 
 void command_loops_join(struct service *service)

@@ -19,7 +19,7 @@ MUST_CHECK enum varve_status command_loops_open(struct service *service, size_t 
                                                 struct varve_error *ret_error);
 /* Starts the threads of all loops. VARVE_IO. */
 MUST_CHECK enum varve_status command_loops_start(struct service *service);
-void command_loops_drain(struct service *service, uint64_t patient_until_ms, uint64_t until_ms);
+void command_loops_drain(struct service *service, uint64_t interrupt_at_ms, uint64_t until_ms);
 void command_loops_join(struct service *service);
 void command_loops_free(struct service *service);
 

@@ -12,7 +12,7 @@
 
 #include "service/log_writer.h"
 
-#define PATIENCE_MS 1000
+#define LOG_TIMEOUT_MS 1000
 
 static _Atomic(const struct log_writer *) writer_to_settle;
 
@@ -20,7 +20,7 @@ static void on_fatal(int number)
 {
     const struct log_writer *writer = atomic_load(&writer_to_settle);
     if (writer != NULL)
-        (void)log_writer_settle(writer, PATIENCE_MS);
+        (void)log_writer_flush(writer, LOG_TIMEOUT_MS);
     (void)raise(number); /* takes effect when the handler returns */
 }
 

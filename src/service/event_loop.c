@@ -84,9 +84,9 @@ void event_loop_note_progress(struct event_loop *loop)
         refresh(loop);
 }
 
-void event_loop_lend(struct event_loop *loop, struct event_loop_wait *wait)
+void event_loop_offload(struct event_loop *loop, struct event_loop_wait *wait)
 {
-    lifecycle_lend(&wait->life);
+    lifecycle_offload(&wait->life);
     wait->write.receiver = &loop->mailbox.receiver;
     loop->waiting++;
 }
@@ -235,11 +235,11 @@ static void quiesce(struct event_loop *loop)
     loop->quiesced = true;
 }
 
-/* Interrupts waits for flushes, compactions and backups once patient_until_ms has passed. */
+/* Interrupts waits for flushes, compactions and backups once interrupt_at_ms has passed. */
 static void interrupt_waits(struct event_loop *loop)
 {
     struct varve_db *db = service_db(loop->service);
-    uint64_t until_ms = atomic_load_explicit(&loop->patient_until_ms, memory_order_relaxed);
+    uint64_t until_ms = atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed);
     if (loop->waiting > 0 && loop->now_ms >= until_ms && db != NULL)
         varve_interrupt(db);
 }
@@ -404,9 +404,9 @@ enum varve_status event_loop_start(struct event_loop *loop)
     return VARVE_OK;
 }
 
-void event_loop_drain(struct event_loop *loop, uint64_t patient_until_ms, uint64_t until_ms)
+void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms)
 {
-    atomic_store_explicit(&loop->patient_until_ms, patient_until_ms, memory_order_relaxed);
+    atomic_store_explicit(&loop->interrupt_at_ms, interrupt_at_ms, memory_order_relaxed);
     atomic_store_explicit(&loop->drain_until_ms, until_ms, memory_order_release);
     mailbox_signal(&loop->mailbox);
 }

@@ -74,9 +74,9 @@ struct event_loop {
     pthread_t thread;
 
     /* used by any thread */
-    struct mailbox mailbox;            /* other threads use only its receiver */
-    _Atomic uint64_t drain_until_ms;   /* 0: not draining */
-    _Atomic uint64_t patient_until_ms; /* while draining: when long waits are interrupted */
+    struct mailbox mailbox;           /* other threads use only its receiver */
+    _Atomic uint64_t drain_until_ms;  /* 0: not draining */
+    _Atomic uint64_t interrupt_at_ms; /* while draining: when long waits are interrupted */
     _Atomic uint64_t heartbeat_ms;
     struct meter meter;
 
@@ -118,9 +118,9 @@ MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 
 /* Closes the listener and idle connections, lets requests in flight finish until `until_ms` (of
  * event_loop_clock_ms), then closes all connections and ends the thread. Requests that wait for the
- * store are always finished. From `patient_until_ms` on, waits for flushes, compactions and backups
+ * store are always finished. From `interrupt_at_ms` on, waits for flushes, compactions and backups
  * are interrupted (varve_interrupt), so that there is time to respond. Any thread. */
-void event_loop_drain(struct event_loop *loop, uint64_t patient_until_ms, uint64_t until_ms);
+void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms);
 void event_loop_join(struct event_loop *loop);
 
 /*
@@ -133,8 +133,8 @@ void event_loop_note_progress(struct event_loop *loop);
  * Records that `wait->write` now belongs to the store or another thread, which must deliver it to
  * the loop's mailbox exactly once. The loop does not exit until then.
  */
-void event_loop_lend(struct event_loop *loop, struct event_loop_wait *wait);
-/* Suspends the wait's connection until its write request is delivered. Call event_loop_lend
+void event_loop_offload(struct event_loop *loop, struct event_loop_wait *wait);
+/* Suspends the wait's connection until its write request is delivered. Call event_loop_offload
  * before. */
 void event_loop_suspend(struct event_loop_wait *wait);
 /*
@@ -150,7 +150,7 @@ void event_loop_linger_on(struct event_loop *loop, struct event_loop_wait *wait)
  */
 enum lifecycle_step event_loop_close(struct event_loop *loop, struct event_loop_wait *wait,
                                      bool has_iterator);
-/* Submits a write at the end of this iteration, together with all others. Call event_loop_lend
+/* Submits a write at the end of this iteration, together with all others. Call event_loop_offload
  * before. */
 void event_loop_gather(struct event_loop *loop, struct varve_db *db,
                        struct varve_write_request *request);

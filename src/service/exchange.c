@@ -111,7 +111,7 @@ static void wait(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->phase = EXCHANGE_WAITING;
     exchange->then = then;
-    event_loop_lend(exchange->loop, &exchange->wait);
+    event_loop_offload(exchange->loop, &exchange->wait);
 }
 
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
@@ -161,7 +161,7 @@ enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct t
 
 void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job))
 {
-    event_loop_lend(exchange->loop, &exchange->wait);
+    event_loop_offload(exchange->loop, &exchange->wait);
     hand_to_scanner(exchange, run);
 }
 

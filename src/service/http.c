@@ -347,7 +347,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     done->peer = NULL;
     if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
         cancel_scan(done);
-    bool has_scan = !done->wait.life.lent && has_iterator(done);
+    bool has_scan = !done->wait.life.offloaded && has_iterator(done);
     (void)release(done, event_loop_close(loop, &done->wait, has_scan));
 }
 

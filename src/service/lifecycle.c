@@ -1,13 +1,13 @@
 /*
- *              begin          lend, linger          suspend
+ *              begin          offload, linger       suspend
  *   (unused) ---------> RUNS ---------------> LINGERS ------> SUSPENDED
  *                         ^   <- deliver: ASK -'                 |
  *                         '------------- deliver: RESUME --------'
  *
- * A connection may close in state RUNS or LINGERS. If the exchange is lent at that moment, it is
- * freed when it is delivered back; otherwise it is freed on close. Freeing an iterator may wait for
- * the disk, so an exchange with an open iterator is first lent to a scanner once more, without a
- * connection.
+ * A connection may close in state RUNS or LINGERS. If the exchange is offloaded at that moment, it
+ * is freed when it is delivered back; otherwise it is freed on close. Freeing an iterator may wait
+ * for the disk, so an exchange with an open iterator is first offloaded to a scanner once more,
+ * without a connection.
  *
  * The state changes on delivery rather than in the handler that uses the result, because no handler
  * is called if the connection has already closed.
@@ -18,25 +18,25 @@
 
 void lifecycle_begin(struct lifecycle *life)
 {
-    assert(life->peer == LIFECYCLE_GONE && !life->lent);
+    assert(life->peer == LIFECYCLE_GONE && !life->offloaded);
     life->peer = LIFECYCLE_RUNS;
 }
 
-void lifecycle_lend(struct lifecycle *life)
+void lifecycle_offload(struct lifecycle *life)
 {
-    assert(!life->lent);
-    life->lent = true;
+    assert(!life->offloaded);
+    life->offloaded = true;
 }
 
 void lifecycle_linger(struct lifecycle *life)
 {
-    assert(life->lent && life->peer == LIFECYCLE_RUNS);
+    assert(life->offloaded && life->peer == LIFECYCLE_RUNS);
     life->peer = LIFECYCLE_LINGERS;
 }
 
 void lifecycle_suspend(struct lifecycle *life)
 {
-    assert(life->lent && (life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS));
+    assert(life->offloaded && (life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS));
     life->peer = LIFECYCLE_SUSPENDED;
 }
 
@@ -48,9 +48,9 @@ static enum lifecycle_step end(bool has_iterator)
 
 enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator)
 {
-    assert(life->lent);
+    assert(life->offloaded);
     enum lifecycle_peer before = life->peer;
-    life->lent = false;
+    life->offloaded = false;
     if (before == LIFECYCLE_GONE)
         return end(has_iterator);
     life->peer = LIFECYCLE_RUNS;
@@ -63,5 +63,5 @@ enum lifecycle_step lifecycle_close(struct lifecycle *life, bool has_iterator)
 {
     assert(life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS);
     life->peer = LIFECYCLE_GONE;
-    return life->lent ? LIFECYCLE_KEEP : end(has_iterator);
+    return life->offloaded ? LIFECYCLE_KEEP : end(has_iterator);
 }

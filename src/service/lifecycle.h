@@ -1,7 +1,7 @@
 /*
  * service/lifecycle.h: decides when an exchange (the state of a request) is freed. Two parties can
  * use an exchange at the same time: its connection, and another thread (the store, a worker or a
- * scanner). The exchange is "lent" until that thread delivers it back to the event loop, which
+ * scanner). The exchange is "offloaded" until that thread delivers it back to the event loop, which
  * happens exactly once. Either party may finish first. This state machine tells the caller what to
  * do in each case and has no side effects. For the event loop's thread only.
  */
@@ -20,7 +20,7 @@ enum lifecycle_peer {
 /* Tracks who uses an exchange. A zeroed struct means that it is unused. */
 struct lifecycle {
     enum lifecycle_peer peer;
-    bool lent;
+    bool offloaded;
 };
 
 /* What the caller has to do. */
@@ -36,18 +36,18 @@ enum lifecycle_step {
 void lifecycle_begin(struct lifecycle *life);
 /* Another thread starts to use the exchange. To free an iterator, this also happens after the
  * connection has closed. */
-void lifecycle_lend(struct lifecycle *life);
-/* The connection waits for the delivery without being suspended. The exchange must be lent. */
+void lifecycle_offload(struct lifecycle *life);
+/* The connection waits for the delivery without being suspended. The exchange must be offloaded. */
 void lifecycle_linger(struct lifecycle *life);
-/* The connection is suspended until the delivery. The exchange must be lent, and `peer` must be
- * LIFECYCLE_RUNS or LIFECYCLE_LINGERS. */
+/* The connection is suspended until the delivery. The exchange must be offloaded, and `peer` must
+ * be LIFECYCLE_RUNS or LIFECYCLE_LINGERS. */
 void lifecycle_suspend(struct lifecycle *life);
 
 /* The other thread has delivered the exchange back. `has_iterator` tells whether the exchange's
  * scan has an open iterator. */
 enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator);
 /* The request has ended, or its connection has closed. `has_iterator` is ignored while the exchange
- * is lent. */
+ * is offloaded. */
 enum lifecycle_step lifecycle_close(struct lifecycle *life, bool has_iterator);
 
 #endif

@@ -166,10 +166,10 @@ static uint64_t now_us(void)
     return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
 }
 
-bool log_writer_settle(const struct log_writer *writer, uint64_t patience_ms)
+bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
 {
     const struct timespec step = {.tv_nsec = SETTLE_STEP_US * 1000};
-    uint64_t until_us = now_us() + patience_ms * 1000;
+    uint64_t until_us = now_us() + timeout_ms * 1000;
     while (atomic_load(&writer->done_bytes) != atomic_load(&writer->queued_bytes)) {
         if (now_us() >= until_us)
             return false;
@@ -180,11 +180,11 @@ bool log_writer_settle(const struct log_writer *writer, uint64_t patience_ms)
 
 /* Despite poll, the thread can block in a write if another process has filled the pipe. The thread
  * is then left running and its memory is not freed. */
-void log_writer_free(struct log_writer *writer, uint64_t patience_ms)
+void log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
 {
     if (writer == NULL)
         return;
-    (void)log_writer_settle(writer, patience_ms);
+    (void)log_writer_flush(writer, timeout_ms);
     atomic_store(&writer->stops, true);
     mutex_lock(&writer->mu.lock);
     writer->mu.stopping = true;

@@ -26,17 +26,17 @@ typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
  */
 MUST_CHECK enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
                                             struct log_writer **ret_writer);
-/* Accepts NULL. Waits up to `patience_ms` for the queued lines. If the reader hangs, the thread is
+/* Accepts NULL. Waits up to `timeout_ms` for the queued lines. If the reader hangs, the thread is
  * abandoned, and `context` and `fd` must stay valid until the process ends. */
-void log_writer_free(struct log_writer *writer, uint64_t patience_ms);
+void log_writer_free(struct log_writer *writer, uint64_t timeout_ms);
 
 /* Queues a whole line. Never blocks. The last quarter of the space is reserved for important
  * lines. */
 void log_writer_put(struct log_writer *writer, const char *line, size_t size, bool is_important);
 
-/* Waits until all queued lines have been written, but at most `patience_ms`. Returns whether they
+/* Waits until all queued lines have been written, but at most `timeout_ms`. Returns whether they
  * have. May be called in signal handlers. */
-bool log_writer_settle(const struct log_writer *writer, uint64_t patience_ms);
+bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms);
 
 uint64_t log_writer_dropped(const struct log_writer *writer); /* lines so far */
 

@@ -127,9 +127,9 @@ enum varve_status logger_start_writer(struct logger *logger)
     return log_writer_new(logger->fd, tell_lost, logger, &logger->writer);
 }
 
-void logger_stop_writer(struct logger *logger, uint64_t patience_ms)
+void logger_stop_writer(struct logger *logger, uint64_t timeout_ms)
 {
-    log_writer_free(logger->writer, patience_ms);
+    log_writer_free(logger->writer, timeout_ms);
     logger->writer = NULL;
 }
 

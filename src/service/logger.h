@@ -34,10 +34,10 @@ static inline bool logger_wants(const struct logger *logger, enum varve_log_leve
 }
 
 /* Starts a thread that writes the lines, so that no other thread waits for a slow reader of the
- * log. VARVE_IO, VARVE_NO_MEMORY. logger_stop_writer ends it, after waiting up to `patience_ms`
+ * log. VARVE_IO, VARVE_NO_MEMORY. logger_stop_writer ends it, after waiting up to `timeout_ms`
  * for queued lines. */
 MUST_CHECK enum varve_status logger_start_writer(struct logger *logger);
-void logger_stop_writer(struct logger *logger, uint64_t patience_ms);
+void logger_stop_writer(struct logger *logger, uint64_t timeout_ms);
 uint64_t logger_dropped(const struct logger *logger); /* lines dropped so far */
 
 /* A varve_log_fn; `context` is the logger. */

@@ -118,7 +118,7 @@ struct session {
     struct session_walk walk;
 
     /* while a worker uses the session */
-    bool is_lent;
+    bool is_offloaded;
     bool is_gone;          /* free the session when the worker returns it */
     atomic_bool abandoned; /* the client has disconnected */
     int outcome;           /* result of the worker: enum commands_outcome */

@@ -8,7 +8,7 @@
 #include "os/sync.h"
 #include "service/log_writer.h"
 
-#define LOG_PATIENCE_MS 1000
+#define LOG_TIMEOUT_MS 1000
 
 struct stop_limit {
     const struct logger *logger;
@@ -39,7 +39,7 @@ static void *wait_for_end(void *context)
                  "now, and the next start recovers all acknowledged writes from the log",
                  limit->what, (unsigned long long)limit->limit_ms / 1000);
     if (limit->logger->writer != NULL)
-        (void)log_writer_settle(limit->logger->writer, LOG_PATIENCE_MS);
+        (void)log_writer_flush(limit->logger->writer, LOG_TIMEOUT_MS);
     _exit(limit->exit_code);
 }
 

@@ -88,7 +88,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
     if (scan_cut_reason(exchange->scan) != SCAN_RUNS)
         return STREAM_CUT;
     if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
-        if (!exchange->wait.life.lent)
+        if (!exchange->wait.life.offloaded)
             return STREAM_END;
         exchange->peer->starved = true;
         event_loop_suspend(&exchange->wait);

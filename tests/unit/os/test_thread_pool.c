@@ -12,9 +12,9 @@
 #include "os/thread_pool.h"
 #include "suite.h"
 
-#define PATIENCE_MS 20000 /* a longer wait counts as a failure */
-#define URGENT_WORKERS 1
-#define PATIENT_WORKERS 2
+#define WAIT_MS_MAX 20000 /* a longer wait counts as a failure */
+#define HIGH_WORKERS 1
+#define LOW_WORKERS 2
 #define LOW_PRIORITY_JOBS 8
 
 /* Shared by the jobs of a test. */
@@ -51,12 +51,12 @@ static void teardown(void)
     mutex_deinit(&scene.lock);
 }
 
-static enum varve_status pool_new(size_t urgent, size_t patient, const char *name,
+static enum varve_status pool_new(size_t high, size_t low, const char *name,
                                   struct thread_pool **ret_pool)
 {
     const struct thread_pool_options options = {.name = name,
-                                                .high_priority_workers = urgent,
-                                                .low_priority_workers = patient,
+                                                .high_priority_workers = high,
+                                                .low_priority_workers = low,
                                                 .low_priority_nice = 5,
                                                 .on_demand = on_demand};
     return thread_pool_new(&options, ret_pool);
@@ -133,7 +133,7 @@ static void high_priority_runs(struct thread_job *job)
 static bool wait_until_locked(const unsigned *counter, unsigned value)
 {
     while (*counter < value) {
-        if (!cond_wait_for(&scene.changed, &scene.lock, PATIENCE_MS))
+        if (!cond_wait_for(&scene.changed, &scene.lock, WAIT_MS_MAX))
             return false;
     }
     return true;
@@ -169,11 +169,11 @@ TEST_LOOP(job_may_submit_itself, 0, 2)
     for (size_t workers = 0; workers <= 2; workers++) {
         ck_assert_int_eq(pool_new(workers, workers, "test", &scene.pool), VARVE_OK);
         scene.done = 0;
-        struct scene_job urgent = scene_job(THREAD_JOB_HIGH, submit_again, 'u');
-        struct scene_job patient = scene_job(THREAD_JOB_LOW, submit_again, 'p');
-        urgent.again = patient.again = 99;
-        thread_pool_submit(scene.pool, &urgent.job);
-        thread_pool_submit(scene.pool, &patient.job);
+        struct scene_job high = scene_job(THREAD_JOB_HIGH, submit_again, 'u');
+        struct scene_job low = scene_job(THREAD_JOB_LOW, submit_again, 'p');
+        high.again = low.again = 99;
+        thread_pool_submit(scene.pool, &high.job);
+        thread_pool_submit(scene.pool, &low.job);
         thread_pool_free(scene.pool);
         ck_assert_uint_eq(scene.done, 200);
     }
@@ -183,20 +183,20 @@ TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
 {
     on_demand = _i == 1;
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(URGENT_WORKERS, PATIENT_WORKERS, "test", &pool), VARVE_OK);
-    struct scene_job patient[LOW_PRIORITY_JOBS];
-    struct scene_job urgent[3];
+    ck_assert_int_eq(pool_new(HIGH_WORKERS, LOW_WORKERS, "test", &pool), VARVE_OK);
+    struct scene_job low[LOW_PRIORITY_JOBS];
+    struct scene_job high[3];
     for (int i = 0; i < LOW_PRIORITY_JOBS; i++) {
-        patient[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
-        thread_pool_submit(pool, &patient[i].job);
+        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
+        thread_pool_submit(pool, &low[i].job);
     }
     mutex_lock(&scene.lock);
-    bool started = wait_until_locked(&scene.low_started, PATIENT_WORKERS);
+    bool started = wait_until_locked(&scene.low_started, LOW_WORKERS);
     mutex_unlock(&scene.lock);
     ck_assert(started);
     for (int i = 0; i < 3; i++) { /* all low-priority jobs are waiting */
-        urgent[i] = scene_job(THREAD_JOB_HIGH, high_priority_runs, 'u');
-        thread_pool_submit(pool, &urgent[i].job);
+        high[i] = scene_job(THREAD_JOB_HIGH, high_priority_runs, 'u');
+        thread_pool_submit(pool, &high[i].job);
         mutex_lock(&scene.lock);
         bool passed = wait_until_locked(&scene.high_done, (unsigned)i + 1);
         mutex_unlock(&scene.lock);
@@ -208,7 +208,7 @@ TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
     mutex_unlock(&scene.lock);
     thread_pool_free(pool);
     ck_assert_uint_eq(scene.done, LOW_PRIORITY_JOBS);
-    ck_assert_uint_le(scene.low_running_max, PATIENT_WORKERS);
+    ck_assert_uint_le(scene.low_running_max, LOW_WORKERS);
 }
 
 TEST_LOOP(freeing_runs_queued_jobs, 0, 2)
@@ -235,7 +235,7 @@ TEST_LOOP(freeing_wakes_sleeping_workers, 0, 2)
     on_demand = _i == 1;
     for (int round = 0; round < 20; round++) {
         struct thread_pool *pool = NULL;
-        ck_assert_int_eq(pool_new(URGENT_WORKERS, PATIENT_WORKERS, "test", &pool), VARVE_OK);
+        ck_assert_int_eq(pool_new(HIGH_WORKERS, LOW_WORKERS, "test", &pool), VARVE_OK);
         usleep(1000);
         thread_pool_free(pool);
     }
@@ -283,10 +283,10 @@ TEST_LOOP(low_priority_is_set, 0, 2)
     struct thread_pool *pool = NULL;
     const int before = getpriority(PRIO_PROCESS, 0);
     ck_assert_int_eq(pool_new(1, 1, "test", &pool), VARVE_OK);
-    struct scene_job urgent = scene_job(THREAD_JOB_HIGH, look_at_priority, 'u');
-    struct scene_job patient = scene_job(THREAD_JOB_LOW, look_at_priority, 'p');
-    thread_pool_submit(pool, &urgent.job);
-    thread_pool_submit(pool, &patient.job);
+    struct scene_job high = scene_job(THREAD_JOB_HIGH, look_at_priority, 'u');
+    struct scene_job low = scene_job(THREAD_JOB_LOW, look_at_priority, 'p');
+    thread_pool_submit(pool, &high.job);
+    thread_pool_submit(pool, &low.job);
     thread_pool_free(pool);
     ck_assert_int_eq(getpriority(PRIO_PROCESS, 0), before);
     ck_assert_int_eq(seen_priority[THREAD_JOB_HIGH], before);
@@ -325,18 +325,18 @@ TEST(threads_start_for_their_jobs)
     struct thread_pool *pool = NULL;
     ck_assert_int_eq(pool_new(3, 3, "counted", &pool), VARVE_OK);
     ck_assert_uint_eq(threads_named("counted"), before + 1);
-    struct scene_job patient[PATIENT_WORKERS];
-    for (int i = 0; i < PATIENT_WORKERS; i++) {
-        patient[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
-        thread_pool_submit(pool, &patient[i].job);
+    struct scene_job low[LOW_WORKERS];
+    for (int i = 0; i < LOW_WORKERS; i++) {
+        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
+        thread_pool_submit(pool, &low[i].job);
     }
     mutex_lock(&scene.lock);
-    bool started = wait_until_locked(&scene.low_started, PATIENT_WORKERS);
+    bool started = wait_until_locked(&scene.low_started, LOW_WORKERS);
     scene.gate_open = true;
     cond_broadcast(&scene.changed);
     mutex_unlock(&scene.lock);
     ck_assert(started);
-    ck_assert_uint_eq(threads_named("counted"), before + 1 + PATIENT_WORKERS);
+    ck_assert_uint_eq(threads_named("counted"), before + 1 + LOW_WORKERS);
     thread_pool_free(pool);
 }
 

@@ -79,7 +79,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         return MHD_YES;
     if (request_calls == 3)
         return respond(connection);
-    event_loop_lend(loop, &request_wait);
+    event_loop_offload(loop, &request_wait);
     if (request_lingers)
         event_loop_linger(loop, &request_wait);
     else

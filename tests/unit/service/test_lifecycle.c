@@ -10,7 +10,7 @@
 #define DEPTH 9
 
 enum event {
-    LEND,
+    OFFLOAD,
     LINGER,
     SUSPEND,
     DELIVER,
@@ -35,15 +35,15 @@ static bool can_happen(const struct run *run, enum event event)
 {
     const struct lifecycle *life = &run->life;
     switch (event) {
-    case LEND:
-        return life->peer == LIFECYCLE_RUNS && !life->lent;
+    case OFFLOAD:
+        return life->peer == LIFECYCLE_RUNS && !life->offloaded;
     case LINGER:
-        return life->peer == LIFECYCLE_RUNS && life->lent;
+        return life->peer == LIFECYCLE_RUNS && life->offloaded;
     case SUSPEND:
-        return (life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS) && life->lent;
+        return (life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS) && life->offloaded;
     case DELIVER:
     case DELIVER_WITH_ITERATOR:
-        return life->lent;
+        return life->offloaded;
     case CLOSE:
         return life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS;
     case EVENTS:
@@ -54,13 +54,13 @@ static bool can_happen(const struct run *run, enum event event)
 
 static void follow(struct run *run, enum lifecycle_step step, enum lifecycle_peer before)
 {
-    bool is_free = run->life.peer == LIFECYCLE_GONE && !run->life.lent;
+    bool is_free = run->life.peer == LIFECYCLE_GONE && !run->life.offloaded;
     ck_assert_uint_eq(run->released, 0);
     ck_assert(is_free == (step == LIFECYCLE_RELEASE || step == LIFECYCLE_CLOSE_SCAN));
     if (step == LIFECYCLE_CLOSE_SCAN) {
         ck_assert(run->has_iterator);
         run->closings++;
-        lifecycle_lend(&run->life);
+        lifecycle_offload(&run->life);
     } else if (step == LIFECYCLE_RELEASE) {
         ck_assert(!run->has_iterator);
         run->released++;
@@ -74,8 +74,8 @@ static void happen(struct run *run, enum event event)
 {
     enum lifecycle_peer before = run->life.peer;
     switch (event) {
-    case LEND:
-        lifecycle_lend(&run->life);
+    case OFFLOAD:
+        lifecycle_offload(&run->life);
         break;
     case LINGER:
         lifecycle_linger(&run->life);
@@ -89,7 +89,7 @@ static void happen(struct run *run, enum event event)
         follow(run, lifecycle_deliver(&run->life, run->has_iterator), before);
         break;
     case CLOSE:
-        follow(run, lifecycle_close(&run->life, !run->life.lent && run->has_iterator), before);
+        follow(run, lifecycle_close(&run->life, !run->life.offloaded && run->has_iterator), before);
         break;
     case EVENTS:
         break;

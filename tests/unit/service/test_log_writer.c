@@ -13,7 +13,7 @@
 #include "support.h"
 
 #define LINE_BYTES 1000
-#define PATIENCE_MS 30000
+#define LOG_TIMEOUT_MS 30000
 
 struct scene {
     int read_fd, write_fd;
@@ -39,7 +39,7 @@ static void scene_init(struct scene *scene)
 
 static void scene_deinit(struct scene *scene)
 {
-    log_writer_free(scene->writer, PATIENCE_MS);
+    log_writer_free(scene->writer, LOG_TIMEOUT_MS);
     close(scene->read_fd);
     close(scene->write_fd);
 }
@@ -85,11 +85,11 @@ TEST(test_stalled_reader)
     struct scene scene;
     scene_init(&scene);
     unsigned count = fill(&scene, 0, false);
-    ck_assert(!log_writer_settle(scene.writer, 0));
+    ck_assert(!log_writer_flush(scene.writer, 0));
     uint64_t dropped = log_writer_dropped(scene.writer);
     ck_assert_uint_eq(dropped, 10);
     ck_assert_uint_eq(read_lines(&scene, count - 10), count - 10);
-    ck_assert(log_writer_settle(scene.writer, PATIENCE_MS));
+    ck_assert(log_writer_flush(scene.writer, LOG_TIMEOUT_MS));
     ck_assert_uint_eq(atomic_load(&scene.told), 10);
     put_line(&scene, count, false);
     ck_assert_uint_eq(read_lines(&scene, 1), 1);
@@ -132,7 +132,7 @@ TEST(test_end_waits_for_a_reader)
     for (unsigned i = 0; i < 150; i++) /* more than the pipe holds */
         put_line(&scene, i, false);
     ck_assert_int_eq(pthread_create(&reader, NULL, read_all, &scene), 0);
-    log_writer_free(scene.writer, PATIENCE_MS);
+    log_writer_free(scene.writer, LOG_TIMEOUT_MS);
     scene.writer = NULL;
     close(scene.write_fd); /* a reader that still waits would see the end of the file */
     ck_assert_int_eq(pthread_join(reader, NULL), 0);
@@ -148,7 +148,7 @@ TEST(test_closed_reader)
     scene.read_fd = -1;
     for (unsigned i = 0; i < 100; i++)
         put_line(&scene, i, true);
-    ck_assert(log_writer_settle(scene.writer, PATIENCE_MS));
+    ck_assert(log_writer_flush(scene.writer, LOG_TIMEOUT_MS));
     ck_assert_uint_eq(log_writer_dropped(scene.writer), 100);
     scene_deinit(&scene);
 }
