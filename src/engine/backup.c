@@ -198,8 +198,9 @@ static enum varve_status list_read(struct env *env, const char *dir, struct back
             error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
                       "is missing: the directory is not a backup, or the backup was not finished");
     else if (status == VARVE_UNSUPPORTED)
-        status = error_set(ret_error, status, name, STATUS_NO_OFFSET,
-                           "has another version; only " BACKUP_LIST_VERSION " is supported");
+        status =
+            error_set(ret_error, status, name, STATUS_NO_OFFSET,
+                      "has an unknown format version; only " BACKUP_LIST_VERSION " is supported");
     else if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE)
         status = error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
                            "is damaged: it is not a valid list of backup files");

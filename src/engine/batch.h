@@ -35,7 +35,7 @@ struct batch_sealed {
     struct varve_slice bytes; /* borrowed until the batch changes */
     uint32_t op_count;
     bool puts;          /* contains more than deletes */
-    size_t entry_bytes; /* keys and values in the memtable */
+    size_t entry_bytes; /* space that its keys and values need in the memtable */
 };
 
 /* Converts expiries to store time, which is ahead of the wall clock by `lead_s`. Each is converted

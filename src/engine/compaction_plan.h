@@ -149,8 +149,8 @@ size_t compaction_level0_runs(const struct version *version);
 
 /* How far compactions are behind: from 0 (none is due) to 100 (writes have to wait). */
 struct compaction_debt {
-    unsigned level0_percent; /* for runs of level 0 */
-    unsigned tiers_percent;  /* for the tiers' share of the last level */
+    unsigned level0_percent; /* based on the number of runs in level 0 */
+    unsigned tiers_percent;  /* based on the size of the tiers relative to the last level */
 };
 struct compaction_debt compaction_debt_of(const struct version *version,
                                           const struct compaction_policy *policy,

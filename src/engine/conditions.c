@@ -90,7 +90,7 @@ static bool condition_validate(const struct varve_batch *batch, struct condition
     return condition->held;
 }
 
-/* Decides whether another key may be read, after `bytes` of values. */
+/* Decides whether another key may be read. `bytes` is the size of the values read so far. */
 static enum varve_status may_read_on(const struct varve_batch *batch, size_t bytes,
                                      bool must_not_wait)
 {

@@ -88,8 +88,7 @@ static void manifest_check(struct home_watch *watch)
     log_write(&core->log, VARVE_LOG_ERROR,
               "%s: CURRENT or the manifest was removed or replaced while the store is open; %s%s. "
               "Stop the store before you copy or remove its files, and verify it now",
-              core->dir,
-              status == VARVE_OK ? "both are written again" : "writing them again failed: ",
+              core->dir, status == VARVE_OK ? "both were rewritten" : "rewriting them failed: ",
               status == VARVE_OK ? "" : status_reason(status));
 }
 

@@ -35,10 +35,11 @@
 /* The pause between garbage samples: this time plus a multiple of the last sample's duration. */
 #define SAMPLE_PAUSE_US ((uint64_t)25000000)
 #define SAMPLE_PAUSE_FACTOR 50u
-/* The pause doubles with each consecutive sample that finds garbage, up to this many samples. */
+/* Exponential backoff: each consecutive sample that finds garbage lengthens the pause.
+ * This is the maximum exponent. */
 #define SAMPLE_FINDS_MAX 8u
 
-/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or this fraction of the disk,
+/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or 1/N of the disk,
  * whichever is less. */
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u

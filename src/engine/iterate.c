@@ -13,7 +13,7 @@
 #include "engine/merge_iterator.h"
 #include "os/heap.h"
 
-/* New iterators are refused if the memory budget is exceeded and idle readers hold this fraction of
+/* New iterators are refused if the memory budget is exceeded and idle readers hold 1/N of
  * it in flushed memtables. */
 #define READERS_FRACTION 4u
 

@@ -145,7 +145,7 @@ static enum varve_status tail_truncate(struct recovery_replay *replay, uint64_t 
     enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
     if (status == VARVE_OK && wal->core->options.recovery_mode == VARVE_RECOVERY_STRICT)
         return error_set(replay->error, VARVE_CORRUPT, path, end->offset,
-                         "%s; recovery mode tail would truncate it", end->torn);
+                         "%s; recovery_mode = tail would truncate it", end->torn);
     if (status == VARVE_OK && replay->memtable == NULL)
         status = lost_tail_save(wal->core, &tail);
     if (status != VARVE_OK)

@@ -16,7 +16,7 @@ struct log_repair {
     uint64_t next_sequence;  /* the first one that is neither in a table nor in a frame so far */
     uint64_t obsolete_until; /* frames up to this sequence are left out */
     struct buf damage;       /* array of struct repair_finding: damage since the last frame */
-    uint64_t uncertain_id;   /* a segment that may have lost its end since that frame; 0: none */
+    uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
 };
 
 static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_t offset,

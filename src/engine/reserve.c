@@ -12,7 +12,7 @@
 #include "engine/core.h"
 #include "engine/wal_spares.h"
 
-/* The reserve is this fraction of the tables and a full memtable, within the limits below. */
+/* The reserve is 1/N of the tables and a full memtable, within the limits below. */
 #define RESERVE_STORE_FRACTION 32u
 #define RESERVE_DISK_FRACTION 16u
 #define RESERVE_MEMTABLE_FRACTION 2u
@@ -22,7 +22,7 @@
 /* The reserve only grows while this many times its new size is free. */
 #define RESERVE_GROW_FREE_FACTOR 4u
 
-/* While the reserve is released, the memtable is flushed when its WAL reaches this fraction of the
+/* While the reserve is released, the memtable is flushed when its WAL reaches 1/N of the
  * reserve. The rest of the space is for the flush. */
 #define RESERVE_LOG_FRACTION 4u
 
@@ -176,7 +176,7 @@ bool reserve_restore(struct reserve *reserve)
         atomic_store(&reserve->released, missing);
         if (!missing && status != VARVE_OK)
             log_write(&reserve->core->log, VARVE_LOG_WARNING,
-                      "there is no reserve for a full disk: %s", status_reason(status));
+                      "cannot reserve emergency disk space: %s", status_reason(status));
     }
     mutex_unlock(&reserve->mu.lock);
     if (!missing)
@@ -207,7 +207,7 @@ void reserve_grow(struct reserve *reserve)
         enum varve_status status = reserve_write_locked(reserve, wanted);
         if (status != VARVE_OK)
             log_write(&reserve->core->log, VARVE_LOG_WARNING,
-                      "there is no reserve for a full disk: %s", status_reason(status));
+                      "cannot reserve emergency disk space: %s", status_reason(status));
     }
     mutex_unlock(&reserve->mu.lock);
 }

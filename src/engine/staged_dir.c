@@ -50,8 +50,8 @@ static enum varve_status most_remove(struct env *env, const char *dir)
     return status;
 }
 
-/* Like most_remove, then removes CURRENT. It goes last because it may mark an unfinished
- * restore. */
+/* Removes the files of a store except LOCK. CURRENT is removed last, because it may mark an
+ * unfinished restore. */
 static enum varve_status files_remove(struct env *env, const char *dir)
 {
     char current[FILENAME_BYTES_MAX];
@@ -229,7 +229,7 @@ enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, c
     return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
                      status == VARVE_LOCKED   ? "another process uses it"
                      : status == VARVE_EXISTS ? "exists already, and is not empty"
-                                              : "cannot be filled: %s",
+                                              : "cannot be written to: %s",
                      status_reason(status));
 }
 

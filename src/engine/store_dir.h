@@ -10,8 +10,8 @@
 
 /* Zeroed: closed. Must not be moved in memory while it is open. */
 struct store_dir {
-    struct env *outer; /* here `path` may name another directory after a rename */
-    struct env *env;   /* here `path` always names this directory */
+    struct env *outer; /* looks `path` up anew, so a rename may change what it finds */
+    struct env *env;   /* resolves `path` to this directory, even after a rename */
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX]; /* as given, without trailing slashes */
 };

@@ -12,7 +12,7 @@
 #include "engine/merge_iterator.h"
 #include "engine/sweep_iterator.h"
 
-/* A table is rewritten if that drops at least this fraction of its entries' bytes. */
+/* A table is rewritten if that drops at least 1/N of its entries' bytes. */
 #define SWEEP_GAIN_FRACTION 8u
 
 /* After a sweep that freed nothing, the next one is due when any of these is reached: deletes as a

@@ -39,7 +39,7 @@
  * the table that the previous one has closed. */
 #define OPEN_LEAST 16u
 
-/* A partitioned table reserves this fraction of its resident size for cached partitions. */
+/* A partitioned table reserves 1/N of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
 /* A partitioned table needs one use per this many bytes of its resident size to become resident. */
@@ -53,7 +53,7 @@ struct table_handle {
     struct table_cache *owner;
     _Atomic size_t charged_bytes;
     struct size_estimate if_resident; /* zeroed unless it is partitioned */
-    _Atomic size_t uses;              /* counted if partitioned */
+    _Atomic size_t uses;              /* only counted for a partitioned table */
     _Atomic uint32_t references;
     bool can_shrink; /* resident, and large enough to be partitioned */
     bool used;       /* since the hand last passed; under the shard's lock */
@@ -295,7 +295,8 @@ static bool close_one(struct table_cache *cache, bool to_shrink)
     return false;
 }
 
-/* Closes one table if memory is short, preferably one that will be partitioned from then on. */
+/* Closes one table if memory is short. Prefers a table that can be reopened with a partitioned
+ * index, which needs less memory. */
 static bool close_for_memory(struct table_cache *cache, size_t more_bytes)
 {
     if (atomic_load_explicit(&cache->can_shrink_count, memory_order_relaxed) != 0 &&

@@ -24,7 +24,7 @@
 #define GROW_RETRY_US ((uint64_t)500000)
 
 /* On a small disk, a memtable is flushed while there is still space for its table, but not before
- * its segment has this fraction of a full memtable. */
+ * its segment has 1/N of a full memtable. */
 #define SEGMENT_FRACTION_MIN 16u
 
 /* How often a write on a full disk may wait for background jobs: in total, and for compactions,
@@ -37,7 +37,7 @@
 #define SLOWDOWN_US_MAX ((uint64_t)20000)
 #define SLOWDOWN_PERCENT_MIN 1u
 
-/* A memtable below this fraction of a full one is not flushed early to free memory: that would free
+/* A memtable below 1/N of a full one is not flushed early to free memory: that would free
  * little and create many small tables while readers use the memory. */
 #define EARLY_FLUSH_FRACTION_MIN 8u
 

@@ -18,8 +18,8 @@
 
 /* The optimum for a standard Bloom filter is ln 2 times the bits per key. A blocked filter does
  * better with slightly fewer probes, because keys are not spread evenly over lines. With 1,000,000
- * keys at 10 bits, the false positive rates of 5, 6, 7 and 8 probes are 1.05, 0.97, 0.98 and 1.04
- * %. */
+ * keys at 10 bits, the false positive rates of 5, 6, 7 and 8 probes are 1.05 %, 0.97 %, 0.98 %
+ * and 1.04 %. */
 static unsigned probes_for(size_t bits_per_key)
 {
     size_t probes = bits_per_key * 65 / 100;

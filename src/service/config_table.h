@@ -100,8 +100,8 @@ enum config_kind {
       "refuse to open a store that exists")                                                        \
     X(CHOICE, recovery_mode, engine.recovery_mode, "tail", 0, 0,                                   \
       "tail|strict|salvage|point-in-time",                                                         \
-      "tail truncates a torn write at the end of the log, strict refuses any damage, the others "  \
-      "open a damaged store without its damaged parts")                                            \
+      "tail truncates a torn write at the end of the log; strict refuses any damage; "             \
+      "salvage and point-in-time open a damaged store without its damaged parts")                  \
     X(BOOL, accept_data_loss, engine.accept_data_loss, "false", 0, 0, NULL,                        \
       "allow writes to a store that was opened without the damaged parts of its log")              \
     X(SIZE, memtable_bytes, engine.memtable_bytes, "64MiB", CONFIG_KIB(64), CONFIG_GIB(4), NULL,   \

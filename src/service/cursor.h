@@ -25,7 +25,7 @@ struct cursor {
     bool has_delimiter;          /* the scan groups keys by a delimiter */
     struct varve_slice last_key; /* the next page begins after it */
     struct varve_slice ahead;    /* `end`, or `start` if reverse; empty: no bound */
-    uint64_t behind_hash;        /* cursor_bound_hash of the other bound */
+    uint64_t behind_hash;        /* cursor_bound_hash of `start`, or of `end` if reverse */
 };
 
 uint64_t cursor_bound_hash(struct varve_slice bound);

@@ -7,7 +7,7 @@
 
 #define LIMIT_TARGET_BYTES (15u << 10) /* path and query of a request; above: 414 */
 #define LIMIT_HEADER_BYTES (16u << 10) /* a request's header without its target; above: 431 */
-#define LIMIT_HEAD_BYTES (19u << 10)   /* both, with 64 bytes more per field; above: 414 or 431 */
+#define LIMIT_HEAD_BYTES (19u << 10)   /* target + header + 64 per field; above: 414 or 431 */
 #define LIMIT_QUERY_PARAMS 16u         /* query parameters of a request */
 #define LIMIT_REQUEST_ID_BYTES 128u    /* length of a client's X-Request-Id */
 #define LIMIT_TOKENS 128u              /* in the token file */
@@ -29,8 +29,8 @@
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u      /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
-#define LIMIT_SCAN_STEP_ITEMS 16384u        /* per step of a count */
-#define LIMIT_SCAN_STEP_BYTES (16u << 20)   /* values per step of a scan, returned or not */
+#define LIMIT_SCAN_STEP_ITEMS 16384u        /* keys per step of a count */
+#define LIMIT_SCAN_STEP_BYTES (16u << 20)   /* value bytes that one step of a scan may read */
 #define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
 #define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
 #define LIMIT_PROBLEM_ERRORS 20u            /* entries of a problem's "errors" */

@@ -23,9 +23,8 @@ uint64_t memory_of_machine(void);
  */
 bool memory_shares_fit(uint64_t limit, struct varve_options *options);
 
-/* Returns the memory for all request bodies, or all responses, in flight: `asked`, or less if
- * `limit` is low. The size is not reduced below `least`. A size above the default is not
- * reduced. */
+/* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit
+ * the memory `limit`, but not below `least`. If `asked` exceeds the default, it is not reduced. */
 size_t memory_shares_in_flight(uint64_t limit, size_t asked, size_t least);
 
 #endif

@@ -119,7 +119,8 @@ static void add_levels(struct text *text, const struct varve_stats *stats)
 static void add_stall(struct text *text, const struct varve_stats *stats)
 {
     char labels[64];
-    begin_metric(text, "varve_write_stall", GAUGE, "1 for the current state of write stalls.");
+    begin_metric(text, "varve_write_stall", GAUGE,
+                 "Write stall state: 1 for the current one, else 0.");
     for (int stall = VARVE_STALL_NONE; stall <= VARVE_STALL_STOPPED; stall++) {
         snprintf(labels, sizeof labels, "{state=\"%s\"}",
                  metrics_stall_name((enum varve_stall)stall));

@@ -141,7 +141,7 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
             return wrong;
         ret_digest[i] = (uint8_t)(high << 4 | low);
     }
-    return is_digest_of_nothing(ret_digest) ? "the digest is that of an empty token" : NULL;
+    return is_digest_of_nothing(ret_digest) ? "this is the digest of an empty token" : NULL;
 }
 
 static const char *parse_token(const struct varve_slice fields[FIELDS], struct token *ret_token)

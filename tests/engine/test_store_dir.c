@@ -210,7 +210,7 @@ TEST(removed_and_moved_files_are_reported)
                                   "for f in lost/manifest-*; do head -c 60 $f > x; cp x $f; done"};
     for (size_t i = 0; i < sizeof losses / sizeof losses[0]; i++) {
         db = open_and_change("lost", losses[i], log_text);
-        ck_assert(strstr(log_text, "both are written again") != NULL);
+        ck_assert(strstr(log_text, "both were rewritten") != NULL);
         must(unlink(in_dir("lost/CURRENT")) == 0);
         close_store(db);
     }

@@ -19,7 +19,7 @@ struct pace {
     uint64_t threads, index; /* number of threads, index of this one */
 
     uint64_t begin_ns; /* start of the run */
-    uint64_t since_ns; /* start of the current operation for timing */
+    uint64_t since_ns; /* the current operation's latency is measured from this time */
     uint64_t begun;    /* number of started operations */
 };
 

@@ -52,7 +52,7 @@ enum varve_status task_get(struct task *task, uint64_t number)
     struct engine_value value = {0};
     enum varve_status status = task->engine->get(task->store, key, &value, &task->error);
     if (status == VARVE_NOT_FOUND)
-        return task_wrong(task, "was written and is not found", key);
+        return task_wrong(task, "was written but is not found", key);
     if (status != VARVE_OK)
         return status;
     bool owned = generator_owns_value(&task->generator, number, value.data);

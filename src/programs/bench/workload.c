@@ -98,7 +98,7 @@ static enum varve_status run_read_missing(struct task *task)
         enum varve_status status = task->engine->get(task->store, key, &value, &task->error);
         if (status == VARVE_OK) {
             task->engine->value_release(&value);
-            return task_wrong(task, "was never written and is found", key);
+            return task_wrong(task, "was never written but is found", key);
         }
         if (status != VARVE_NOT_FOUND)
             return status;
@@ -193,7 +193,7 @@ static enum varve_status seek_once(struct task *task, uint64_t number)
     struct engine_entry entry = {0};
     status = task->engine->iterator_seek(iterator, key, &entry, &task->error);
     if (status == VARVE_END || (status == VARVE_OK && varve_slice_compare(entry.key, key) != 0))
-        status = task_wrong(task, "was written and is not found by a seek", key);
+        status = task_wrong(task, "was written but is not found by a seek", key);
     else if (status == VARVE_OK && !generator_owns_value(&task->generator, number, entry.value))
         status = task_wrong(task, "has a value that was never written to it", key);
     task->user_bytes += entry.key.size + entry.value.size;

@@ -70,7 +70,7 @@ static enum varve_status scan_from(struct task *task, void *iterator, uint64_t n
     struct varve_slice key = generator_key(&task->generator, number);
     enum varve_status status = task->engine->iterator_seek(iterator, key, &entry, &task->error);
     if (status == VARVE_END || (status == VARVE_OK && varve_slice_compare(entry.key, key) != 0))
-        return task_wrong(task, "was written and is not found by a seek", key);
+        return task_wrong(task, "was written but is not found by a seek", key);
     uint64_t next_number = number;
     while (status == VARVE_OK) {
         status = scan_check(task, &entry, &next_number);

@@ -224,7 +224,7 @@ static enum varve_status dump_found(struct dump *dump, uint64_t file_id, struct 
     while (status == VARVE_OK) {
         char text[64];
         status = sstable_search_next(&search);
-        snprintf(text, sizeof text, "%zu bytes without a whole block", search.gap_bytes);
+        snprintf(text, sizeof text, "%zu bytes contain no intact block", search.gap_bytes);
         if (search.gap_bytes > 0)
             show_damage(dump, search.offset - search.gap_bytes, text);
         if (status == VARVE_OK)
@@ -279,7 +279,7 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
     status = sstable_footer_decode(bytes, file_bytes, &footer);
     if (status != VARVE_OK)
         status = error_set(&why, status, dump->path, file_bytes - sizeof bytes,
-                           "the footer of the table: %s", varve_status_text(status));
+                           "cannot decode the footer of the table: %s", varve_status_text(status));
     else
         status =
             sstable_reader_open(env_posix(), dump->path, footer.file_id, file_bytes, &reader, &why);

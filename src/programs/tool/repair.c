@@ -48,10 +48,10 @@ static int repaired_print(const char *path, const struct repair_result *result)
         print_line(stdout, "to give the new files to the store's owner, run: chown -R %u:%u %s",
                    (unsigned)info.st_uid, (unsigned)info.st_gid, path);
     if (result->was_resumed)
-        how = "as an interrupted repair had prepared it; report.txt says what is or may be lost";
+        how = "by finishing an interrupted repair; report.txt says what is or may be lost";
     print_line(stdout, "%s: repaired, %s%s", path, how,
                result->losses > 0 && result->is_uncertain
-                   ? "; without a usable manifest, so may other keys"
+                   ? "; without a usable manifest, other keys may be affected too"
                    : "");
     return TOOL_OK;
 }

@@ -169,7 +169,7 @@ TEST(progress_by_count_by_time_or_unknown)
     ck_assert_str_eq(told(&progress, BEGIN, 0), "readrandom: 0 operations, 0 %, 0 a second");
     ck_assert_str_eq(told(&progress, BEGIN + S / 2, 1000),
                      "readrandom: 1000 operations, 25 %, 2000 a second");
-    progress.last_ns = BEGIN + S; /* the rate since the last update */
+    progress.last_ns = BEGIN + S; /* the rate is measured from this update on */
     progress.last_ops = 1000;
     ck_assert_str_eq(told(&progress, BEGIN + (uint64_t)2 * S, 1500),
                      "readrandom: 1500 operations, 38 %, 500 a second");
