@@ -17,6 +17,7 @@ sys.dont_write_bytecode = True
 import lint  # noqa: E402
 
 STRINGS = re.compile(r'(?:"(?:\\.|[^"\\\n])*"(?:\s|PRI\w+)*)+')
+ASSEMBLY = re.compile(r"\b__asm__[\w\s]*\(\s*$")
 
 
 def comments(source):
@@ -30,8 +31,10 @@ def comments(source):
 
 
 def texts(source):
-    """Yields string literals with at least three words."""
+    """Yields string literals with at least three words, except inline assembly."""
     for match in STRINGS.finditer(source.without_comments):
+        if ASSEMBLY.search(source.without_comments, max(0, match.start() - 80), match.start()):
+            continue
         text = "".join(re.findall(r'"((?:\\.|[^"\\\n])*)"', match[0]))
         if len(re.findall(r"[a-z]{2,}", text)) >= 3 and " " in text:
             yield match.start(), text
