@@ -34,6 +34,7 @@ struct connection {
     bool over_limit;           /* exceeds the connection limit: gets a 503 and is closed */
     bool shut;                 /* shut down already; libmicrohttpd will close it */
     bool request_read;         /* the last request has been received completely */
+    void *request;             /* borrowed: the HTTP request in progress; NULL: none */
     struct scan *scan;         /* borrowed: the running scan of its request; NULL: none */
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;

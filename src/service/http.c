@@ -178,6 +178,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
     lifecycle_begin(&exchange->wait.life);
     connection_enter(peer, CONNECTION_HEADER, loop->now_ms);
     peer->request_read = false;
+    peer->request = exchange;
     return exchange;
 }
 
@@ -342,6 +343,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
         record(done);
     /* Data that arrives after this time counts as the next request. now_ms may be too early. */
     connection_enter(done->peer, CONNECTION_IDLE, loop->now_us / 1000);
+    done->peer->request = NULL;
     done->peer->scan = NULL;
     done->peer->abandoned = NULL;
     done->peer = NULL;
@@ -349,6 +351,17 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
         cancel_scan(done);
     bool has_scan = !done->wait.life.offloaded && has_iterator(done);
     (void)release(done, event_loop_close(loop, &done->wait, has_scan));
+}
+
+/* libmicrohttpd 0.9.75 does not report the end of a request that it refuses twice. That happens if
+ * the parameters of a query fill the memory of the connection. */
+static void on_connection(void *context, struct MHD_Connection *connection, void **socket_context,
+                          enum MHD_ConnectionNotificationCode code)
+{
+    struct connection *peer = *socket_context;
+    if (code == MHD_CONNECTION_NOTIFY_CLOSED && peer != NULL && peer->request != NULL)
+        on_completed(context, connection, &peer->request, MHD_REQUEST_TERMINATED_WITH_ERROR);
+    clients_on_connection(context, connection, socket_context, code);
 }
 
 static enum lifecycle_step on_delivered(struct event_loop_wait *wait)
@@ -375,7 +388,7 @@ static void on_end(struct event_loop *loop)
 }
 
 const struct event_loop_calls http_calls = {
-    .on_connection = clients_on_connection,
+    .on_connection = on_connection,
     .on_target = on_target,
     .on_request = on_request,
     .on_completed = on_completed,

@@ -48,6 +48,19 @@ class ClientsThatLeave(ProcessCase):
         self.assertEqual(server["connections_timed_out"], 0)
 
 
+class OversizedHeads(ProcessCase):
+    env = {"VARVE_LOG_LEVEL": "debug"}
+
+    def refuse(self, target, headers=()):
+        with self.daemon.connect() as conn:
+            conn.send(make_request("GET", target, None, headers))
+            self.assertNotIn(b" 200 ", conn.read_to_end())
+
+    def test_request_with_too_many_parameters_is_freed(self):
+        self.refuse("/kv?" + "a&" * 2000)
+        self.daemon.stop()  # asserts that no request is left
+
+
 class IdleDeadline(ProcessCase):
     env = {"VARVE_IDLE_TIMEOUT_MS": "2s"}
 
