@@ -288,10 +288,25 @@ static size_t leave_escaped(void *context, struct MHD_Connection *connection, ch
     return strlen(text);
 }
 
+/* Counts a request that libmicrohttpd refuses by itself. Only its log message has the status. */
+static void count_refusal(struct event_loop *loop, const char *format, va_list args)
+{
+    static const char start[] = "Error processing request (HTTP response code is %u";
+    if (strncmp(format, start, sizeof start - 1) != 0)
+        return;
+    va_list copy;
+    va_copy(copy, args);
+    const struct meter_event event = {
+        .route = METER_OTHER, .method = METHOD_OTHER, .status = va_arg(copy, unsigned)};
+    va_end(copy);
+    meter_record(&loop->meter, &event);
+}
+
 static void on_daemon_log(void *context, const char *format, va_list args) PRINTF_LIKE(2, 0);
 static void on_daemon_log(void *context, const char *format, va_list args)
 {
     struct event_loop *loop = context;
+    count_refusal(loop, format, args);
     if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
         return;
     char text[512];

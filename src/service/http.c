@@ -223,11 +223,14 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
 /* Refuses a request that may leave libmicrohttpd no memory for the header of a response. Earlier
  * responses have been sent completely, so this one can go to the socket directly. The connection
  * closes whether or not that succeeds. */
-static enum MHD_Result refuse_directly(const struct exchange *exchange)
+static enum MHD_Result refuse_directly(struct exchange *exchange)
 {
-    const char *text = exchange->raw_target.size > LIMIT_TARGET_BYTES
-                           ? BARE_RESPONSE("414 URI Too Long")
-                           : BARE_RESPONSE("431 Request Header Fields Too Large");
+    const bool is_target = exchange->raw_target.size > LIMIT_TARGET_BYTES;
+    const char *text = is_target ? BARE_RESPONSE("414 URI Too Long")
+                                 : BARE_RESPONSE("431 Request Header Fields Too Large");
+    exchange->response.status =
+        is_target ? MHD_HTTP_URI_TOO_LONG : MHD_HTTP_REQUEST_HEADER_FIELDS_TOO_LARGE;
+    record(exchange);
     const union MHD_ConnectionInfo *tls =
         MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_GNUTLS_SESSION);
     if (tls != NULL)

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 import time
 
@@ -59,6 +60,17 @@ class OversizedHeads(ProcessCase):
     def test_request_with_too_many_parameters_is_freed(self):
         self.refuse("/kv?" + "a&" * 2000)
         self.daemon.stop()  # asserts that no request is left
+
+    def test_refusals_are_counted_and_logged(self):
+        for size in (19500, 30000):  # refused by varved, and by libmicrohttpd
+            self.refuse("/" + "a" * size)
+            self.refuse("/health", [("X", "x" * size)])
+        text = self.daemon.request("GET", "/metrics").body.decode()
+        self.daemon.stop()
+        for code in (414, 431):
+            counts = re.findall(r'varve_http_requests_total\{.*code="%d"\} (\d+)' % code, text)
+            self.assertEqual(sum(map(int, counts)), 2, code)
+            self.assertEqual(len(re.findall("(status=|code is )%d" % code, self.daemon.log())), 2)
 
 
 class IdleDeadline(ProcessCase):
