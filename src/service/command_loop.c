@@ -28,8 +28,7 @@
 #define ACCEPTS 64
 #define SLEEP_MS 250
 #define SHORT_SLEEP_MS 20 /* while draining, or while half-closed connections are open */
-#define TICK_MS 500u
-#define TRIM_MS 2000u /* an idle client's buffers are freed after this time */
+#define TRIM_MS 2000u     /* an idle client's buffers are freed after this time */
 
 struct command_loop {
     struct session_host host;
@@ -390,8 +389,9 @@ static void check_deadline(struct command_loop *loop, struct session *session, b
 static void tick(struct command_loop *loop)
 {
     struct service *service = loop->host.service;
-    if (loop->host.now_ms - loop->ticked_ms < TICK_MS)
+    if (loop->host.now_ms - loop->ticked_ms < CONNECTION_CHECK_MS)
         return;
+    connection_list_skip_pause(&loop->sessions, loop->ticked_ms, loop->host.now_ms);
     loop->ticked_ms = loop->host.now_ms;
     uint64_t refused = atomic_load_explicit(&service->responses_refused, memory_order_relaxed);
     bool budget_full = refused != loop->refused_before;

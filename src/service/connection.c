@@ -51,6 +51,18 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->busy_lag_ms = 0;
 }
 
+/* One interval always counts, so that slow clients also time out on an overloaded server. */
+void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms)
+{
+    if (now_ms - checked_ms <= 2 * CONNECTION_CHECK_MS)
+        return;
+    const uint64_t pause_ms = now_ms - checked_ms - CONNECTION_CHECK_MS;
+    for (struct connection *c = list->first; c != NULL; c = c->next) {
+        if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
+            c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
+    }
+}
+
 #define KERNEL_CLOCK_SLACK_MS 20u /* the kernel's times have the resolution of its timer tick */
 
 #define TCP_STATE_CLOSE_WAIT 8 /* from the kernel's enum */

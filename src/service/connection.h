@@ -65,6 +65,12 @@ void connection_enter(struct connection *connection, enum connection_phase phase
  * that a minimum rate applies to it. */
 void connection_enter_charged_response(struct connection *connection, uint64_t now_ms);
 
+#define CONNECTION_CHECK_MS 500u /* how often an event loop checks its connections */
+
+/* Call this before each round of checks, with the time of the last one. If the round is far too
+ * late, the server was paused, and that time does not count against requests being received. */
+void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms);
+
 enum connection_verdict {
     CONNECTION_STAYS,
     CONNECTION_GONE,    /* the client has disconnected before it sent a whole request */

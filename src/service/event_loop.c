@@ -53,7 +53,6 @@
 #define DRAIN_SLEEP_MS 20
 #define DAEMON_SLEEP_MS 20
 #define DAEMON_SLEEP_CONNECTIONS_MAX 100u /* libmicrohttpd's array has 128 events */
-#define TICK_MS 500u
 
 uint64_t event_loop_clock_us(void)
 {
@@ -216,8 +215,9 @@ static void sleep_and_serve(struct event_loop *loop)
 
 static void tick(struct event_loop *loop)
 {
-    if (loop->now_ms - loop->ticked_ms < TICK_MS)
+    if (loop->now_ms - loop->ticked_ms < CONNECTION_CHECK_MS)
         return;
+    connection_list_skip_pause(&loop->connections, loop->ticked_ms, loop->now_ms);
     loop->ticked_ms = loop->now_ms;
     loop->calls->on_tick(loop);
 }

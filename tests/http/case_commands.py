@@ -550,7 +550,7 @@ class Limits(CommandCase):
 class Paused(CommandCase):
     env = {"VARVE_REQUEST_TIMEOUT_MS": "4s", "VARVE_HEADER_TIMEOUT_MS": "4s"}
 
-    def test_requests_that_arrived_in_time_are_served(self):
+    def test_pause_does_not_count_against_requests(self):
         """The server is stopped for longer than its timeouts, as by `docker pause`."""
         resp, ping = self.resp(), pack("ping")
         resp.send(ping + ping[:5])
@@ -560,10 +560,11 @@ class Paused(CommandCase):
             time.sleep(0.005)
             self.daemon.signal(signal.SIGSTOP)
             os.waitid(os.P_PID, self.daemon.process.pid, os.WSTOPPED)
-            resp.send(ping[5:])
-            http.send(b"Host: localhost\r\n\r\n")
             time.sleep(4.2)
             self.daemon.signal(signal.SIGCONT)
+            time.sleep(0.3)  # the rest of a large upload can only be sent after the pause
+            resp.send(ping[5:])
+            http.send(b"Host: localhost\r\n\r\n")
             with self.subTest("HTTP"):
                 self.assertEqual(http.response().status, 200)
             with self.subTest("RESP"):
