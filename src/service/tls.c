@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 
 #include <gnutls/x509.h>
 
@@ -109,8 +110,25 @@ void tls_free(struct tls *tls)
     free(tls);
 }
 
+/* Setting the low-water mark, even to its default, makes TCP signal unread data again. If that
+ * fails, the connection waits for more data or for its timeout. */
+void tls_signal_unread(gnutls_session_t session)
+{
+    const int fd = gnutls_transport_get_int(session), bytes = 1;
+    (void)setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes);
+}
+
+static int on_key_update(gnutls_session_t session, unsigned type, unsigned when,
+                         unsigned is_incoming, const gnutls_datum_t *message)
+{
+    tls_signal_unread(session);
+    return 0;
+}
+
 enum varve_status tls_use(const struct tls *tls, gnutls_session_t session)
 {
+    gnutls_handshake_set_hook_function(session, GNUTLS_HANDSHAKE_KEY_UPDATE, GNUTLS_HOOK_POST,
+                                       on_key_update);
     if (gnutls_credentials_set(session, GNUTLS_CRD_CERTIFICATE, tls->credentials) != 0)
         return status_raise(VARVE_NO_MEMORY);
     return VARVE_OK;

@@ -29,6 +29,11 @@ void tls_free(struct tls *tls); /* accepts NULL */
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status tls_use(const struct tls *tls, gnutls_session_t session);
 
+/* Makes edge-triggered epoll report the session's socket again if it has unread data. GnuTLS may
+ * return GNUTLS_E_AGAIN before the socket is empty: amid a handshake message of many records, and
+ * after a key update. tls_use takes care of the latter. */
+void tls_signal_unread(gnutls_session_t session);
+
 time_t tls_expires_at(const struct tls *tls); /* of the server's own certificate */
 
 /* The contents of the two files. Borrowed until `tls` is freed. */

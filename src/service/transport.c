@@ -51,6 +51,8 @@ static ssize_t greet(struct transport *transport)
     while (result == GNUTLS_E_WARNING_ALERT_RECEIVED || result == GNUTLS_E_INTERRUPTED)
         result = transport->has_greeted ? 0 : gnutls_handshake(transport->tls);
     transport->has_greeted = result == 0;
+    if (result == GNUTLS_E_AGAIN && gnutls_record_get_direction(transport->tls) == 0)
+        tls_signal_unread(transport->tls);
     return result_of_tls(result);
 }
 

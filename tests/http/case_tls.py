@@ -2,10 +2,12 @@
 
 import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from case_access import TOKENS, bearer, token_lines, write_private
@@ -33,6 +35,12 @@ class TlsCase(ProcessCase):
 
     def path(self, name):
         return os.path.join(self.daemon.dir, name)
+
+    def client_hello(self):
+        hello = ssl.MemoryBIO()
+        client = self.daemon.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1")
+        self.assertRaises(ssl.SSLWantReadError, client.do_handshake)
+        return hello.read()
 
 
 class Sessions(TlsCase):
@@ -92,6 +100,43 @@ class Sessions(TlsCase):
         self.assertIn(" is valid until ", self.daemon.log())
 
 
+class BothPortsCase(TlsCase):
+    def setUp(self):
+        self.resp_port = free_port()
+        self.args = ("--resp-listen", "127.0.0.1:%d" % self.resp_port)
+        super().setUp()
+
+
+class RecordsThatArriveTogether(BothPortsCase):
+    def test_hello_in_many_records(self):
+        hello = self.client_hello()[5:]
+        pieces = [hello[at:at + 8] for at in range(0, len(hello), 8)]
+        for port in (self.daemon.port, self.resp_port):
+            with Connection(port) as plain:
+                plain.send(b"".join(b"\x16\3\1\0%c%s" % (len(piece), piece) for piece in pieces))
+                self.assertEqual(plain.read_exactly(1), b"\x16")
+
+    def test_request_behind_a_key_update(self):
+        command = ["timeout", "30", "openssl", "s_client", "-msg", "-connect",
+                   "127.0.0.1:%d" % self.daemon.port]
+        with subprocess.Popen(["stdbuf", "-oL", *command], bufsize=0, stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as client:
+            def tell(text, awaited):
+                client.stdin.write(text)
+                self.assertTrue(any(awaited in line for line in client.stdout), awaited)
+
+            request = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n"
+            tell(request, b"200 OK")
+            self.daemon.signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, self.daemon.process.pid, os.WSTOPPED)
+            for _ in range(3):
+                tell(b"k\n", b"KeyUpdate")
+            tell(request, b"InnerContent")
+            time.sleep(0.1)  # lets the request arrive; the test also passes without it
+            self.daemon.signal(signal.SIGCONT)
+            tell(b"", b"200 OK")
+
+
 class HandshakeDeadline(TlsCase):
     env = {"VARVE_HEADER_TIMEOUT_MS": "2s"}
 
@@ -113,12 +158,9 @@ class StalledHandshake(TlsCase):
 
     def stall(self):
         """Sends the first message of a handshake, and waits for the server's."""
-        hello = ssl.MemoryBIO()
-        client = self.daemon.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1")
-        self.assertRaises(ssl.SSLWantReadError, client.do_handshake)
         plain = Connection(self.daemon.port)
         self.addCleanup(plain.close)
-        plain.send(hello.read())
+        plain.send(self.client_hello())
         plain.read_exactly(1)
 
     def sleeps_of_the_loop(self):
