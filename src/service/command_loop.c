@@ -188,11 +188,16 @@ static void refuse_browser(struct command_loop *loop, struct session *session)
     session->is_gone = true;
 }
 
+static bool is_in_handshake(const struct session *session)
+{
+    return session->transport.tls != NULL && !session->transport.has_greeted;
+}
+
 /* Receives more input when the commands before it have been served. */
 static void receive(struct session *session)
 {
-    bool greets = session->transport.tls != NULL && !session->transport.has_greeted;
-    if ((!session->is_readable && !greets) || session->closes || session->has_ended)
+    if ((!session->is_readable && !is_in_handshake(session)) || session->closes ||
+        session->has_ended)
         return;
     enum varve_status status = session_receive(session);
     if (status == VARVE_OK || status == VARVE_END)
@@ -371,7 +376,7 @@ static void check_deadline(struct command_loop *loop, struct session *session, b
     const struct service_config *config = &loop->host.settings->config;
     struct connection *peer = &session->peer;
     bool is_overdue = false;
-    if (peer->phase <= CONNECTION_IDLE) {
+    if (peer->phase <= CONNECTION_IDLE && !is_in_handshake(session)) {
         uint64_t age_ms = loop->host.now_ms - peer->since_ms;
         is_overdue = slots_full && age_ms > config->idle_timeout_ms && !connection_has_unread(peer);
         if (age_ms > TRIM_MS)

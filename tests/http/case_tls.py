@@ -137,10 +137,13 @@ class RecordsThatArriveTogether(BothPortsCase):
             tell(b"", b"200 OK")
 
 
-class HandshakeDeadline(TlsCase):
+class HandshakeDeadline(BothPortsCase):
     env = {"VARVE_HEADER_TIMEOUT_MS": "2s"}
 
     def test_missing_handshake(self):
+        resp = Connection(self.resp_port)
+        self.addCleanup(resp.close)
+        resp.send(self.client_hello()[:20])
         for start in (b"", b"\x16\x03\x01\x02\x00\x01\x00"):
             with socket.create_connection(("127.0.0.1", self.daemon.port)) as plain:
                 plain.sendall(start)
@@ -150,6 +153,7 @@ class HandshakeDeadline(TlsCase):
                 except ConnectionResetError:
                     pass
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
+        self.assertTrue(resp.closed())
 
 
 class StalledHandshake(TlsCase):
