@@ -60,19 +60,31 @@ enum varve_status call_refuse_integer(struct call *call)
 }
 
 /* The budget always admits one response, so the reply to MGET or EXEC needs a limit of its own. */
-enum varve_status call_reply_value(struct call *call, struct varve_slice value)
+static inline enum varve_status reserve(struct call *call, size_t size)
 {
     const size_t so_far = call->reply->out.size - call->reply_at;
-    if (value.size > LIMIT_FREE_RESPONSE_BYTES / 4 || so_far > LIMIT_FREE_RESPONSE_BYTES) {
+    if (size > LIMIT_FREE_RESPONSE_BYTES / 4 || so_far > LIMIT_FREE_RESPONSE_BYTES) {
         struct service *service = call->session->host->service;
         if (so_far > LIMIT_BATCH_RESPONSE_BYTES &&
             so_far > atomic_load_explicit(&service->response_bytes_max, memory_order_relaxed))
             return VARVE_NO_MEMORY;
-        if (!session_reserve_reply(call->session, value.size))
+        if (!session_reserve_reply(call->session, size))
             return VARVE_BUSY;
     }
-    reply_bulk(call->reply, value);
     return VARVE_OK;
+}
+
+enum varve_status call_reply_value(struct call *call, struct varve_slice value)
+{
+    enum varve_status status = reserve(call, value.size);
+    if (status == VARVE_OK)
+        reply_bulk(call->reply, value);
+    return status;
+}
+
+enum varve_status call_charge_reply(struct call *call)
+{
+    return reserve(call, 0);
 }
 
 bool call_expiry(const struct call *call, enum command_time unit, int64_t number,

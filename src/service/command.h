@@ -79,6 +79,8 @@ enum varve_status call_refuse_integer(struct call *call);
 /* Replies with a value. VARVE_BUSY: other responses use the memory budget. VARVE_NO_MEMORY: this
  * reply alone is larger than both the budget and LIMIT_BATCH_RESPONSE_BYTES already. */
 MUST_CHECK enum varve_status call_reply_value(struct call *call, struct varve_slice value);
+/* Charges a long reply without values to the budget, after it was written. The same errors. */
+MUST_CHECK enum varve_status call_charge_reply(struct call *call);
 
 /* The expiry time of a key. */
 struct command_expiry {

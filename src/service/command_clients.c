@@ -16,9 +16,8 @@ enum varve_status client_ping(struct call *call)
     if (call->count > 2)
         return call_refuse(call, "ERR wrong number of arguments for 'ping' command");
     if (call->count == 2)
-        reply_bulk(call->reply, call_argument(call, 1));
-    else
-        reply_simple(call->reply, "PONG");
+        return client_echo(call);
+    reply_simple(call->reply, "PONG");
     return VARVE_OK;
 }
 
@@ -256,7 +255,7 @@ enum varve_status client_info(struct call *call)
         (unsigned long long)stats.memory_used_bytes, (unsigned long long)stats.memory_budget_bytes,
         db == NULL, accepted, commands, (unsigned long long)count_entries(&stats));
     if (status == VARVE_OK)
-        reply_bulk(call->reply, buf_slice(&text));
+        status = call_reply_value(call, buf_slice(&text));
     buf_deinit(&text);
     return status;
 }

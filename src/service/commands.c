@@ -147,7 +147,7 @@ static enum varve_status run_command(struct call *call)
     } else {
         return call_refuse(call, "ERR unknown subcommand or wrong number of arguments for COMMAND");
     }
-    return VARVE_OK;
+    return call_charge_reply(call);
 }
 
 /* Checks before a handler is called. */

@@ -426,6 +426,10 @@ class NoRoomForReplies(CommandCase):
             conn.call("set", "small", bytes(1000))
             self.assertEqual(conn.call("mget", "small", "small"), [bytes(1000)] * 2)
             self.assertRaisesRegex(ReplyError, "BUSY", conn.call, "mget", *["small"] * 100)
+            self.assertRaisesRegex(ReplyError, "BUSY", conn.call, "ping", bytes(100000))
+            for name in ("command", "info"):
+                replies = conn.pipeline([("multi",), *[(name,)] * 500, ("exec",)])
+                self.assertEqual(str(replies[-1])[:4], "BUSY", name)
 
 
 class HugeReplies(CommandCase):
