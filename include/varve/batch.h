@@ -58,8 +58,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batc
                                                                const struct varve_check *check);
 VARVE_API size_t varve_batch_check_count(const struct varve_batch *batch);
 
-/* After VARVE_CONFLICT: whether condition `index` (in the order of adding) held, and the key's
- * revision at that time, 0 if it was absent. */
+/* Call it after VARVE_CONFLICT. Returns whether condition `index` held; conditions are numbered in
+ * the order they were added. `ret_revision` is the key's revision at that time, 0 if absent. */
 VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t index,
                                       uint64_t *ret_revision);
 

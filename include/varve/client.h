@@ -17,7 +17,7 @@
  *     varve_client_close(client);
  *
  * Every call that talks to the server may also return:
- * VARVE_CLOSED: there is no server, or no response in time; a write was not sent.
+ * VARVE_CLOSED: there is no server, or it did not respond in time. No write was sent.
  * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive.
  * VARVE_BUSY, VARVE_READ_ONLY, VARVE_NO_SPACE: the server refuses for now; nothing was written.
  * VARVE_INVALID: the server rejects the request or token. VARVE_TOO_LARGE: a size limit.
@@ -110,14 +110,15 @@ enum varve_client_op_kind {
     VARVE_CLIENT_PUT,
     VARVE_CLIENT_DELETE,
     VARVE_CLIENT_GET,   /* sees the earlier writes of the batch */
-    VARVE_CLIENT_CHECK, /* the key's revision before the batch is `revision`; 0: it is absent */
+    VARVE_CLIENT_CHECK, /* requires that the key has `revision` before the batch; 0: absent */
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;
     struct varve_slice key;
     struct varve_slice value; /* input of a put, result of a get */
     uint64_t ttl_s;           /* for a put: seconds to live; an alternative to expires_at */
-    /* Unix seconds. The key never expires if this and ttl_s are 0. A get also sets it. */
+    /* Expiry time in Unix seconds: input of a put, result of a get. The key never expires if both
+     * this and ttl_s are 0. */
     uint64_t expires_at;
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */
@@ -140,7 +141,7 @@ struct varve_client_item {
 struct varve_client_range {
     struct varve_slice prefix;     /* an alternative to start and end */
     struct varve_slice start, end; /* inclusive, exclusive; empty: no bound */
-    uint64_t limit;                /* 0: all */
+    uint64_t limit;                /* maximum number of items; 0: no limit */
     bool reverse;                  /* from the end to the start; the bounds keep their meaning */
     bool keys_only;                /* the values are empty */
     /* False: reads one stream from a consistent snapshot; the server cuts it off if the caller

@@ -48,7 +48,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_open(const char *path,
 VARVE_API enum varve_status varve_close(struct varve_db *db);
 
 /* Deletes the files of a closed store, and its directory if that is empty then. VARVE_LOCKED: it is
- * open. Deletes nothing where there is no store: VARVE_NOT_FOUND, VARVE_UNSUPPORTED (another
+ * open. Nothing is deleted if `path` is not a store: VARVE_NOT_FOUND, VARVE_UNSUPPORTED (another
  * engine's files), VARVE_INVALID (a backup). */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_destroy(const char *path,
                                                            struct varve_error *ret_error);
@@ -60,7 +60,7 @@ enum varve_sync { VARVE_SYNC_DEFAULT, VARVE_SYNC_ON, VARVE_SYNC_OFF };
  * VARVE_OUTCOME_UNKNOWN: the write is not visible now, but may be after a restart. After any other
  * failure nothing was written:
  * VARVE_CONFLICT: a condition of the batch does not hold (see varve_batch_check_held).
- * VARVE_IO, VARVE_CORRUPT: a key of a condition cannot be read. VARVE_BUSY: the write queue is
+ * VARVE_IO, VARVE_CORRUPT: the key in a condition cannot be read. VARVE_BUSY: the write queue is
  * full, or a flush that writes wait for has failed. VARVE_INVALID, VARVE_TOO_LARGE, VARVE_NO_SPACE,
  * VARVE_READ_ONLY, VARVE_CLOSED, VARVE_NO_MEMORY, VARVE_NO_FILES. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_put(struct varve_db *db, struct varve_slice key,
@@ -117,7 +117,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_write_async(struct varve_db *
  * of its conditions must be read from disk; call varve_write_async on another thread. */
 VARVE_API void varve_write_async_list(struct varve_db *db, struct varve_write_request *list);
 
-/* A value without a copy: it pins the memtables or the block that contain it. Release it soon. */
+/* A zero-copy value. It pins the memtables or the block that contain it, so release it soon. */
 struct varve_value {
     struct varve_slice data; /* borrowed until varve_value_release */
     uint64_t revision;
@@ -158,7 +158,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_flush(struct varve_db *db, bo
  * VARVE_IO, VARVE_CORRUPT. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact(struct varve_db *db, bool wait);
 /* The same for the tables that overlap the keys from `start` (inclusive) to `end` (exclusive);
- * empty: no bound. VARVE_INVALID: `start` is not below `end`, or one is longer than
+ * empty: no bound. VARVE_INVALID: `start` is not below `end`, or a bound is longer than
  * VARVE_KEY_BYTES_MAX. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db *db,
                                                                  struct varve_slice start,
@@ -205,11 +205,11 @@ struct varve_compaction_stats {
     uint64_t count, bytes_read, bytes_written, us;
 };
 
-/* Ratios since open, except `space`; 0 if there is nothing to compare with. */
+/* `space` is a current ratio; the others cover the time since open. 0 if the divisor is 0. */
 struct varve_amplification {
     double write;           /* bytes written by flushes and compactions / user_write_bytes */
     double write_with_log;  /* the same, with the bytes of the log */
-    double runs_per_get;    /* runs whose filter or table a get checked, without memtables */
+    double runs_per_get;    /* sorted runs checked per get, not counting memtables */
     double blocks_per_get;  /* data blocks that a get searched, cached or not */
     double space;           /* table_bytes / live_bytes_estimate */
     double false_positives; /* false positive rate of the Bloom filters */
@@ -220,8 +220,8 @@ struct varve_amplification {
 struct varve_stats {
     enum varve_state state;
     char state_reason[256]; /* empty when OK */
-    /* Now: the status with which writes fail (VARVE_OK if they succeed), and a lower bound on how
-     * long the oldest unfinished write has been waiting. */
+    /* Now. `writes_failure` is the status with which writes fail, or VARVE_OK. `writes_wait_ms` is
+     * a lower bound on how long the oldest unfinished write has been waiting. */
     enum varve_status writes_failure;
     uint64_t writes_wait_ms;
 
@@ -237,18 +237,18 @@ struct varve_stats {
     /* WAL bytes and commit groups written, syncs, and the id of the active segment. */
     uint64_t wal_bytes, wal_groups, wal_syncs, wal_segment;
     uint64_t wal_group_sizes[VARVE_GROUP_SIZES];
-    uint64_t wal_live_bytes; /* now, in live segments */
+    uint64_t wal_live_bytes; /* now: size of the live WAL segments */
     /* Now: WAL space that is preallocated or kept for reuse. It is freed when the disk is full. */
     uint64_t wal_spare_bytes;
-    uint64_t reserve_bytes; /* now, for deletes and compactions on a full disk */
+    uint64_t reserve_bytes; /* now: space reserved for deletes and compactions on a full disk */
     uint64_t wal_segments_recycled;
 
     struct varve_level_stats levels[VARVE_LEVELS_MAX]; /* now */
     uint64_t table_bytes, tables, tables_open;         /* now */
     uint64_t tables_damaged; /* now; reads of some keys return VARVE_CORRUPT */
-    /* Now. Counts the largest run, plus the tables of other runs that lie outside its key range.
-     * Entries inside that range probably replace older ones. The estimate tends to be low. Deleted
-     * and expired entries do not count. */
+    /* Now: the estimated size of live data. Counts the largest run, plus the tables of other runs
+     * that lie outside its key range. Entries inside that range probably replace older ones. The
+     * estimate tends to be low. Deleted and expired entries do not count. */
     uint64_t live_bytes_estimate;
 
     uint64_t flushes, flush_bytes;
@@ -277,16 +277,16 @@ struct varve_stats {
     uint64_t get_runs, get_blocks; /* see runs_per_get and blocks_per_get */
     uint64_t bloom_checks, bloom_useful, bloom_false_positives;
     uint64_t cache_lookups, cache_hits;
-    uint64_t cache_bytes, cache_bytes_max; /* now: blocks, indexes and filters; their limit */
+    uint64_t cache_bytes, cache_bytes_max; /* now: usage and limit, with indexes and filters */
     uint64_t block_reads, block_read_bytes;
 
     uint64_t snapshots, iterators; /* now */
-    /* Checkpoints and backups: running now, and bytes copied or checked since open, which shows
-     * their progress. */
+    /* `copies` is the number of checkpoints and backups running now. `copied_bytes` shows their
+     * progress: it counts the bytes copied or verified since open. */
     uint64_t copies, copied_bytes;
 
     /* Now: store time minus wall clock. Expiry follows store time, which is monotonic, so setting
-     * the wall clock does not change how long keys live. Needs no action. */
+     * the wall clock does not change how long keys live. A nonzero value is harmless. */
     int64_t clock_lead_ms;
     uint64_t clock_steps; /* times that the wall clock was set by a second or more */
 
@@ -304,8 +304,8 @@ VARVE_API void varve_stats_read(struct varve_db *db, struct varve_stats *ret_sta
 /* The current time to compare `expires_at` with, in Unix milliseconds. */
 VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 
-/* An `expires_at` for varve_batch_put_expiring, at least `seconds` from now. It stays right even if
- * the wall clock is set before the batch is written. Seconds may be added to it. */
+/* Returns an `expires_at` for varve_batch_put_expiring, at least `seconds` from now. It stays
+ * correct if the wall clock changes before the batch is written. You may add seconds to it. */
 VARVE_API uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds);
 /* Converts a result of varve_expiry_after to the Unix seconds that reads of the key return. */
 VARVE_API uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at);
@@ -331,9 +331,9 @@ VARVE_API void varve_latency_buckets(struct varve_db *db, enum varve_latency whi
 
 /*
  * Copies of an open store. `path` is the directory to create; its parent must exist. The copy is
- * made in `path`.partial and renamed when it is complete. The next copy in the same parent
- * directory deletes what a crash left. VARVE_EXISTS: `path` exists. VARVE_LOCKED: another call is
- * creating it. `ret_error` may be NULL.
+ * made in `path`.partial and renamed when it is complete. If a crash leaves a partial copy, the
+ * next copy to the same parent directory deletes it. VARVE_EXISTS: `path` exists. VARVE_LOCKED:
+ * another call is creating it. `ret_error` may be NULL.
  */
 
 /* Creates a new store with the state of this one at *ret_revision (may be NULL). Tables are hard
@@ -346,7 +346,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_checkpoint(struct varve_db *d
                                                               uint64_t *ret_revision);
 
 struct varve_backup_info {
-    uint64_t revision, store_time_ms; /* the state that it contains */
+    uint64_t revision, store_time_ms; /* revision and store time of the backed-up state */
     uint64_t files, bytes;
     uint64_t tables_damaged; /* only set by varve_backup_salvage */
     /* The store's `history` (see varve_stats), or 0 if it had none. Only set by

@@ -48,9 +48,9 @@ varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *opt
 VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* accepts NULL */
 
 /* Each returns VARVE_OK if the iterator is now on a key, and VARVE_END if there is no further key
- * within the bounds. Any other status is a failure, which all moves return until the next seek, so
- * a failed scan cannot look like a short one. seek: the first key >= target; seek_for_prev: the
- * last key <= target. next and prev return VARVE_INVALID if the iterator is not on a key. */
+ * within the bounds. Any other status is a failure. Every move repeats it until the next seek, so a
+ * failed scan cannot be mistaken for a complete one. seek: the first key >= target; seek_for_prev:
+ * the last key <= target. next and prev return VARVE_INVALID if the iterator is not on a key. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek_first(struct varve_iterator *it);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek_last(struct varve_iterator *it);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek(struct varve_iterator *it,

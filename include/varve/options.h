@@ -23,7 +23,7 @@ extern "C" {
 
 enum varve_recovery_mode {
     VARVE_RECOVERY_TAIL,   /* truncate a torn tail unless it is known to be synced (default) */
-    VARVE_RECOVERY_STRICT, /* refuse any anomaly */
+    VARVE_RECOVERY_STRICT, /* fail on any anomaly, even a torn tail */
     /* Like TAIL, and also opens a store with missing or unreadable tables. Reads of keys that those
      * tables may contain fail with VARVE_CORRUPT; nothing is removed. This mode is needed only
      * once, because the store remembers the damaged tables. If their files are restored,
@@ -64,27 +64,28 @@ struct varve_options {
     enum varve_recovery_mode recovery_mode;
     bool accept_data_loss; /* see VARVE_RECOVERY_SALVAGE; default false */
 
-    size_t memtable_bytes;     /* 64 KiB to 4 GiB; default 64 MiB; slow writers fill less of it */
+    /* 64 KiB to 4 GiB; default 64 MiB. At low write rates, memtables are flushed earlier. */
+    size_t memtable_bytes;
     size_t memtable_entries;   /* 1,000 to 1e9; default 500,000 */
-    size_t memtables_max;      /* active and waiting for flush together, 2 to 64; default 4 */
-    size_t group_bytes;        /* a commit group's cap, 4 KiB to 64 MiB; default 1 MiB */
-    size_t wal_segments_spare; /* kept for reuse while writes are fast, 0 to 64; default 4 */
-    size_t write_queue_bytes;  /* encoded batches waiting for commit; default 256 MiB */
+    size_t memtables_max;      /* limit on active plus immutable memtables, 2 to 64; default 4 */
+    size_t group_bytes;        /* maximum size of a commit group, 4 KiB to 64 MiB; default 1 MiB */
+    size_t wal_segments_spare; /* WAL files kept for reuse under load, 0 to 64; default 4 */
+    size_t write_queue_bytes;  /* limit on batches waiting for commit; default 256 MiB */
     size_t batch_bytes_max;    /* one encoded batch; default 64 MiB */
     size_t value_bytes_max;    /* one value, up to VARVE_VALUE_BYTES_MAX; default 16 MiB */
 
-    size_t block_bytes;            /* data block target, 1 KiB to 1 MiB; default 4 KiB */
+    size_t block_bytes;            /* target data block size, 1 KiB to 1 MiB; default 4 KiB */
     size_t block_restart_interval; /* keys per restart point, 1 to 256; default 16 */
-    size_t bloom_bits_per_key;     /* a minimum; 0 (no filters) to 32; default 10 */
-    size_t table_bytes;            /* output table target, 64 KiB to 4 GiB; default 64 MiB */
-    /* For data blocks and the indexes and filters of open tables; default 256 MiB. Indexes and
-     * filters may use up to 64 MiB beyond this size, if memory_budget_bytes leaves room after full
-     * memtables and a full write queue. An eighth of the cache is always reserved for data blocks.
-     * Indexes and filters take about 2 bytes per key with 100-byte values, and 6 with 1,000-byte
-     * values. Any that do not fit are read and cached in partitions of a few KiB, like data
-     * blocks. */
+    size_t bloom_bits_per_key;     /* filters get at least this many; 0 (none) to 32; default 10 */
+    size_t table_bytes;            /* target table size, 64 KiB to 4 GiB; default 64 MiB */
+    /* Cache size for data blocks and the indexes and filters of open tables; default 256 MiB.
+     * Indexes and filters may use up to 64 MiB beyond this size, if memory_budget_bytes leaves room
+     * after full memtables and a full write queue. An eighth of the cache is always reserved for
+     * data blocks. Indexes and filters take about 2 bytes per key with 100-byte values, and 6 with
+     * 1,000-byte values. Any that do not fit are read and cached in partitions of a few KiB, like
+     * data blocks. */
     size_t block_cache_bytes;
-    /* All memory of the store: 4 MiB to 1 TiB, at least block_cache_bytes plus 2 * memtable_bytes.
+    /* Total memory limit: 4 MiB to 1 TiB, at least block_cache_bytes plus 2 * memtable_bytes.
      * At 90 % the block cache shrinks and memtables are flushed early; at 100 % writes wait for a
      * flush. 0 (default): the sum of the separate limits of memtables, block cache and write
      * queue. */
@@ -94,9 +95,9 @@ struct varve_options {
      * is not open takes two more small reads. */
     size_t open_tables_max;
 
-    /* For data blocks; a block that shrinks by less than an eighth is stored uncompressed. Tables
-     * that reach the last level by a trivial move, as with ordered loads, are recompressed when the
-     * store is idle. */
+    /* Compression of data blocks. A block that shrinks by less than an eighth is stored
+     * uncompressed. Tables that reach the last level by a trivial move, as with ordered loads, are
+     * recompressed when the store is idle. */
     enum varve_compression compression;        /* levels above the last one; default none */
     enum varve_compression compression_bottom; /* the last level; default lz4 */
 

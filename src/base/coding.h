@@ -58,7 +58,7 @@ static inline size_t varint64_size(uint64_t v)
 MUST_CHECK enum varve_status buf_append_fixed32(struct buf *buf, uint32_t v);
 MUST_CHECK enum varve_status buf_append_fixed64(struct buf *buf, uint64_t v);
 MUST_CHECK enum varve_status buf_append_varint(struct buf *buf, uint64_t v);
-/* varint length, then the bytes */
+/* Appends the slice's length as a varint, then its bytes. */
 MUST_CHECK enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s);
 
 /* Pointer forms for hot loops. They return NULL when the varint is malformed or runs past `end`. */

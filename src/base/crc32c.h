@@ -12,8 +12,8 @@
 /* Continues `crc` (0 to begin) over `data`. Thread safe. */
 uint32_t crc32c_extend(uint32_t crc, const void *data, size_t size);
 
-/* Given the XOR of the CRCs (`difference`) of two messages of `size` bytes that differ only in
- * their first four bytes, returns the XOR of those four bytes as a little-endian number. */
+/* Takes `difference`, the XOR of the CRCs of two messages of `size` bytes. The messages must differ
+ * only in their first four bytes. Returns the XOR of those bytes, as a little-endian number. */
 uint32_t crc32c_trace_back(uint32_t difference, size_t size);
 
 /* The portable implementation on any processor, for tests and benchmarks. */

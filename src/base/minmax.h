@@ -16,7 +16,7 @@ static inline uint64_t max_u64(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-/* Saturating subtraction: 0 if more is taken than there is. */
+/* Saturating subtraction: 0 if `taken` exceeds `whole`. */
 static inline uint64_t left_of(uint64_t whole, uint64_t taken)
 {
     return whole > taken ? whole - taken : 0;

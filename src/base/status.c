@@ -1,4 +1,4 @@
-/* Statuses by name, and the one place where they are raised. */
+/* The names and texts of statuses, and the one place where statuses are raised. */
 #include "base/status.h"
 
 #include <errno.h>
@@ -14,7 +14,7 @@ static _Thread_local int io_errno;
 
 __attribute__((noinline)) enum varve_status status_raise(enum varve_status status)
 {
-    __asm__ volatile(""); /* keeps the compiler from removing the call and so the breakpoint */
+    __asm__ volatile(""); /* keeps calls from being optimized away, so breakpoints work */
     if (status == VARVE_IO)
         io_errno = 0;
     return status;

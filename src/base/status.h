@@ -16,12 +16,12 @@
 /* Returns `status`. */
 enum varve_status status_raise(enum varve_status status);
 
-/* The same for a failed system call. `error` is its errno; status_reason returns its text. */
+/* Like status_raise, for a failed system call. Saves the errno `error` for status_reason. */
 enum varve_status status_raise_errno(enum varve_status status, int error);
 
-/* The reason for this thread's last failure with this status: the system's own words ("Permission
- * denied") if a system call failed, with advice for common mistakes of setup, else the text of the
- * status. Valid until this thread's next call. */
+/* Describes this thread's last failure with this status. If a system call failed, returns the errno
+ * text ("Permission denied"), with advice for common setup mistakes. Otherwise returns the text of
+ * the status. Valid until this thread's next call. */
 const char *status_reason(enum varve_status status);
 
 /* Fills `ret_error` and returns `status` through status_raise. `ret_error` and `path` may be NULL.

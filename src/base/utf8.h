@@ -12,7 +12,7 @@
 
 bool utf8_is_valid(struct varve_slice bytes);
 
-/* Valid and without NUL: what the API accepts as a textual key or value. */
+/* True for valid UTF-8 without NUL. The API accepts such bytes as a textual key or value. */
 bool utf8_is_text(struct varve_slice bytes);
 
 /* The length of the character at the front of `bytes` (1 to 4); 0 if there is no valid one. */

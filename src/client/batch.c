@@ -77,7 +77,7 @@ static enum varve_status read_results(struct varve_client *client, struct varve_
                         "cannot parse the server's response: %s", varve_status_text(status));
 }
 
-/* Sets the revisions of the failed checks, which the server returns. */
+/* Copies the current revision of each failed check from the response to `ops`. */
 static void read_failed_checks(struct varve_client *client, struct varve_client_op *ops,
                                size_t count)
 {

@@ -56,7 +56,7 @@ static bool is_loopback(const char *host)
 {
     size_t size = strcspn(host, ":/");
     if (size > 0 && host[size - 1] == '.')
-        size--; /* the root of DNS */
+        size--; /* ignore the trailing dot of a fully qualified name */
     return strncmp(host, "[::1]", 5) == 0 || strncmp(host, "[::]", 4) == 0 ||
            (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
            (size > 10 && strncasecmp(host + size - 10, ".localhost", 10) == 0) || /* RFC 6761 */
@@ -130,7 +130,7 @@ const struct varve_client_failure *varve_client_failure(const struct varve_clien
     return &client->failure;
 }
 
-/* Begins the target of a request for a key. VARVE_INVALID: the key is empty. */
+/* Starts the request URL for a key. VARVE_INVALID: the key is empty. */
 static enum varve_status begin_key(struct varve_client *client, struct varve_slice key)
 {
     if (key.size == 0)

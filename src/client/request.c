@@ -1,8 +1,8 @@
 /*
  * libcurl itself repeats a request if a reused connection turns out to be closed. The server may
- * have received the first request, so writes must not be repeated: on_begin stops them, and their
- * outcome is unknown. This file repeats requests only if the server has refused them and says when
- * to try again, because then nothing was done.
+ * have received the first request, so writes must not be repeated: on_begin aborts the repeat, and
+ * the write's outcome is unknown. This file repeats requests only if the server has refused them
+ * and says when to try again, because then nothing was done.
  */
 #include "client/request.h"
 

@@ -21,11 +21,11 @@
 struct varve_client {
     CURL *curl;
     char *url, *ca_file;
-    bool is_local; /* the URL names this machine, which a proxy cannot reach by that name */
+    bool is_local;            /* the URL is a loopback address, so proxies are bypassed */
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry;
-    struct buf target, body; /* of the request */
+    struct buf target, body; /* URL and body of the request */
     struct buf response;     /* body of the response; results borrow from it */
     struct buf bytes;        /* decoded values; results borrow from it */
     struct varve_client_failure failure;
@@ -44,7 +44,7 @@ struct request {
     request_part_fn part;                     /* NULL: the body is stored in client->response */
     void *context;
     /* set by request_perform */
-    bool begun; /* the server may have received it */
+    bool begun; /* the server may have received the request */
     uint64_t revision;
     enum varve_status part_status;
 };

@@ -4,11 +4,11 @@
  * request is lost.
  *
  * A compaction job searches for a compaction and executes it. Any event that may make a compaction
- * due (a flush, a finished compaction, an API call) requests two searches: one for due work and one
- * for manual compactions. A request is only cleared when a search of its kind begins, so a search
- * for a manual compaction never replaces one for due work. While a search is requested, a slot is
- * queued or busy, and a slot that finishes queues the next search. A search that failed would fail
- * again, so the next one for due work is delayed.
+ * due (a flush, a finished compaction, an API call) requests two searches: one for due work
+ * (automatic compactions) and one for manual compactions. Each request stays pending until a search
+ * of its own kind begins. While a request is pending, some compaction slot is queued or busy, and a
+ * slot that finishes queues the next search. After a failure, the next search for due work is
+ * delayed, because it would fail again.
  */
 #include "engine/background.h"
 

@@ -23,7 +23,7 @@ struct write_room;
 
 struct background_job_state {
     bool queued; /* the job is queued or running */
-    bool again;  /* scheduled again meanwhile */
+    bool again;  /* the job was scheduled while `queued`, so it runs once more */
 };
 
 /* A manual compaction (manual.h). The queue and each caller that waits own a reference. Guarded by
@@ -35,7 +35,7 @@ struct manual_compaction {
     /* The compaction excludes writes after this point; otherwise it might never finish. */
     uint64_t sequence, time_ms;
     uint64_t segment_id; /* the log must be flushed up to this segment first */
-    bool for_reads;      /* not requested by a caller, but by housekeeping */
+    bool for_reads;      /* requested by housekeeping, to drop garbage */
     bool begun, done;
     enum varve_status status; /* the result, valid once it is done */
 };
@@ -59,8 +59,8 @@ struct background {
         struct background_job_state flush, log;
         struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
         size_t compactions_running;
-        /* A search for due work, or for manual compactions, is requested. Cleared when such a
-         * search begins or has failed. */
+        /* True while a search for due (automatic) or manual compactions, respectively, is
+         * requested. Cleared when such a search begins or has failed. */
         bool due_pending, manual_pending;
         bool due_deferred; /* running compactions blocked some work in the last search */
         bool closing;      /* no new jobs start, and running compactions stop */
@@ -68,7 +68,7 @@ struct background {
         /* The status of the last due compaction that failed; OK after a later compaction of level
          * 0. */
         enum varve_status compaction_failure;
-        uint64_t retry_at_us;             /* monotonic; 0: nothing has to be retried */
+        uint64_t retry_at_us; /* monotonic time to retry failed jobs; 0: no retry pending */
         struct manual_compaction *manual; /* a queue, oldest first */
         bool manual_passed;    /* the last search gave due work priority over the manual queue */
         unsigned waiters;      /* threads in manual_compact */
@@ -84,7 +84,7 @@ void background_deinit(struct background *background);
  * workers for compactions. */
 struct thread_pool_options background_workers(size_t flushes, size_t compactions);
 
-/* For any thread; wal.lock may be held. */
+/* Any thread may call these, even with wal.lock held. */
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */
 void background_schedule_compaction(struct background *background);
@@ -96,15 +96,14 @@ void background_request_idle_compactions(struct background *background);
  * held. */
 bool background_retry_due(struct background *background);
 
-/* Asserts that the work that a stalled writer waits for is in progress. The caller must hold
- * wal.lock, because the assertion does not hold between a rotation and the scheduling of its
- * flush. */
+/* Asserts that background work is pending to end any write stall. The caller must hold wal.lock,
+ * because the assertion does not hold between a rotation and the scheduling of its flush. */
 void background_assert_progress(struct background *background);
 
 /* Waits up to `timeout_ms` for the progress counter to differ from `*seen`, then updates `*seen`
  * (start with 0). This way the caller misses no progress between checking the store and waiting. In
- * a stepped store, runs one job instead, and returns false if there is none. The caller must hold
- * no lock. */
+ * a stepped store (one without threads), runs one job instead, and returns false if there is none.
+ * The caller must hold no lock. */
 bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms);
 
 /* Returns the error of the last flush. If there is none and `level0` is set, returns the error of
@@ -132,8 +131,8 @@ struct compaction_slot *background_request_search_locked(struct background *back
 struct compaction_slot *background_queue_search_locked(struct background *background);
 void background_submit_search(struct background *background, struct compaction_slot *slot);
 
-/* True if a manual compaction is queued and all writes that the first one covers have been
- * flushed. */
+/* True if the first queued manual compaction can start, because all writes that it covers are
+ * flushed. False if the queue is empty. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
 /* Asserts that a flush, compaction or retry is pending whenever level 0 stalls writes. */

@@ -77,7 +77,7 @@ static struct background *background_of_log(struct thread_job *job)
     return (struct background *)(void *)((char *)job - offsetof(struct background, log_job));
 }
 
-/* Makes a jump of the wall clock durable, if there was one. Retried after a failure. */
+/* Saves the store time in the manifest if the wall clock has jumped. Retried after a failure. */
 static void time_save(struct wal_set *wal)
 {
     struct core *core = wal->core;
@@ -109,8 +109,8 @@ static void log_job_run(struct thread_job *job)
 }
 
 /* Decides whether this search is for the first manual compaction. While writes are slowed down,
- * every other search is for due work, because a manual compaction of a range may leave level 0 as
- * it is. */
+ * searches alternate between manual and due compactions, because a manual compaction of a range may
+ * leave level 0 as it is. */
 static bool manual_goes_first_locked(struct background *background)
 {
     if (!background->mu.manual_pending || !background_manual_is_ready_locked(background))
@@ -150,7 +150,7 @@ struct search {
     struct compaction_task task;
     struct manual_compaction *manual; /* a reference to the request; NULL for due work */
     bool found;
-    bool alone;  /* no running compaction can be doing part of the task */
+    bool alone;  /* no running compaction overlaps or blocks the task */
     bool level0; /* the compaction includes tables of level 0 */
     enum varve_status status;
 };
@@ -212,7 +212,7 @@ static struct compaction_slot *search_beside_locked(struct background *backgroun
     return free ? background_request_search_locked(background) : NULL;
 }
 
-/* Executes a compaction. If there is no space for it, frees some. */
+/* Executes a compaction. If the disk is full, tries to free space for it. */
 static enum varve_status compaction_run(struct background *background,
                                         struct compaction *compaction)
 {

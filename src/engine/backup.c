@@ -123,8 +123,8 @@ static enum varve_status list_write(struct env *env, const char *dir,
     return VARVE_OK;
 }
 
-/* Makes the error name the store's file instead of its hard link, which is removed with the
- * unfinished backup. */
+/* Changes the error's path from the backup's hard link to the store's own file, because the link is
+ * removed with the unfinished backup. */
 static void place_in_store(const struct core *core, const char *dir, struct varve_error *error)
 {
     char name[64];

@@ -13,17 +13,17 @@ struct varve_batch {
     struct buf bytes;        /* see batch_codec.h; batch_seal sets the count; empty when cleared */
     size_t count;            /* operations added */
     size_t value_bytes_max;  /* the largest value's size */
-    size_t user_bytes;       /* keys and values as they were added */
+    size_t user_bytes;       /* total size of the keys and values added */
     bool distinct;           /* no key occurs twice */
     bool puts;               /* a put was added */
-    bool has_given_expiries; /* expiries from `given_offset` on are not in store time yet */
+    bool has_given_expiries; /* expiries after `given_offset` need conversion to store time */
     size_t given_offset;
     struct {
         struct buf bytes;  /* revisions and keys, in the order of the conditions */
         struct buf checks; /* array of struct condition (conditions.h) */
         size_t count;
         uint64_t sequence;        /* the visible sequence when the keys were last read */
-        unsigned reads;           /* how often the keys were read */
+        unsigned reads;           /* number of times the keys were read */
         varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;

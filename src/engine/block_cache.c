@@ -9,13 +9,13 @@
  * references can be evicted under the lock, and a pin can be dropped without it.
  *
  * Eviction is CLOCK, as a list with second chances. New blocks are inserted at the front. A block
- * at the back that was used since it was last at the front is moved there once more. A hit only
- * marks the block, which is cheaper than moving it.
+ * that reaches the back returns to the front if it was hit in the meantime. A hit only marks the
+ * block, which is cheaper than moving it.
  *
  * When a shard is full, only one in ADMISSION_PERIOD of the blocks read is admitted (bimodal
  * insertion: Qureshi and others, 2007). If the working set does not fit and is read at random or in
- * a loop, admitting every block brings no more hits, because each evicts one that is as useful.
- * Blocks that are used repeatedly are still admitted soon.
+ * a loop, admitting every block brings no more hits, because each new block evicts an equally
+ * useful one. Blocks that are used repeatedly are still admitted soon.
  *
  * A miss reads the file without a lock. Two threads may read the same block at once; the first one
  * inserts its copy, and the other drops its own.
@@ -53,8 +53,8 @@ struct cached_block {
     uint8_t *data;
     size_t size;
     _Atomic uint32_t references;
-    enum memory_kind charged; /* the kind of memory; changes under the shard's lock */
-    bool asked;               /* used since it was last at the front; under the shard's lock */
+    enum memory_kind charged; /* the memory account it is charged to; under the shard's lock */
+    bool asked;               /* the CLOCK reference bit; under the shard's lock */
 };
 
 struct block_slot {
@@ -104,7 +104,7 @@ static size_t block_bytes(const struct cached_block *block)
     return sizeof *block + block->size + BLOCK_PIECES_BYTES;
 }
 
-/* The memory that is left for the cache if all other users grow by `more_bytes`. */
+/* The memory left for the cache if the rest of the store allocates `more_bytes`. */
 static size_t room_now(const struct block_cache *cache, size_t more_bytes)
 {
     return memory_budget_cache_room(cache->memory, more_bytes);
@@ -148,8 +148,9 @@ void block_cache_reserve(struct block_cache *cache, int64_t bytes)
     atomic_fetch_add_explicit(&cache->reserved_bytes, bytes, memory_order_relaxed);
 }
 
-/* The limit for blocks in one shard if other users need `more_bytes`. Blocks get the budget minus
- * open tables, but at least an eighth of the budget plus the reserve for partitions. */
+/* Returns one shard's size limit, assuming that the rest of the store allocates `more_bytes`.
+ * Blocks get the part of the budget that open tables do not use. If memory allows, they get at
+ * least an eighth of the budget, plus the bytes reserved for index and filter partitions. */
 static size_t shard_share(struct block_cache *cache, size_t more_bytes)
 {
     const int64_t charged = atomic_load_explicit(&cache->charged_bytes, memory_order_relaxed) +

@@ -19,7 +19,7 @@ struct block_cache_stats {
     uint64_t block_reads, block_read_bytes; /* blocks read from files */
 };
 
-/* `together_bytes` >= `budget_bytes`: the limit for blocks and open tables together. All of it is
+/* `together_bytes` limits blocks plus open tables, and is at least `budget_bytes`. Both are
  * charged to `memory`, which is borrowed until the cache is freed. The cache shrinks when others
  * need that memory, down to a quarter of `budget_bytes`. */
 MUST_CHECK enum varve_status block_cache_new(size_t budget_bytes, size_t together_bytes,
@@ -38,15 +38,16 @@ struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */
 void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offset);
 
-/* Evicts blocks until the cache fits its budget and the memory that remains once other users take
- * `more_bytes`. */
+/* Evicts blocks until the cache fits its own budget, and leaves room in the memory budget for
+ * `more_bytes` of other allocations. */
 void block_cache_trim(struct block_cache *cache, size_t more_bytes);
 
-/* True if open tables would exceed their memory limit once other users take `more_bytes`. */
+/* True if open tables would exceed their memory limit after `more_bytes` of other allocations. */
 bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes);
 
-/* How much more memory resident tables may take if others need `more_bytes`; negative if they have
- * too much. What is reserved for partitions is not available to them. */
+/* Returns the memory still available to resident tables (those with index and filter in memory)
+ * after `more_bytes` of other allocations. Negative if they are over their limit. Excludes the
+ * bytes set aside by block_cache_reserve. */
 int64_t block_cache_resident_room(const struct block_cache *cache, size_t more_bytes);
 
 /* Reserves `bytes` for caching the index and filter partitions of non-resident tables, at the

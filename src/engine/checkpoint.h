@@ -13,25 +13,25 @@ struct core;
 struct staged_dir;
 struct write_room;
 
-/* Returns a watch that counts the bytes that a checkpoint or backup reads or writes, and cancels it
- * if the store is interrupted. */
+/* Returns a progress callback for a checkpoint or backup. It counts the bytes processed, and
+ * cancels the operation if the store is interrupted. */
 struct file_watch checkpoint_watch(struct core *core);
 
 /* The content of a checkpoint. Zeroed: empty. */
 struct checkpoint {
     struct manifest_state state; /* all its segments are sealed */
     uint64_t manifest_id;
-    bool copies;     /* files cannot be linked */
-    bool salvages;   /* may lack files of tables in quarantine */
-    struct env *env; /* for the directory */
+    bool copies;     /* hard links failed, so files are copied */
+    bool salvages;   /* unreadable quarantined tables may be left out */
+    struct env *env; /* the environment of the target directory */
 };
-void checkpoint_deinit(struct checkpoint *checkpoint); /* may remove files: hold no lock */
+void checkpoint_deinit(struct checkpoint *checkpoint); /* may remove files; call it unlocked */
 
-/* Removes what interrupted copies left beside `path`, and logs it. */
+/* Removes unfinished copies in the parent directory of `path`, and logs their number. */
 void checkpoint_clear_beside(struct core *core, const char *path);
 
 /* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
- * is durable, except for the directory's own name. The caller sets `checkpoint->salvages` first
+ * is durable, but the parent directory is not synced. The caller sets `checkpoint->salvages` first
  * (the other fields are overwritten), holds no lock, and always calls checkpoint_deinit afterwards.
  * On failure the caller removes the files. Fails like varve_checkpoint. */
 MUST_CHECK enum varve_status checkpoint_fill(struct write_room *room,

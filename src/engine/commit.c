@@ -2,8 +2,8 @@
  * The queue is a list of the callers' own requests, so queueing needs no memory. The engine's data
  * per request (struct pending) is in the request's reserved words.
  *
- * A request moves from its caller to the queue, to a commit group, and back to its caller; or to
- * the queue again if the keys of its conditions were read too long ago. Only the functions of
+ * A request moves from its caller to the queue, to a commit group, and back to its caller. It is
+ * requeued instead if the read of its condition keys has become stale. Only the functions of
  * request.h move it.
  */
 #include "engine/commit.h"
@@ -93,7 +93,8 @@ static void group_take(struct commit *commit, struct commit_group *group)
     mutex_unlock(&commit->queue.lock);
 }
 
-/* Wakes the commit thread, or its task, and commit_stop. */
+/* Wakes the commit thread (or the scheduler task that replaces it) and any thread in
+ * commit_stop. */
 static void thread_wake_locked(struct commit *commit)
 {
     cond_broadcast(&commit->queue.wake);

@@ -1,7 +1,7 @@
 /*
  * engine/commit.h: the write queue and group commit. It touches neither log nor memtable. Read
- * "Write path" in DESIGN.md first. One leader commits for all waiting writers, as in LevelDB; event
- * loops get their requests back in lists.
+ * "Write path" in DESIGN.md first. One leader commits for all waiting writers, as in LevelDB;
+ * asynchronous requests are delivered in lists.
  */
 #ifndef ENGINE_COMMIT_H
 #define ENGINE_COMMIT_H
@@ -31,19 +31,19 @@ struct commit {
         struct mutex lock;
         struct cond wake; /* wakes the commit thread, and commit_stop */
         struct request_list requests;
-        struct request_list unread;  /* taken out of a group; a worker reads their keys again */
+        struct request_list unread;  /* requests whose condition keys a worker must reread */
         size_t rereads;              /* requests in `unread`, plus the one being read */
         bool reread_queued;          /* reread_job is queued or running */
         size_t bytes, leading_bytes; /* size of the queue; size of the group being committed */
         _Atomic size_t held_bytes;   /* their sum, for the memory budget */
-        uint64_t pushed, taken;      /* requests so far */
+        uint64_t pushed, taken;      /* total requests enqueued and dequeued */
         uint64_t watched;            /* the value of `pushed` when stall.queued_since_us was set */
         bool led;                    /* there is a leader; always true while requests are queued */
         bool thread_turn;            /* the commit thread is the leader */
         bool thread_sleeps;          /* the thread sleeps and must be woken for idle work */
         bool nudged;                 /* idle work may have come up since the thread last checked */
         bool closed;                 /* new requests are refused */
-        bool stop;                   /* the thread ends */
+        bool stop;                   /* tells the commit thread to exit */
         bool has_task;               /* `task` is added to the scheduler */
     } queue;
     struct thread_job reread_job;
@@ -71,10 +71,10 @@ MUST_CHECK enum varve_status commit_submit(struct commit *commit,
 /* As varve_write_async_list. */
 void commit_submit_list(struct commit *commit, struct varve_write_request *list);
 
-/* Does the work that waits for an idle queue, unless there is a leader. */
+/* Runs the work that is deferred until the queue is idle. Does nothing if there is a leader. */
 void commit_idle(struct commit *commit);
 
-/* Has the commit thread check soon whether there is something to do. */
+/* Wakes the commit thread, so that it soon checks for idle work and housekeeping. */
 void commit_nudge(struct commit *commit);
 
 #endif

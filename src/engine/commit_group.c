@@ -1,6 +1,7 @@
 /*
- * The order is fixed: first everything that may fail for lack of space or memory, then one frame
- * and one sync, then the memtable, and last the visible sequence. See "Failures" in DESIGN.md.
+ * The order is fixed: first do everything that may run out of space or memory. Then write one WAL
+ * frame and sync it, insert into the memtable, and finally publish the visible sequence. See
+ * "Failures" in DESIGN.md.
  */
 #include "engine/commit_group.h"
 
@@ -30,7 +31,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
                  (request->sync == VARVE_SYNC_DEFAULT && sync_by_default);
 }
 
-/* Refuses members that put something, and keeps those that only delete. */
+/* Refuses the group's requests that contain a put, and keeps those that only delete. */
 static void group_keep_deletes(struct commit_group *group, bool sync_by_default)
 {
     struct commit_group deletes = {.requests = group->requests,
@@ -56,8 +57,8 @@ static enum varve_status group_find_room_locked(struct commit_env *env, struct c
     return group->size.count > 0 ? env->find_room(env, &group->size) : status;
 }
 
-/* Validates the conditions of one member. If its keys were read too long ago, they have to be read
- * again first. */
+/* Validates the conditions of one request. If the read of its condition keys is stale, they must be
+ * read again first. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct read_state *read_state,
                                                 uint64_t last_sequence,

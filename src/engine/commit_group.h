@@ -11,8 +11,8 @@
 
 struct commit_group {
     struct request_list requests;
-    struct write_size size; /* of the accepted members */
-    uint64_t began_us;      /* monotonic, before waiting for the lock */
+    struct write_size size; /* total size of the accepted requests (members) */
+    uint64_t began_us;      /* monotonic start time, taken before the lock is acquired */
     bool conditional;       /* at least one member has conditions */
 };
 
@@ -30,7 +30,7 @@ struct commit_env {
     enum varve_status (*observe)(struct commit_env *env, struct varve_batch *batch,
                                  bool must_not_wait);
 
-    /* The following are called with the lock. */
+    /* The following are called with `lock` held. */
 
     /* Makes room for a group, as write_room_find_locked. */
     enum varve_status (*find_room)(struct commit_env *env, const struct write_size *size);
@@ -41,8 +41,7 @@ struct commit_env {
     /* After `write`: assigns the members' revisions, inserts them into the memtable and makes them
      * visible. */
     void (*publish)(struct commit_env *env, const struct commit_group *group);
-    /* The first returns whether there is work to do once writes pause; the second does that
-     * work. */
+    /* has_idle_work returns true if there is work to do once writes pause. do_idle_work does it. */
     bool (*has_idle_work)(struct commit_env *env);
     void (*do_idle_work)(struct commit_env *env);
 };

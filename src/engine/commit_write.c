@@ -161,14 +161,14 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
 }
 
-/* True if the WAL is synced beyond the offset recorded in its last frame. */
+/* True if the WAL is synced further than its last frame reports. */
 static bool sync_marker_is_due(const struct wal_set *wal)
 {
     return wal->marked_offset < wal->writer.synced_offset;
 }
 
-/* Appends an empty frame that says how much is synced. If that fails, the marker is missing, and
- * the store's state changes as after any failed append. */
+/* Appends a sync marker: an empty frame that records the synced offset. On failure the marker is
+ * skipped, and the store's state changes as after any failed append. */
 static void sync_marker_append(struct commit_write *write)
 {
     struct core *core = write->env.core;
@@ -190,7 +190,7 @@ static void sync_marker_append(struct commit_write *write)
     wal->marked_offset = synced_offset;
 }
 
-/* Deletions are flushed when the store has been quiet for a while (housekeeping.c). */
+/* Deletes count as idle work, because a quiet store flushes them after a while (housekeeping.c). */
 static bool has_idle_work(struct commit_env *env)
 {
     const struct wal_set *wal = write_of(env)->wal;

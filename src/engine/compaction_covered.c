@@ -1,12 +1,12 @@
 /*
- * Each entry hides at most one older entry of its key. Only a compaction of both tables shows
- * whether it does, so this is an estimate: the entries of a table are spread evenly over the older
- * tables in its key range. It counts entries, not bytes, because tombstones are small and hide
+ * Each entry hides at most one older entry of its key. The exact number is unknown without a
+ * compaction, so this file assumes that a table's entries are spread evenly over the older tables
+ * in its key range. The estimate counts entries, not bytes, because tombstones are small and hide
  * large entries.
  *
- * Only tables that the oldest snapshot sees completely are considered, so what they hide can be
- * dropped now. Each plan moves a table down, and nothing moves up. So without new writes this ends,
- * after at most as many rewrites of an entry as there are levels.
+ * A newer table only counts if all its entries are visible to the oldest snapshot, so the entries
+ * that it hides can be dropped now. These compactions only move data down. Without new writes they
+ * therefore terminate, after rewriting each entry at most once per level.
  */
 #include "engine/compaction_covered.h"
 
@@ -24,7 +24,7 @@ struct cover {
 struct covers {
     const struct version *version;
     const struct compaction_policy *policy;
-    struct cover *tables;    /* in the order of levels, runs and keys */
+    struct cover *tables;    /* one per table, ordered by level, run and key */
     const struct table *due; /* `top` of the first table that reaches the coverage threshold */
     size_t last, deepest;    /* the last level of the policy; the deepest level with tables */
 };

@@ -79,7 +79,7 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
     read_state_unref(read_state);
 }
 
-/* A deleted file can still be read while it is open, so the table can be restored from it. */
+/* Restores a deleted table file from its open descriptor, if the store still has one. */
 static void table_rescue(void *context, const struct table *table)
 {
     const struct compactions *compactions = context;

@@ -9,8 +9,8 @@
 
 /* Quarantines the plan's damaged inputs after reading them failed with `failure`. The plan must
  * still be registered, so that no other compaction takes its tables. VARVE_OK: at least one table
- * is durably in quarantine now, so the next plan is a different one. Otherwise `failure`, which may
- * be temporary, or the reason why the manifest could not be changed. */
+ * is durably in quarantine now, so the next plan is a different one. Otherwise returns `failure`,
+ * which may be temporary, or the reason why the manifest could not be changed. */
 MUST_CHECK enum varve_status compaction_damage_find(struct compactions *compactions,
                                                     const struct compaction_plan *plan,
                                                     enum varve_status failure);

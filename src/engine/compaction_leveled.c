@@ -48,7 +48,8 @@ static enum varve_status plan_down(const struct version *version,
     return status;
 }
 
-/* Finds the first wanted table of a run after the level's cursor that may be compacted now. */
+/* Plans to compact one table of the run: the first after the level's cursor that the policy wants
+ * and that can be compacted now. */
 static enum varve_status plan_next_of_run(const struct version *version,
                                           const struct compaction_policy *policy, size_t level,
                                           const struct run *run, struct compaction_plan *plan)
@@ -100,8 +101,9 @@ static double level_score(const struct version *version, const struct compaction
            (double)compaction_level_target(policy, level);
 }
 
-/* For manual compactions: chooses the topmost untried level with wanted tables, until only the
- * deepest level holds any. Returns max_levels if there is none. */
+/* For manual compactions: returns the topmost untried level that has wanted tables, or max_levels
+ * if there is none. The deepest such level is the destination and is skipped, unless it is level
+ * 0. */
 static size_t level_choose_manual(const struct version *version,
                                   const struct compaction_policy *policy, const bool *passed)
 {
@@ -112,8 +114,8 @@ static size_t level_choose_manual(const struct version *version,
     return policy->max_levels;
 }
 
-/* Chooses the level to compact into the next one, except those already tried; max_levels if there
- * is none. */
+/* Chooses the level to compact into the next one, skipping the levels marked in `passed`. Returns
+ * max_levels if there is none. */
 static size_t level_choose(const struct version *version, const struct compaction_policy *policy,
                            const bool *passed)
 {

@@ -1,5 +1,5 @@
 /*
- * engine/compaction_leveled.h: plans for the leveled style, as described in compaction_style.h.
+ * engine/compaction_leveled.h: plans for the leveled style, as described in compaction_plan.h.
  * Pure.
  */
 #ifndef ENGINE_COMPACTION_LEVELED_H

@@ -1,14 +1,14 @@
 /*
- * To find the units, the tables of both levels are visited in the order of their smallest keys,
- * which merges the runs. A unit ends when the next table begins after all tables so far.
+ * To find atomic compaction units, the tables of both levels are visited in the order of their
+ * smallest keys. A unit ends when the next table begins after the unit's largest key.
  */
 #include "engine/compaction_parts.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* The average size of a compaction's output between two shared boundaries, in tables of the minimum
- * size. */
+/* Shared output boundaries (see compaction_tiered.c) are on average at least this many minimum-size
+ * tables apart. */
 #define SHARED_BOUNDARY_TABLES 4u
 
 struct table_list key_range_tables(const struct key_range *range, const struct run *run)
@@ -339,6 +339,6 @@ uint64_t level_run_to_join(const struct version *version, const struct compactio
     const struct level *to = &version->levels[level];
     uint64_t newest = level_newest_run(version, policy, level);
     if (to->run_count == 0 || to->runs[0].id != newest)
-        return newest; /* a planned run; plans into the same level have disjoint ranges */
+        return newest; /* the run is still being written; its compaction has a disjoint range */
     return key_range_tables(range, &to->runs[0]).count > 0 ? 0 : newest;
 }

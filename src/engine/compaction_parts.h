@@ -1,6 +1,6 @@
 /*
- * engine/compaction_parts.h: what both styles of planning share: units of tables that overlap
- * nothing else, and functions that build a plan. Independent of the style. Pure.
+ * engine/compaction_parts.h: helpers for the leveled and tiered planners. They find atomic
+ * compaction units and build plans. A table is "wanted" if policy_wants accepts it. Pure.
  */
 #ifndef ENGINE_COMPACTION_PARTS_H
 #define ENGINE_COMPACTION_PARTS_H
@@ -12,9 +12,8 @@ struct table_list key_range_tables(const struct key_range *range, const struct r
 bool key_range_meets_level(const struct key_range *range, const struct version *version,
                            size_t level);
 
-/* Extends the range until no table of `level` is only partly inside. In a level with one run this
- * adds only tables that overlap the range; a level from a different style or max_levels may have
- * several. */
+/* Extends the range until no table of `level` is only partly inside. One pass suffices if the level
+ * has one run. A level that was written with another style or max_levels may have several runs. */
 void key_range_widen(struct key_range *range, const struct version *version, size_t level);
 
 bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
@@ -22,8 +21,8 @@ bool level_has_wanted(const struct version *version, const struct compaction_pol
 /* The deepest level between `from` and `to` that has a wanted table; 0 if there is none. */
 size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t from, size_t to);
-/* The range of level 0 that is compacted at once: wanted tables, and all that overlap them directly
- * or through others. */
+/* The key range of a level-0 compaction. It covers the wanted tables and all tables that overlap
+ * them, directly or transitively. */
 struct key_range level0_range(const struct version *version,
                               const struct compaction_policy *policy);
 
@@ -32,12 +31,12 @@ struct key_range level0_range(const struct version *version,
 struct unit {
     struct key_range range;
     uint64_t upper_bytes, lower_bytes;
-    size_t upper_depth; /* runs of the upper level that have tables in it */
+    size_t upper_depth; /* number of upper-level runs with tables in this unit */
 };
 typedef void (*unit_fn)(void *context, const struct unit *unit);
 
-/* Calls `each` for every unit with tables of `upper`, in key order. `lower` may be
- * VARVE_LEVELS_MAX: none. VARVE_NO_MEMORY. */
+/* Calls `each` for every unit with tables of `upper`, in key order. Pass VARVE_LEVELS_MAX as
+ * `lower` for no lower level. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status units_walk(const struct version *version, size_t upper, size_t lower,
                                         unit_fn each, void *context);
 
@@ -45,16 +44,16 @@ MUST_CHECK enum varve_status units_walk(const struct version *version, size_t up
 MUST_CHECK enum varve_status plan_add_level(struct compaction_plan *plan,
                                             const struct version *version, size_t level,
                                             const struct key_range *range);
-/* Sets output boundaries at the ends of tables in `level`, which is one run. The plan must have its
- * sources. An output ends at a boundary once it has `bytes`. At the boundaries shared by all
- * compactions, it ends regardless of size. VARVE_NO_MEMORY. */
+/* Sets output boundaries at the ends of tables in `level`, which is one run. Add the plan's sources
+ * first. An output table ends at the first boundary after its size reaches `bytes`. At the
+ * boundaries shared by all compactions, it ends regardless of size. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status plan_end_at_level(struct compaction_plan *plan,
                                                const struct version *version, size_t level,
                                                uint64_t bytes);
 struct key_range plan_range(const struct compaction_plan *plan);
 uint64_t plan_bytes(const struct compaction_plan *plan);
 
-/* True if no sources overlap and there is nothing to drop. */
+/* True if the sources do not overlap each other and contain no tombstones. */
 bool plan_is_disjoint(const struct compaction_plan *plan);
 
 /* Completes a plan. False, with an empty plan, if there is nothing to do, if it may not run beside
@@ -73,7 +72,7 @@ uint64_t level_run_to_join(const struct version *version, const struct compactio
 struct compaction_quarantine {
     size_t count;
     const struct table **tables;
-    const struct table *in_the_way; /* the last one that made a plan impossible */
+    const struct table *in_the_way; /* the quarantined table that last blocked a plan */
 };
 /* True if a run, existing or planned, is older than the table. */
 bool run_is_older(uint32_t level, uint64_t run_id, const struct table *table);

@@ -1,5 +1,5 @@
 /*
- * engine/compaction_plan.h: the plan of a compaction, and the policy that it follows from. Planning
+ * engine/compaction_plan.h: compaction plans, and the policy that guides the planner. Planning
  * is a pure function of a version and a policy, so a script can test it. compaction_pick.h makes
  * plans.
  *
@@ -35,7 +35,7 @@ enum compaction_mode {
 #define COMPACTION_IDLE_SHARE_PERCENT 5u
 #define COMPACTION_IDLE_TRIGGER 2u
 
-/* User keys, both ends included. data NULL: empty. */
+/* An inclusive range of user keys. The range is empty if `smallest.data` is NULL. */
 struct key_range {
     struct varve_slice smallest, largest;
 };
@@ -63,14 +63,14 @@ struct compaction_policy {
      */
     const struct compaction_plan *const *running;
     size_t running_count;
-    /* COMPACTION_ON_REQUEST: only tables with user keys from `start` (inclusive) to `end`
-     * (exclusive), and what has to be compacted with them. Empty: no bound. */
+    /* Limits a manual compaction to tables with user keys from `start` (inclusive) to `end`
+     * (exclusive), plus the tables that must be compacted with them. Empty: no bound. */
     struct varve_slice start, end;
     /* Further limits a manual compaction to tables with entries up to `manual_sequence`, and to
      * garbage that had expired by `manual_time_ms`, so that it finishes even if writes continue. 0:
      * no bound. */
     uint64_t manual_sequence, manual_time_ms;
-    const struct table *only; /* this table, and what has to be compacted with it; NULL: any */
+    const struct table *only; /* if not NULL, compact only this table and its overlaps */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
 };
@@ -94,13 +94,13 @@ const char *compaction_reason_name(enum compaction_reason reason);
 /* Input tables of one run, in key order. */
 struct compaction_source {
     uint32_t level;
-    struct run run; /* the plan owns the array, the version the tables */
+    struct run run; /* the plan owns the array; the version owns the tables */
 };
 
 struct compaction_plan {
     size_t source_count;               /* 0: nothing to do */
     struct compaction_source *sources; /* newest first */
-    struct key_range range;            /* of all sources */
+    struct key_range range;            /* covers all sources */
     uint32_t output_level;
     uint64_t output_run_id; /* the run that the outputs join; 0: a new one */
     uint64_t output_bytes;  /* an output ends when it exceeds this size */
@@ -132,7 +132,7 @@ bool compaction_runs_wanted(const struct compaction_policy *policy);
 bool compaction_older_may_hold(const struct version *version, const struct compaction_plan *plan,
                                struct varve_slice user_key);
 
-/* The same without quarantined tables, for callers that use their filters (quarantine_may_hold). */
+/* The same, but ignores quarantined tables. The caller checks those with quarantine_may_hold. */
 bool compaction_older_readable_may_hold(const struct version *version,
                                         const struct compaction_plan *plan,
                                         struct varve_slice user_key);

@@ -56,8 +56,8 @@ static enum varve_status part_add_run(struct level *level, const struct run *run
     return VARVE_OK;
 }
 
-/* Creates a version with only the readable tables; with `above`, only those that are older than
- * that table. */
+/* Creates a partial version without quarantined tables. If `above` is not NULL, the version has
+ * only the tables older than `above`. */
 static enum varve_status part_init(struct version *part, const struct version *version,
                                    const struct table *above)
 {
@@ -103,7 +103,7 @@ static const struct table *older_in_level(const struct compaction_quarantine *qu
     return NULL;
 }
 
-/* Plans to compact older entries in the table's level and range one level down. */
+/* Plans to compact the older tables that overlap `table` in its level into a deeper level. */
 static enum varve_status plan_clear(const struct version *older,
                                     const struct compaction_policy *policy,
                                     const struct table *table, struct compaction_plan *plan)
@@ -201,7 +201,8 @@ enum varve_status compaction_plan_inspect(const struct version *version,
     return VARVE_OK;
 }
 
-/* Plans one step to move a table that is in the way to the next level. */
+/* Plans the next step in moving a quarantined table down a level, because it blocks a
+ * compaction. */
 static enum varve_status plan_sink(const struct version *version,
                                    const struct compaction_policy *policy,
                                    const struct table *table, struct compaction_plan *plan)

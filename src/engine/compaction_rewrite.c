@@ -22,7 +22,7 @@ static uint64_t count_passed(uint64_t count, uint64_t min, uint64_t max, uint64_
     return passed > 0 ? passed : 1;
 }
 
-/* Estimates how many entries a compaction of only this table drops now. The estimate is positive
+/* Estimates how many entries rewriting this table alone would drop now. The estimate is positive
  * only if at least one entry can be dropped, so every garbage compaction makes progress. */
 static uint64_t table_garbage(const struct table *table, const struct compaction_policy *policy)
 {
@@ -118,7 +118,7 @@ enum varve_status plan_garbage(const struct version *version,
         if (!table_is_garbage(run->tables[t], policy) || !policy_wants(policy, run->tables[t]))
             continue;
         if (quarantine_covers(policy->quarantine, run->tables[t]))
-            continue; /* its tombstones may have to stay, and it would be rewritten for ever */
+            continue; /* a rewrite may have to keep the tombstones, and would repeat forever */
         enum varve_status status = plan_rewrite(version, policy, deepest, run->tables[t], plan);
         if (status != VARVE_OK || plan->source_count > 0) {
             plan->reason = COMPACTION_GARBAGE;

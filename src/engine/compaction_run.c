@@ -1,8 +1,7 @@
 /*
- * A compaction reads a version that it holds a reference to, and writes files that no manifest
- * names; one edit at the end installs them. Runs that flushes add to level 0 meanwhile are not in
- * the plan and stay, and so do the outputs of other compactions. See "Concurrent compactions" in
- * DESIGN.md.
+ * A compaction reads a pinned version and writes new files, which one manifest edit installs at the
+ * end. The edit does not affect tables that flushes or other compactions add meanwhile. See
+ * "Concurrent compactions" in DESIGN.md.
  */
 #include "engine/compaction_run.h"
 
@@ -23,8 +22,8 @@ struct compaction {
     struct compaction_plan plan;
     struct snapshots_keep keep;
     struct quarantine quarantine;
-    bool unreadable; /* it failed because a source could not be read */
-    bool unverified; /* it failed because an output could not be read back */
+    bool unreadable; /* an input table could not be read */
+    bool unverified; /* an output table could not be read back */
     uint64_t bytes_read;
     struct manifest_edit edit;
 };
@@ -273,8 +272,8 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
         (unsigned long long)written, (unsigned long long)(now_us - began_us) / 1000);
 }
 
-/* Replaces the inputs by the outputs in one edit. Only this function installs the edit of a
- * compaction, so that no failure before it can leave the inputs beside their outputs. */
+/* Replaces the inputs with the outputs in one manifest edit. No other function installs a
+ * compaction's edit, so a failure can never leave both inputs and outputs in the version. */
 static enum varve_status compaction_install(struct compaction *compaction)
 {
     enum varve_status status = edit_remove_inputs(compaction);
@@ -437,7 +436,7 @@ enum varve_status compaction_begin(struct compactions *compactions,
     if (core_state(compactions->core) != VARVE_STATE_READ_ONLY)
         status = compaction_plan_locked(compaction, task, ret_alone);
     mutex_unlock(&compactions->lock);
-    /* The version is enough: the read state would keep its memtables in memory. */
+    /* Keep only the version, because the read state would also pin the memtables. */
     read_state_unref(read_state);
     if (status != VARVE_OK)
         failure_report(compactions->core, status, false);

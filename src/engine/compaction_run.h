@@ -19,9 +19,9 @@ struct compaction_task {
 };
 
 /* Plans a compaction of the current version that may run beside the running ones, and registers it.
- * *ret_compaction is NULL if there is none. *ret_alone then says whether no other compaction was
- * running; for a manual compaction, whether none was running that affects it. The caller ends the
- * returned compaction with compaction_finish. VARVE_NO_MEMORY. */
+ * *ret_compaction is NULL if there is none. In that case *ret_alone is true if no running
+ * compaction blocks the task or holds a table that the task covers. The caller ends the returned
+ * compaction with compaction_finish. VARVE_NO_MEMORY. */
 struct compaction;
 MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               const struct compaction_task *task,

@@ -4,15 +4,15 @@
  * tiers exceed their share of the last level, the deepest tier, which is the oldest, is compacted
  * into the last level, beginning with the unit that has the highest proportion of new data.
  *
- * Order of age: a plan contains all overlapping runs of level 0, and for a unit, all tables in its
- * range from the tier and the level below. So for every key the inputs are consecutive in age, and
- * everything above is newer.
+ * Plans preserve the age order of entries. A level-0 plan includes all overlapping runs. A plan for
+ * a unit includes all tables in its range from the unit's levels. So the inputs hold consecutive
+ * versions of each key, and all versions above them are newer.
  *
- * Tables in the tiers end where tables of the last level end, which keeps units small. If a
- * compaction has too little data for a table between two such boundaries, it skips some, but never
- * those that all compactions share. These are selected by a hash of the key. If each compaction
- * chose boundaries by size alone, its tables would overlap the boundaries of others, and so on
- * through the level, until everything was one unit.
+ * Tables in the tiers end where tables of the last level end, which keeps units small. A compaction
+ * skips a boundary if the output table would be too small. It never skips a shared boundary; these
+ * are selected by a hash of the key, so all compactions agree on them. Without shared boundaries,
+ * the outputs of different compactions would overlap in a chain, until the whole level was one
+ * unit.
  */
 #include "engine/compaction_tiered.h"
 
@@ -22,7 +22,7 @@ struct unit_choice {
     const struct version *version;
     const struct compaction_policy *policy;
     size_t tier, output;
-    const struct key_range *under; /* range that must be cleared of older entries first, or NULL */
+    const struct key_range *under; /* if not NULL, only units that overlap this range qualify */
     size_t depth_least;
     bool found;
     struct unit unit;
@@ -124,8 +124,8 @@ static enum varve_status plan_level0(const struct version *version,
     return status;
 }
 
-/* Plans to compact a unit of `tier` into the last level with what it overlaps there. For a manual
- * compaction of a range, a deeper tier may still contain some of the unit's keys; that tier is
+/* Plans to compact a unit of `tier` with the tables that it overlaps in the last level. In a manual
+ * range compaction, a deeper tier may still contain some of the unit's keys. That tier is then
  * compacted first. */
 static enum varve_status plan_into_last(const struct version *version,
                                         const struct compaction_policy *policy, size_t tier,

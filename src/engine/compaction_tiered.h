@@ -1,5 +1,5 @@
 /*
- * engine/compaction_tiered.h: plans for the tiered style, as described in compaction_style.h. Pure.
+ * engine/compaction_tiered.h: plans for the tiered style, as described in compaction_plan.h. Pure.
  */
 #ifndef ENGINE_COMPACTION_TIERED_H
 #define ENGINE_COMPACTION_TIERED_H

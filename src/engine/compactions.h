@@ -11,7 +11,7 @@
 struct compactions {
     struct core *core;
     struct version_set *versions;
-    struct table_cache *tables; /* set before there are tables */
+    struct table_cache *tables; /* set during open, before any table is used */
     /* Held while a compaction is planned and registered. A plan stays registered until its edit is
      * installed, so each new plan sees the results of all finished compactions. */
     struct mutex lock;

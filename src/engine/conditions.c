@@ -1,14 +1,14 @@
 /*
- * The state of each key at `sequence` is known from reading it. A memtable contains all writes of a
- * contiguous range of sequences. So if the oldest one in the read state begins at or before
- * sequence + 1, every later write of the key is in a memtable, and the newest one decides. If there
- * is none, the key has not changed.
+ * conditions_observe reads the state of each key as of `sequence`. A memtable contains all writes
+ * of a contiguous range of sequences. So if the oldest memtable in the read state begins at or
+ * before sequence + 1, every later write of the key is in a memtable, and the newest write gives
+ * the key's state. If there is no such write, the key has not changed.
  */
 #include "engine/conditions.h"
 
 #include <assert.h>
 
-/* The limit on values that are read on a non-blocking thread: decompressing more takes too long. */
+/* The most value bytes that a non-blocking thread reads; decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
 static struct condition *condition_at(const struct varve_batch *batch, size_t index)

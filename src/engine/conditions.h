@@ -13,13 +13,13 @@
 #include "engine/read_state.h"
 
 struct condition {
-    size_t offset; /* in conditions.bytes: revisions, then the key */
+    size_t offset; /* where its revisions, followed by its key, begin in conditions.bytes */
     uint32_t revision_count;
     uint32_t key_bytes;
     bool negated;
     bool held;
-    struct key_state observed; /* as of conditions.sequence */
-    uint64_t current;          /* the revision when it was validated */
+    struct key_state observed; /* the key's state as of conditions.sequence */
+    uint64_t current;          /* the key's revision at validation */
 };
 
 /* Reads the keys of all conditions from one read state. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY,

@@ -126,7 +126,7 @@ uint64_t core_store_time_ms(struct core *core)
     bool stepped = false;
     uint64_t time_ms = store_clock_ms(&core->clock, &stepped);
     if (stepped)
-        core->nudge(core); /* so that the jump is saved */
+        core->nudge(core); /* housekeeping saves the clock jump in the manifest */
     return time_ms;
 }
 

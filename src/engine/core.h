@@ -1,6 +1,6 @@
 /*
  * engine/core.h: what all parts of a store share: its directory, options, log, time, worker pool,
- * counters and state. It knows none of the parts.
+ * counters and state. It depends on none of those parts.
  */
 #ifndef ENGINE_CORE_H
 #define ENGINE_CORE_H
@@ -53,9 +53,9 @@
     X(snapshots)    /* currently open */                                                           \
     X(iterators)    /* currently open */                                                           \
     X(copies)       /* running checkpoints and backups */                                          \
-    X(copied_bytes) /* their bytes of I/O */
+    X(copied_bytes) /* bytes that they copied or verified */
 
-/* Relaxed counters, since open. */
+/* Counters since open, updated with relaxed atomics. */
 struct counters {
 #define DECLARE(name) _Atomic uint64_t name;
     CORE_COUNTERS(DECLARE)
@@ -166,7 +166,7 @@ void core_read_only(struct core *core, enum varve_status cause, const char *what
 /* A store without a commit for this time is idle. */
 #define CORE_IDLE_US ((uint64_t)5000000)
 bool core_is_idle(const struct core *core);
-/* Idle, or with only a trickle of commits, so that idle compactions may run. */
+/* True if the store is idle or its write rate is very low. Idle compactions may then run. */
 bool core_is_quiet(const struct core *core);
 
 /* True if the disk has free space. A write that still failed for lack of space has hit another

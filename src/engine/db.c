@@ -20,7 +20,8 @@
 /* One worker each for a flush, for work on the log, and for short jobs (removing tables,
  * preallocating memory, rereading the keys of conditions). */
 #define HIGH_PRIORITY_WORKERS 3u
-#define MEMTABLE_FILTER_FRACTION 64u /* two bytes per entry of 128 bytes */
+/* Filter size is 1/N of the memtable: 2 bytes per 128-byte entry. */
+#define MEMTABLE_FILTER_FRACTION 64u
 
 static void versions_published(struct version_set *versions, struct compaction_debt debt)
 {
@@ -69,7 +70,7 @@ static void parts_connect(struct varve_db *db)
     commit_write_init(&db->commit_write, &db->lookups, &db->room);
 }
 
-/* Workers, memory for memtables, and caches. */
+/* Creates the worker pool, the memtable pool and the caches. */
 static enum varve_status resources_new(struct varve_db *db)
 {
     const struct varve_options *options = &db->core.options;
@@ -129,7 +130,7 @@ static enum varve_status parts_new(struct varve_db *db)
     return status;
 }
 
-/* Creates a store in its locked directory, with the parts that need no memory of their own. */
+/* Allocates the store, locks its directory, and initializes the embedded parts. */
 static enum varve_status db_new(const char *path, const struct varve_options *options,
                                 struct env *env, bool stepped, struct varve_db **ret_db,
                                 struct varve_error *ret_error)

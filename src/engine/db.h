@@ -16,11 +16,11 @@ MUST_CHECK enum varve_status db_open(const char *path, const struct varve_option
 /* Runs one background job of a stepped store; false when there is none. */
 bool db_step(struct varve_db *db);
 
-/* What the commit thread does when the queue has been idle: appends the sync marker. For stepped
- * stores. */
+/* For stepped stores: runs the commit thread's idle work (such as the sync marker) and
+ * housekeeping. */
 void db_idle(struct varve_db *db);
 
-/* Drops a store as a dying process would: nothing flushed, nothing sealed. For tests. */
+/* Frees a store without flushing or sealing anything, to simulate a process crash in tests. */
 void db_abandon(struct varve_db *db);
 
 #endif

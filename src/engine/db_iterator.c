@@ -10,10 +10,10 @@
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
  *
- * There may also be any number of hidden keys. If a limit is set, a move pauses after that many
- * hidden entries, before the next key or entry above the visible sequence. The position of the
- * merged iterator is all that is needed to continue. The count starts again after each pause, so
- * each move makes progress.
+ * There may also be any number of hidden keys. If a limit is set, a move pauses after skipping that
+ * many entries. It pauses only before a new key, or before an entry above the visible sequence. The
+ * position of the merged iterator is all that is needed to continue. The count starts again after
+ * each pause, so each move makes progress.
  *
  * Hidden entries that no snapshot needs are garbage. `garbage` grows with each of them and shrinks
  * with each key that is shown. So it becomes large in a range that is mostly garbage, and the store
@@ -149,7 +149,7 @@ static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uin
     if (count == 0 || sequence > it->horizon)
         return;
     if (it->garbage == 0 && buf_assign(&it->garbage_first, buf_slice(&it->current)) != VARVE_OK)
-        return; /* another scan will find it */
+        return; /* a later scan will find this garbage again */
     it->garbage += count;
 }
 
@@ -236,7 +236,8 @@ static enum varve_status target_set(struct varve_iterator *it, struct varve_slic
     return status == VARVE_OK ? buf_append_fixed64(&it->target, tag) : status;
 }
 
-/* May renew the entries, which invalidates all slices into them except `user_key`. */
+/* Seeks the merged iterator. May switch to a newer read state, which invalidates slices into the
+ * old one. `user_key` may be such a slice, because it is copied first. */
 static enum varve_status merged_seek(struct varve_iterator *it, struct varve_slice user_key,
                                      uint64_t tag)
 {
@@ -341,8 +342,8 @@ static enum varve_status leave_backward(struct varve_iterator *it)
     return VARVE_OK;
 }
 
-/* Moves forward past entries above the visible sequence, of any keys within the bound, up to the
- * limit. Seeks past many entries of one key. */
+/* Skips entries above the visible sequence, across keys. Stops at the end bound or at `hidden_max`.
+ * If one key has many such entries, skips them with a seek. */
 static enum varve_status skip_newer_forward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);
@@ -364,8 +365,8 @@ static enum varve_status skip_newer_forward(struct varve_iterator *it)
     return VARVE_OK;
 }
 
-/* Shows the first visible key at or after the position of the merged iterator, which is the newest
- * entry of a key. */
+/* Moves to the first visible key at or after the merged iterator's position. The merged iterator
+ * must be at the newest entry of a key. */
 static enum varve_status find_forward(struct varve_iterator *it)
 {
     set_direction(it, false);
@@ -431,8 +432,8 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
     return status != VARVE_OK ? status : result;
 }
 
-/* Shows the last visible key at or before the position of the merged iterator, which is the oldest
- * entry of a key. */
+/* Moves to the last visible key at or before the merged iterator's position. The merged iterator
+ * must be at the oldest entry of a key. */
 static enum varve_status find_backward(struct varve_iterator *it)
 {
     set_direction(it, true);
@@ -464,7 +465,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
     return finish(it);
 }
 
-/* A seek clears a failure and a pause. */
+/* Prepares for a seek: clears any failure and ends a pause. */
 static enum varve_status begin(struct varve_iterator *it)
 {
     bool renewed = false;

@@ -29,7 +29,7 @@ struct entry_source_ops {
     /* Between `pause` and `resume`, another thread may free `merged` and set it to NULL. */
     void (*pause)(struct entry_source *source);
     void (*resume)(struct entry_source *source);
-    void (*free)(struct entry_source *source); /* not while it is paused */
+    void (*free)(struct entry_source *source); /* the source must not be paused */
     /* Does a point lookup of the key as of `sequence`, for `skips_damage`. VARVE_CORRUPT or
      * VARVE_IO means that damage may hide an entry newer than those in `merged`. */
     enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
@@ -43,8 +43,8 @@ struct entry_source_ops {
 struct db_iterator_source {
     struct entry_source *entries;  /* ownership passes to the iterator */
     uint64_t sequence;             /* the highest visible sequence */
-    uint64_t horizon;              /* entries hidden by one at or below it are garbage */
-    uint64_t now_seconds;          /* entries that expire at or before it are hidden */
+    uint64_t horizon;              /* GC horizon: every snapshot sees this sequence */
+    uint64_t now_seconds;          /* current store time; entries expired by then are hidden */
     int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t hidden_max;           /* see struct varve_iterator_options */

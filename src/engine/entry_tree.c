@@ -16,11 +16,12 @@
  *    the tree it is the list head, which sorts before all entries. So a search that reaches a node
  *    has a target after the node's first slot.
  *
- * A reader picks a slot whose prefix or entry it saw to be less than its target. By 3, anything
- * that it later reads from that slot is also less; by 4, so is what it finds in the child. So
- * whatever the writer does, the descent ends at a list entry before the target. From there the
- * reader follows the list, past entries that were inserted or moved by a split meanwhile (usually
- * half a leaf; half of all entries if the root was split). Readers never wait and never restart.
+ * A reader picks a slot whose prefix or entry it saw to be less than its target. By invariant 3,
+ * anything that it later reads from that slot is also less than the target. By invariant 4, so is
+ * the child's first slot. So whatever the writer does, the descent ends at a list entry before the
+ * target. From there the reader follows the list, past entries that were inserted or moved by a
+ * split meanwhile (usually half a leaf; half of all entries if the root was split). Readers never
+ * wait and never restart.
  *
  * Keys often share their first eight bytes, so the prefix is taken after the bytes that they are
  * expected to share. That guess comes from the previous tree or the store's tables, and is replaced
@@ -40,7 +41,7 @@
 #define FANOUT 32u
 
 struct slot {
-    _Atomic uint64_t prefix; /* of the key, after the bytes that all keys are expected to share */
+    _Atomic uint64_t prefix; /* the 8 key bytes that follow the expected common prefix */
     union {
         _Atomic(struct tree_entry *) entry; /* used in leaves only */
         _Atomic(struct tree_node *) child;
@@ -129,8 +130,9 @@ static void node_prefetch(const struct tree_node *node)
  * and compares whole keys where the prefixes are equal.
  *
  * Each comparison is likely to miss the cache. A run of equal prefixes that begins in this node
- * usually holds the versions of one key, and most probes sort before the newest. So the run's first
- * slot is tried first, while the entry before it, which the caller then needs, is prefetched. */
+ * usually holds the versions of one key, and most probes sort before the newest. So the search
+ * tries that run's first slot first. It also prefetches the preceding entry, which the caller
+ * probably needs next. */
 static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *node, size_t rank,
                                                      size_t count, const struct probe *probe)
 {
@@ -234,7 +236,7 @@ static inline void node_set_count(struct tree_node *node, size_t count)
     atomic_store_explicit(&node->count, (uint32_t)count, memory_order_release);
 }
 
-/* The node is not full. */
+/* Inserts a slot at `at`. The node must not be full. */
 static void node_insert(struct tree_node *node, size_t at, uint64_t prefix,
                         struct tree_entry *entry, struct tree_node *child)
 {
@@ -245,8 +247,8 @@ static void node_insert(struct tree_node *node, size_t at, uint64_t prefix,
     node_set_count(node, count + 1);
 }
 
-/* Puts the upper slots of a full child into a new one next to it, in a parent that is not full.
- * False: out of memory. */
+/* Splits a full child: moves its last `moved` slots to a new right sibling. The parent must not be
+ * full. Returns false if out of memory. */
 static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_t at, size_t moved)
 {
     struct tree_node *child = node_child(parent, at);
@@ -355,7 +357,7 @@ static struct tree_entry *entry_new(struct arena *arena, const struct probe *pro
     return entry;
 }
 
-/* True if the probe is known to belong in the slot after that of the last insert. */
+/* True if the probe is known to belong directly after the last inserted slot. */
 static bool follows_last(const struct entry_tree *tree, const struct probe *probe)
 {
     const struct tree_node *leaf = tree->last_leaf;

@@ -35,9 +35,9 @@ struct entry_tree {
     struct arena *arena;
     struct tree_entry *head; /* a sentinel that links to the first entry */
     struct tree_base first, learned;
-    _Atomic(struct tree_base *) base; /* the base in use */
+    _Atomic(struct tree_base *) base; /* points to `first` or `learned` */
     /* Only the writer uses the following fields. */
-    struct varve_slice common;   /* common prefix of all user keys; points into the first */
+    struct varve_slice common;   /* common prefix of all user keys; points into an entry */
     size_t shortest_bytes;       /* length of the shortest user key */
     struct tree_node *last_leaf; /* where the last insert put its entry */
     size_t last_at;
@@ -55,8 +55,8 @@ MUST_CHECK enum varve_status entry_tree_init(struct entry_tree *tree, struct are
 /* Returns `expected` for the next tree, based on the keys in this one. Writer only. Borrowed. */
 struct varve_slice entry_tree_expected(const struct entry_tree *tree);
 
-/* Makes sure that the next `entries` inserts, of `bytes` of user keys and values in all, cannot
- * fail. Only the last reservation counts. Writer only. VARVE_NO_MEMORY. */
+/* Reserves memory so that the next `entries` inserts cannot fail. `bytes` is the total size of
+ * their user keys and values. Only the last reservation counts. Writer only. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t entries,
                                                 size_t bytes);
 /* The number of bytes that entry_tree_reserve would reserve in the arena. Writer only. */

@@ -1,4 +1,4 @@
-/* Both functions use one loop, which reads and optionally writes. */
+/* Checksumming and copying share one loop, which reads and optionally writes. */
 #include "engine/file_copy.h"
 
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /*
  * Memtables are flushed one at a time, in the order of their segments. So `first_live_segment` only
- * passes segments whose content is in tables.
+ * advances past segments that have been flushed.
  */
 #include "engine/flush.h"
 
@@ -36,7 +36,7 @@ static void flush_account(struct core *core, const struct manifest_edit *edit, u
     histogram_record(&core->latencies[VARVE_LATENCY_FLUSH], env_mono_us(core->env) - began_us);
 }
 
-/* Returns an iterator over all entries of newer memtables than `memtable`. It has its own
+/* Returns an iterator over all entries of the memtables newer than `memtable`. It has its own
  * references to them. */
 static enum varve_status newer_open(const struct read_state *read_state,
                                     const struct memtable *memtable,

@@ -1,7 +1,7 @@
 /*
- * Stratified sampling with probability proportional to size: the tables are laid end
- * to end, and each point selects the entry that contains its byte. So the share of points that
- * select garbage estimates the share of bytes, however much the sizes of entries differ.
+ * Stratified sampling with probability proportional to size: the table files are treated as one
+ * byte sequence, and each sample point selects the entry at a byte offset. So the fraction of
+ * points that hit garbage estimates the fraction of garbage bytes, even if entry sizes vary widely.
  */
 #include "engine/garbage_sample.h"
 
@@ -68,7 +68,7 @@ static enum varve_status entry_sample(struct sampler *sampler, struct varve_slic
     return status;
 }
 
-/* Samples the entry at `fraction` of the block's size, or its last one. */
+/* Samples the entry that lies `fraction` of the way through the block, or else the last entry. */
 static enum varve_status block_sample(struct sampler *sampler, struct varve_slice block,
                                       double fraction)
 {

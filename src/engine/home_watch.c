@@ -1,5 +1,5 @@
 /*
- * The active segment is checked on behalf of all files, because whatever removed it has probably
+ * The active WAL segment serves as a canary: whatever removed it has probably
  * removed the others too. A segment may be retired during the check, so a missing file only counts
  * if the same segment is still active afterwards.
  */
@@ -49,7 +49,7 @@ static bool table_is_missing(const struct core *core, const struct table *table)
            env_info(core->env, path, &info) == VARVE_NOT_FOUND;
 }
 
-/* Reports a missing table like a read that finds damage. */
+/* Checks the next CHECK_TABLES table files, and reports a missing one as suspected damage. */
 static void tables_check_locked(struct home_watch *watch)
 {
     const struct version *version = watch->manifest->mu.state.version;
@@ -68,8 +68,8 @@ static void tables_check_locked(struct home_watch *watch)
     watch->next_table = from + CHECK_TABLES < at ? from + CHECK_TABLES : 0;
 }
 
-/* The state in memory is what was acknowledged. So if somebody removed the manifest or copied an
- * older one over it, it is written again, before a restart finds the older state. */
+/* Rewrites the manifest from memory if it was removed or replaced with an older copy. Otherwise a
+ * restart would find an older state and lose acknowledged writes. */
 static void manifest_check(struct home_watch *watch)
 {
     struct core *core = watch->core;

@@ -1,7 +1,7 @@
 /*
- * Idle compactions run while the store is quiet: no commit for a while, or only a trickle, which
- * may last for ever. See "Garbage" in DESIGN.md. Whatever may take long is left to a background
- * job.
+ * Idle compactions run while the store is quiet: it has had no commit for a while, or its write
+ * rate is very low (a trickle). A trickle counts as quiet because it may never end. See "Garbage"
+ * in DESIGN.md. Whatever may take long is left to a background job.
  */
 #include "engine/housekeeping.h"
 
@@ -89,7 +89,7 @@ static bool idle_compactions_request(struct housekeeping *own)
 }
 
 /* Returns the active memtable's segment id if a flush is worthwhile, otherwise 0. It is worthwhile
- * if the log is long, or the memtable has deletions or, with `for_puts`, any entries. */
+ * if the log is long, or if the memtable has deletions. With `for_puts`, any entry is enough. */
 static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
 {
     uint64_t sequence = 0;
@@ -228,7 +228,7 @@ static void sampled_garbage_compact(struct housekeeping *own)
         return;
     if (sample->percent >= COMPACTION_IDLE_GARBAGE_PERCENT) {
         range_compact(own, segment_to_flush(own, true), buf_slice(&sample->first), &sample->last);
-        own->sample.keep.sequence = 0; /* the next sample finds what is outside of that range */
+        own->sample.keep.sequence = 0; /* sample again, for garbage outside that range */
         own->sample_finds += own->sample_finds < SAMPLE_FINDS_MAX;
     } else if (own->sample.keep.sequence != 0) {
         own->sample_finds = 0;

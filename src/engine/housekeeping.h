@@ -25,13 +25,15 @@ struct housekeeping {
     struct write_room *room;
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
     uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
-    uint64_t deletes_segment, deletes_us; /* segment of the memtable to flush; start of its delay */
-    /* The state for which idle compactions were last requested, and when that was. */
+    /* The WAL segment of the memtable that awaits an idle flush, and when the wait began. */
+    uint64_t deletes_segment, deletes_us;
+    /* The last request for idle compactions: the last commit time and the flush count at that
+     * point, and the time of the request. */
     struct {
         uint64_t commit_us, flushes, us;
         bool requested;
     } idle;
-    uint64_t for_reads_us; /* when a compaction for reads began; 0: none is running */
+    uint64_t for_reads_us; /* start of the running read-triggered compaction; 0: none */
     /* The last sample of garbage. While `is_running`, the other members belong to its job. */
     struct {
         _Atomic bool is_running;
@@ -40,7 +42,7 @@ struct housekeeping {
         struct garbage_sample result;
         uint64_t next_us; /* no sample is taken before this time */
     } sample;
-    unsigned sample_finds; /* successive samples that found garbage, since the store was busy */
+    unsigned sample_finds; /* consecutive samples that found garbage; reset under write load */
 };
 void housekeeping_deinit(struct housekeeping *own); /* after the workers have ended */
 

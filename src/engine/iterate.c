@@ -1,7 +1,7 @@
 /*
- * The entries of an iterator are those of a read state: its memtables and tables, merged. The read
- * state is replaced by the newest one when its oldest memtable has been flushed: by the iterator
- * itself when it moves, or by iterators_reclaim while it is paused.
+ * An iterator merges the memtables and tables of a read state. Once the oldest of those memtables
+ * is flushed, the iterator switches to the newest read state on its next move. If the iterator is
+ * paused, iterators_reclaim releases the old read state instead.
  */
 #include "engine/iterate.h"
 
@@ -20,13 +20,13 @@
 struct state_source {
     struct entry_source base;
     struct iterators *iterators;
-    struct read_state *read_state;  /* NULL together with base.merged */
-    struct varve_snapshot snapshot; /* not registered if the caller has one */
+    struct read_state *read_state;  /* NULL whenever base.merged is NULL */
+    struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
     bool is_registered;
     bool fill;
     bool skips_damage;
     struct buf start, end; /* the bounds as internal seek keys; empty: unbounded */
-    bool is_paused;        /* in the list; this and the links are under iterators.lock */
+    bool is_paused;        /* on the paused list; iterators.lock guards this and the links */
     struct state_source *before, *next;
 };
 
@@ -92,7 +92,7 @@ static size_t read_state_source_count(const struct read_state *read_state)
     return count;
 }
 
-/* An iterator for each memtable and run. On failure none is left. */
+/* Opens an iterator for each memtable and run. On failure, frees them all. */
 static enum varve_status children_open(struct state_source *source,
                                        const struct read_state *read_state,
                                        struct entry_iterator **children, size_t *ret_count)
@@ -129,7 +129,7 @@ static enum varve_status children_open(struct state_source *source,
     return status;
 }
 
-/* `bound` is empty for none. */
+/* Appends `bound` as an internal seek key. Does nothing if `bound` is empty. */
 static enum varve_status bound_append(struct buf *out, struct varve_slice bound)
 {
     if (bound.size == 0)
@@ -193,8 +193,8 @@ static void source_pause(struct entry_source *base)
     struct state_source *source = (struct state_source *)base;
     struct iterators *iterators = source->iterators;
     mutex_lock(&iterators->mu.lock);
-    /* Under the lock, so that either this thread sees the flag or iterators_reclaim sees the
-     * source. */
+    /* Read `outdated` under the lock. Then either this thread sees it set, or iterators_reclaim
+     * finds the source on the paused list. */
     const bool outdated = atomic_load(base->outdated);
     if (!outdated) {
         source->before = NULL;
@@ -253,7 +253,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
                             false, &state, &bytes);
 }
 
-/* Only one range is kept: scans find the others again. */
+/* Records a garbage range, replacing the previous one. Later scans report that one again. */
 static void source_found_garbage(struct entry_source *base, struct varve_slice first,
                                  struct varve_slice last, uint64_t count)
 {

@@ -1,6 +1,6 @@
 /*
  * engine/iterate.h: creates snapshots and iterators. An iterator is registered as a snapshot, so it
- * can move from its read state to a newer one without a change of what it shows. This file changes
+ * can move from its read state to a newer one without changing its results. This file changes
  * nothing on disk. See "Read path" in DESIGN.md.
  */
 #ifndef ENGINE_ITERATE_H
@@ -22,13 +22,13 @@ struct iterators {
     struct memtable_pool *memtables;
     struct {
         struct mutex lock;
-        struct state_source *paused; /* a list */
+        struct state_source *paused; /* linked list of paused iterators */
         struct buf garbage_first, garbage_last;
     } mu;
-    _Atomic uint64_t garbage; /* entries that iterators have passed, see iterators_take_garbage */
+    _Atomic uint64_t garbage;           /* garbage entries skipped since iterators_take_garbage */
     _Atomic uint64_t garbage_tolerated; /* more garbage than this wakes the commit thread */
 };
-/* Borrows all three until deinit. */
+/* Borrows `versions`, `lookups` and `memtables` until iterators_deinit. */
 void iterators_init(struct iterators *iterators, struct version_set *versions,
                     const struct lookup_env *lookups, struct memtable_pool *memtables);
 void iterators_deinit(struct iterators *iterators); /* no iterator may be left */

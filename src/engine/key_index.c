@@ -10,7 +10,7 @@
 #define SLOTS_MIN 64u
 
 struct key_slot {
-    struct varve_slice key; /* data NULL: free */
+    struct varve_slice key; /* key.data is NULL in a free slot */
     struct key_state state;
 };
 
@@ -20,7 +20,7 @@ void key_index_deinit(struct key_index *index)
     *index = (struct key_index){0};
 }
 
-/* The slot of the key, or the free one for it. */
+/* Returns the key's slot, or the free slot where it would be inserted. */
 static struct key_slot *slot_find(const struct key_index *index, struct varve_slice key)
 {
     size_t at = hash_slice(key) & (index->slot_count - 1);

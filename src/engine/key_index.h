@@ -1,6 +1,7 @@
 /*
  * engine/key_index.h: an index of keys with their revisions. A commit group uses one to track the
- * keys that its earlier members will write (the pending-write index). This file knows no store.
+ * keys that its earlier members will write (the pending-write index). It does not depend on a
+ * store.
  */
 #ifndef ENGINE_KEY_INDEX_H
 #define ENGINE_KEY_INDEX_H
@@ -12,13 +13,13 @@
 
 #include "base/status.h"
 
-/* What conditional writes compare. */
+/* The state of a key, against which conditions are validated. */
 struct key_state {
     uint64_t revision;   /* 0: absent */
     uint64_t expires_at; /* 0: never */
 };
 
-/* Zeroed: empty. Keys are borrowed. */
+/* A zeroed struct is an empty index. Keys are borrowed. */
 struct key_index {
     struct key_slot *slots;
     size_t slot_count; /* a power of two; 0: none yet */

@@ -1,6 +1,6 @@
 /*
  * engine/limits.h: derives the limits of a store's parts from all options together, once, when the
- * store is opened. Pure except for the first function. Thread safe.
+ * store is opened. Pure except for limits_open_tables. Thread safe.
  */
 #ifndef ENGINE_LIMITS_H
 #define ENGINE_LIMITS_H

@@ -1,18 +1,20 @@
 /*
- * Each skip is at most a fraction of the sequences left below the limit, so they suffice for any
- * number of restores and crashes. See "Revisions after going back in time" in DESIGN.md.
+ * A restore or crash skips at most a fraction of the remaining sequence numbers, so skipping never
+ * exhausts them. See "Revisions after going back in time" in DESIGN.md.
  */
 #include "engine/lineage.h"
 
 #include "format/entry.h"
 
-/* Two segments may contain unsynced commits, each at most memtable_entries and one group. */
+/* The minimum skip after a crash. It exceeds the commits that can be lost: two segments may be
+ * unsynced, and each holds at most memtable_entries commits plus one group. */
 #define CRASH_LEAP ((uint64_t)1 << 32)
 #define CRASH_LEAP_FRACTION ((uint64_t)1 << 16)
 #define COPY_LEAP_FRACTION_MIN ((uint64_t)1 << 12)
 #define COPY_LEAP_FRACTION_MAX ((uint64_t)1 << 8)
 
-/* After 2^53 commits a store is beyond the limit, and uses the remaining bits of the format. */
+/* Returns the number of sequences left below LINEAGE_REVISION_LIMIT. A store past that limit
+ * continues up to ENTRY_SEQUENCE_MAX. */
 static uint64_t left_after(uint64_t last_sequence)
 {
     if (last_sequence < LINEAGE_REVISION_LIMIT)

@@ -1,6 +1,7 @@
-/* LIVE must list every table below its next file id that is or may become part of the store. So an
- * id is assigned and marked pending atomically. It moves from the pending list to the version under
- * manifest.lock, and list_encode reads both under that lock. */
+/* The LIVE file records a next file id. It must list every table with a lower id that is, or may
+ * become, part of the store. So an id is assigned and marked pending atomically. The id moves from
+ * the pending list to the version under manifest.lock, and list_encode reads both under that
+ * lock. */
 #include "engine/live_files.h"
 
 #include "format/filename.h"
@@ -42,7 +43,7 @@ void live_files_forget(struct live_files *live, uint64_t file_id)
     mutex_unlock(&live->mu.lock);
 }
 
-/* An entry that has expired is a tombstone too. */
+/* Includes expiring entries, because they act as tombstones once they expire. */
 static uint64_t tombstones_of(const struct manifest_table *table)
 {
     return table->tombstone_count + table->expiring_count;

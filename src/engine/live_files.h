@@ -7,7 +7,7 @@
 
 struct live_files {
     atomic_bool due;         /* tombstones were dropped since LIVE was written */
-    uint64_t next_file_id;   /* of the last durable edit; under manifest.lock */
+    uint64_t next_file_id;   /* as recorded by the last durable edit; under manifest.lock */
     struct mutex write_lock; /* held while LIVE is written */
     struct {
         struct mutex lock;
@@ -28,8 +28,8 @@ void live_files_forget(struct live_files *live, uint64_t file_id); /* any id is 
 void live_files_follow(struct live_files *live, const struct version *before,
                        const struct manifest_edit *edit);
 
-/* Replaces LIVE if it is due. The caller does not
- * hold manifest.lock. After a failure it stays due. */
+/* Rewrites LIVE if `due` is set. On failure `due` stays set. The caller must not hold
+ * manifest.lock. */
 MUST_CHECK enum varve_status live_files_write(struct live_files *live, struct manifest *manifest);
 
 #endif

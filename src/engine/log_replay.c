@@ -21,7 +21,7 @@ static enum varve_status batch_check(struct varve_slice batch)
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* Passes the batches of a frame to `each`, or checks them if it is NULL. */
+/* Passes the batches of a frame to `each`. If `each` is NULL, only validates them. */
 static enum varve_status batches_pass(const struct log_replay *replay,
                                       const struct wal_frame *frame, log_batch_fn each,
                                       uint64_t *ret_next_sequence)
@@ -48,8 +48,8 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     if (!replay->has_gap && replay->next_sequence != 0 &&
         !wal_sequence_follows(frame, replay->next_sequence, behind_unsealed))
         return status_raise(VARVE_CORRUPT);
-    /* If the replay skips damage, validate the whole frame first, so that none is applied in
-     * part. */
+    /* If the replay skips damage, validate the whole frame first, so that no frame is partly
+     * applied. */
     if (replay->damaged != NULL || replay->each == NULL)
         status = batches_pass(replay, frame, NULL, &next_sequence);
     if (status == VARVE_OK && replay->each != NULL)
@@ -238,7 +238,7 @@ enum varve_status log_replay_all(struct log_replay *replay, const struct store_f
         uint64_t id = i < segments->count ? segments->ids[i] : UINT64_MAX;
         if (id < next)
             continue;
-        if (id > next && next <= state->last_segment) /* a missing range counts once */
+        if (id > next && next <= state->last_segment) /* report only the first missing id */
             status = segment_visit(replay, files, next, &end, ret_error);
         if (status != VARVE_OK || i == segments->count)
             break;

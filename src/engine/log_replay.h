@@ -9,13 +9,13 @@
 #include "engine/store_check.h"
 #include "format/wal_reader.h"
 
-/* Receives the batch with this sequence, which is valid until the call returns. */
+/* Receives a batch and its sequence. The batch is valid until the call returns. */
 typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame *frame,
                                           struct varve_slice batch, uint64_t sequence);
 
 /* Damage in a segment: the bytes from `offset` to `end_offset` contain no valid frame. */
 struct log_damage {
-    const struct varve_error *what; /* describes it */
+    const struct varve_error *what; /* description of the damage */
     uint64_t segment_id, offset, end_offset;
     /* Sequences in [first_sequence, next_sequence) are missing. A bound is 0 if it is unknown;
      * next_sequence is also 0 if no frame follows. */
@@ -33,9 +33,9 @@ struct log_replay {
     bool salvages;         /* reads segments as wal_reader_open_damaged does */
     void *context;
     /* The rest starts zeroed. */
-    uint64_t next_sequence; /* of the next frame; 0: unknown */
+    uint64_t next_sequence; /* expected sequence of the next frame; 0: unknown */
     bool has_gap;           /* frames are missing here, so the next one may have a later sequence */
-    uint64_t commit_time_ms; /* the latest one in a frame */
+    uint64_t commit_time_ms; /* the latest commit time of the replayed frames */
     uint64_t segments, frames;
 };
 

@@ -1,6 +1,7 @@
 /*
  * A lookup holds a reference to the read state and no lock. It searches the memtables first and
- * then the runs, from newest to oldest. The first entry at or below its sequence is the newest one.
+ * then the runs, from newest to oldest. The first entry found at or below the lookup's sequence is
+ * the newest one.
  */
 #include "engine/lookup.h"
 
@@ -88,7 +89,7 @@ static enum varve_status lookup_gather(struct lookup *lookup, const struct table
     return VARVE_OK;
 }
 
-/* Reports the failure of one of the tables that the lookup has read. */
+/* Reports table `file_id` as possibly damaged, after reading it failed. */
 static void lookup_suspect(const struct lookup *lookup, uint64_t file_id, enum varve_status failure)
 {
     const struct version *version = lookup->read_state->version;
@@ -129,7 +130,7 @@ static enum varve_status lookup_tables(struct lookup *lookup)
             if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
                 continue;
             enum varve_status status =
-                lookup_gathered(lookup); /* newer than any table that failed */
+                lookup_gathered(lookup); /* these tables are newer than one that failed to open */
             if (status != VARVE_NOT_FOUND)
                 return status;
             if (failure != VARVE_OK)

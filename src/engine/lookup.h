@@ -35,11 +35,11 @@ struct lookup {
     struct varve_slice target; /* internal key */
     struct varve_slice user_key;
     uint64_t hash;
-    struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned, newest first */
+    struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned tables to search, newest first */
     size_t gathered_count;
     bool must_not_wait; /* never block on the disk */
-    /* Runs searched, those with a filter, those that the filter excluded, blocks read, and false
-     * positives of filters. */
+    /* Statistics: runs searched, filters probed, runs filtered out, blocks read, and filter false
+     * positives. */
     unsigned runs, filters, filtered_out, blocks, false_positives;
     /* The entry that was found. */
     uint64_t tag;
@@ -48,8 +48,8 @@ struct lookup {
     struct block_ref ref;
 };
 
-/* Returns the internal key, in `bytes`, at which a seek finds the newest entry of `key` up to
- * `sequence`. */
+/* Builds a seek key in `bytes` and returns it. A seek to it finds the newest entry of `key` at or
+ * below `sequence`. */
 static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX],
                                                struct varve_slice key, uint64_t sequence)
 {
@@ -63,9 +63,9 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
  * VARVE_WOULD_BLOCK with `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
-/* Reads the key as of `sequence`, with its expiry, whether it has expired or not. With
- * `must_not_wait`, VARVE_WOULD_BLOCK if that needs the disk. Adds the size of the value to `bytes`.
- */
+/* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the
+ * value's size to `*bytes`. With `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from
+ * disk. */
 MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct read_state *read_state, uint64_t sequence,
                                               struct varve_slice key, bool must_not_wait,

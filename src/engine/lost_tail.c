@@ -1,4 +1,4 @@
-/* A copy in lost/ that fails is removed, because it wastes space and looks like a complete one. */
+/* A partial copy in lost/ is removed, because it wastes space and could pass for a complete one. */
 #include "engine/lost_tail.h"
 
 #include <stdio.h>

@@ -230,7 +230,7 @@ enum varve_status manifest_rotate_locked(struct manifest *manifest)
     if (status == VARVE_OK)
         status = manifest_create(manifest->env, manifest->dir, id, &edit, &writer);
     manifest_edit_deinit(&edit);
-    if (status == VARVE_EXISTS) /* a foreign file; the next attempt uses the next id */
+    if (status == VARVE_EXISTS) /* not our file; the next attempt uses the next id */
         status = status_raise(VARVE_BUSY);
     if (status != VARVE_OK)
         return status;

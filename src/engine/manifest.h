@@ -17,10 +17,10 @@
 struct manifest_state {
     struct version *version;
     uint64_t next_run_id;
-    uint64_t last_sequence;               /* according to the last edit that contained it */
-    uint64_t store_time_ms, wall_time_ms; /* read at the same moment */
+    uint64_t last_sequence;               /* from the last edit that set it */
+    uint64_t store_time_ms, wall_time_ms; /* both clocks, sampled together */
     uint64_t first_live_segment, last_segment;
-    struct manifest_sealed *sealed; /* live segments, in order of id */
+    struct manifest_sealed *sealed; /* sealed live segments, sorted by id */
     size_t sealed_count;
     bool clean_shutdown;
     uint64_t history; /* see lineage.h; 0: the store predates this field */
@@ -29,9 +29,10 @@ struct manifest_state {
 MUST_CHECK enum varve_status manifest_state_init(struct manifest_state *state);
 void manifest_state_deinit(struct manifest_state *state);
 
-/* Two steps, so that nothing can fail after an edit is durable. prepare creates the version that
- * results from `edit` and reserves space for its sealed segments; apply takes over the version and
- * cannot fail. VARVE_CORRUPT if the edit does not match the state, VARVE_NO_MEMORY. */
+/* An edit is applied in two steps, so that nothing can fail after an edit is durable. prepare
+ * creates the version that results from `edit` and reserves space for its sealed segments; apply
+ * takes over the version and cannot fail. VARVE_CORRUPT if the edit does not match the state,
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,
                                                     const struct manifest_edit *edit,
                                                     struct table_owner *owner,
@@ -73,8 +74,8 @@ void manifest_deinit(struct manifest *manifest);
 uint64_t manifest_new_file_id(struct manifest *manifest);
 uint64_t manifest_new_run_id(struct manifest *manifest); /* acquires the lock */
 
-/* Creates a manifest file in `dir` that contains `edit`, syncs the directory, which makes all
- * earlier names in it durable too, and then makes CURRENT name the file. The caller closes
+/* Creates a manifest file in `dir` that contains `edit`, syncs the directory, and then points
+ * CURRENT at the file. The sync also makes all earlier directory entries durable. The caller closes
  * `ret_writer`. */
 MUST_CHECK enum varve_status manifest_create(struct env *env, const char *dir, uint64_t manifest_id,
                                              const struct manifest_edit *edit,

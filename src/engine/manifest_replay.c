@@ -11,10 +11,10 @@
 
 struct replay_step {
     uint64_t file_id;
-    size_t number; /* in the order of the edits; within one, removals first */
+    size_t number; /* position in replay order; an edit's removals precede its additions */
     uint32_t level;
     bool adds;
-    size_t table; /* if it adds: index in replay->tables */
+    size_t table; /* for an addition: the index in replay->tables */
 };
 
 void manifest_replay_deinit(struct manifest_replay *replay)

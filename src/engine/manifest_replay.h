@@ -11,7 +11,7 @@
 struct replay_step;
 
 struct manifest_replay {
-    struct manifest_state *state; /* borrowed; without tables */
+    struct manifest_state *state; /* borrowed; gets its tables in manifest_replay_end */
     struct table_owner *owner;
     uint64_t next_file_id, born_ns; /* from the last edits that set them */
     struct manifest_edit tables;    /* every table that was ever added */
@@ -24,8 +24,8 @@ void manifest_replay_deinit(struct manifest_replay *replay); /* accepts a zeroed
  * manifest_replay, so that manifest_read can call this. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_replay_edit(void *replay, const struct manifest_edit *edit);
 
-/* Gives the state the resulting version. VARVE_CORRUPT: an edit removes a table that does not exist
- * or adds one that does, or tables of a run overlap. VARVE_NO_MEMORY. */
+/* Builds the final version and installs it in the state. VARVE_CORRUPT: an edit removes a table
+ * that does not exist or adds one that does, or tables of a run overlap. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_replay_end(struct manifest_replay *replay,
                                                  struct varve_error *ret_error);
 

@@ -59,7 +59,7 @@ static void manual_widen(struct manual_compaction *queued, const struct manual_c
 }
 
 /* Appends `merge` to the queue, or extends a request for the same range that has not begun yet.
- * Returns the queued one, referenced. */
+ * Returns the queued request with a reference for the caller. */
 static enum varve_status manual_queue_locked(struct background *background,
                                              struct manual_compaction *merge,
                                              struct manual_compaction **ret_queued)
@@ -159,13 +159,13 @@ enum varve_status manual_flush_wait(struct write_room *room, uint64_t segment_id
     }
 }
 
-/* What a request includes, besides its range. */
+/* The parameters of a request, apart from its key range. */
 struct manual_extent {
     uint64_t sequence, segment_id;
     bool for_reads;
 };
 
-/* Queues a request. *ret_queued is referenced for the caller. */
+/* Queues a request. The caller gets a reference to *ret_queued. */
 static enum varve_status manual_queue(struct write_room *room, struct varve_slice start,
                                       struct varve_slice end, struct manual_extent extent,
                                       struct manual_compaction **ret_queued)
@@ -246,7 +246,7 @@ enum varve_status manual_compact(struct write_room *room, struct varve_slice sta
     enum varve_status status = manual_request(room, start, end, wait);
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
-    background_signal_locked(background); /* under the lock: the store may be freed after it */
+    background_signal_locked(background); /* signal before unlocking: the store may then be freed */
     mutex_unlock(&background->mu.lock);
     return status;
 }

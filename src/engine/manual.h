@@ -30,8 +30,8 @@ MUST_CHECK enum varve_status manual_compact_for_reads(struct write_room *room,
                                                       struct varve_slice start,
                                                       struct varve_slice end, uint64_t segment_id);
 
-/* Removes `merge` from the queue if it is the first one there; otherwise it has already been
- * removed. */
+/* Completes `merge` with `status` and removes it from the head of the queue. If it is not at the
+ * head, it has already been removed and nothing happens. */
 void manual_end_locked(struct background *background, struct manual_compaction *merge,
                        enum varve_status status);
 void manual_drop_locked(struct manual_compaction *merge);

@@ -1,5 +1,5 @@
 /*
- * Each kind has a relaxed counter, so their sum is no consistent snapshot: a block that moves
+ * Each kind has a relaxed counter, so their sum is not a consistent snapshot: a block that moves
  * between two kinds may be counted twice or not at all. An error of a few blocks does not matter
  * for the decisions that are based on it.
  */

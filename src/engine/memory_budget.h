@@ -13,11 +13,11 @@
 #include "base/memory_meter.h"
 
 enum memory_kind {
-    MEMORY_MEMTABLES, /* their chunks: active, waiting, pinned by readers, free in the pool */
+    MEMORY_MEMTABLES, /* chunks of active, immutable and pinned memtables, and pooled chunks */
     MEMORY_CACHE,     /* cached blocks, and the cache's hash tables */
     MEMORY_TABLES,    /* index and filter of open tables */
     MEMORY_READS,     /* blocks that are in use but not cached */
-    MEMORY_WRITERS,   /* tables being written: output, index, and the data for the filter */
+    MEMORY_WRITERS,   /* tables being written: output buffer, index, and filter data */
     MEMORY_QUEUE,     /* encoded batches that are queued or being committed */
     MEMORY_KIND_COUNT
 };
@@ -25,7 +25,7 @@ enum memory_kind {
 struct memory_budget {
     size_t limit_bytes;
     struct memory_counter {
-        struct memory_meter meter; /* must be first: it charges this counter */
+        struct memory_meter meter; /* must be first: it is cast to the counter */
         _Atomic int64_t bytes;
         const _Atomic size_t *attached;
         char apart[64 - sizeof(struct memory_meter) - sizeof(_Atomic int64_t) - sizeof(void *)];
@@ -35,7 +35,8 @@ void memory_budget_init(struct memory_budget *budget, size_t limit_bytes);
 /* Asserts that everything has been given back. A zeroed budget is allowed. */
 void memory_budget_deinit(struct memory_budget *budget);
 
-/* Also counts `*bytes`, which its owner keeps up to date. One per kind; borrowed until deinit. */
+/* Includes the external counter `*bytes` in the usage of `kind`. Its owner keeps it up to date. At
+ * most one per kind; borrowed until deinit. */
 void memory_budget_attach(struct memory_budget *budget, enum memory_kind kind,
                           const _Atomic size_t *bytes);
 
@@ -48,9 +49,9 @@ struct memory_meter *memory_budget_meter(struct memory_budget *budget, enum memo
 size_t memory_budget_used_by(const struct memory_budget *budget, enum memory_kind kind);
 size_t memory_budget_used(const struct memory_budget *budget); /* of all kinds */
 
-/* True if the use plus `more_bytes` exceeds 90 % of the limit. */
+/* True if the current usage plus `more_bytes` exceeds 90 % of the limit. */
 bool memory_budget_is_near(const struct memory_budget *budget, size_t more_bytes);
-/* True if the use plus `more_bytes` exceeds the limit. */
+/* True if the current usage plus `more_bytes` exceeds the limit. */
 bool memory_budget_is_over(const struct memory_budget *budget, size_t more_bytes);
 
 /* How much cached blocks and open tables may use together, so that the total including `more_bytes`

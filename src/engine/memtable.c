@@ -9,11 +9,11 @@
  * entry's sequence becomes visible, so readers find the bits of all entries that they may see.
  *
  * The first use of memory causes page faults, so the chunks of freed memtables go to a pool and are
- * used again. A memtable takes them one by one as it grows, so one that ends early uses no more
- * than it needs. A chunk stays charged while it is in the pool. If no chunk is free, a worker
- * preallocates the next one, because the page fault of a huge page takes as long as thousands of
- * writes. This begins when a memtable has filled its first chunk, so a small store uses little
- * memory.
+ * used again. A memtable takes them one by one as it grows, so a memtable that is rotated early
+ * uses no more than it needs. A chunk stays charged while it is in the pool. If no chunk is free, a
+ * worker preallocates the next one, because the page fault of a huge page takes as long as
+ * thousands of writes. This begins when a memtable has filled its first chunk, so a small store
+ * uses little memory.
  */
 #include "engine/memtable.h"
 
@@ -30,8 +30,8 @@
 #define FILTER_WORD_BITS_LOG2 6u
 /* A memtable with fewer entries is fast to search, so its filter is left unused and untouched. */
 #define FILTER_ENTRIES_MIN 1000u
-/* With shared memory, a memtable only gets its filter once the entries take this multiple of the
- * filter's size. */
+/* In stores that share memory, a memtable only gets its filter once the entries take this multiple
+ * of the filter's size. */
 #define FILTER_SHARED_MULTIPLE 4u
 
 struct memtable_pool {
@@ -47,7 +47,7 @@ struct memtable_pool {
         struct mutex lock;
         struct arena_chunks chunks;
         size_t keep;       /* how many free chunks may be kept now */
-        bool trimmed;      /* reduced because the store is idle */
+        bool trimmed;      /* `keep` is reduced because the store is idle */
         bool preallocates; /* the preallocation job is queued or running */
     } mu;
 };
@@ -58,13 +58,13 @@ struct memtable {
     _Atomic uint32_t references;
     _Atomic size_t bytes, entries, deletes;
     _Atomic uint64_t sequence_first, sequence_last;
-    /* only for the writer */
+    /* Only the writer uses these. */
     struct arena arena;
     size_t filter_bytes;    /* 0 until it is allocated */
     struct entry_tree tree; /* readers also use the tree and the filter */
     _Atomic uint64_t *filter;
     atomic_bool has_filter;  /* the filter is ready and contains all keys */
-    _Atomic bool is_flushed; /* iterators poll it, so it is kept away from the counters */
+    _Atomic bool is_flushed; /* iterators poll it, so avoid false sharing with the counters */
 };
 
 struct memtable_iterator {

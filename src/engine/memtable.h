@@ -28,14 +28,15 @@ void memtable_pool_free(struct memtable_pool *pool);
  * before the pool is freed. */
 void memtable_pool_preallocate(struct memtable_pool *pool, struct thread_pool *workers);
 /* For stores that share memory: chunks are also charged to `meter` (borrowed), and a memtable's
- * filter is only allocated once its entries are several times the filter's size. Call it before the
- * first memtable is created. */
+ * filter is only allocated once the entries take several times the filter's size. Call it before
+ * the first memtable is created. */
 void memtable_pool_share(struct memtable_pool *pool, struct memory_meter *meter);
 /* The bytes of flushed memtables that readers still keep in memory. */
 size_t memtable_pool_pinned_bytes(const struct memtable_pool *pool);
 /* Frees all free chunks. */
 void memtable_pool_trim(struct memtable_pool *pool);
-/* The store is idle: keeps at most `keep_bytes` of free chunks until a memtable grows again. */
+/* Called when the store is idle. Keeps at most `keep_bytes` of free chunks until a memtable grows
+ * again. */
 void memtable_pool_trim_to(struct memtable_pool *pool, size_t keep_bytes);
 bool memtable_pool_is_trimmed(struct memtable_pool *pool);
 
@@ -58,13 +59,13 @@ const _Atomic bool *memtable_is_flushed(const struct memtable *memtable);
  * and values in total. Writer only. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status memtable_reserve(struct memtable *memtable, size_t entries,
                                               size_t bytes);
-/* How many bytes such a reservation would allocate from the system; 0 if the memtable or the pool
- * has enough. Writer only. */
+/* How many bytes memtable_reserve would allocate from the system; 0 if the memtable or the pool has
+ * enough. Writer only. */
 size_t memtable_bytes_needed(const struct memtable *memtable, size_t entries, size_t bytes);
 /* Adds one entry, for which memory is reserved. Writer only. (sequence, key) must be new. */
 void memtable_add(struct memtable *memtable, uint64_t sequence, const struct batch_op *op);
 
-/* False if no visible entry has a user key with that hash_slice. Any thread. */
+/* False if no visible entry has a user key whose hash_slice is `hash`. Any thread may call it. */
 bool memtable_may_contain(const struct memtable *memtable, uint64_t hash);
 
 /* Finds the first entry >= the internal key `target` if it has the same user key, else returns

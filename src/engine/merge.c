@@ -26,8 +26,8 @@ struct merge_output {
     uint64_t file_id;
     enum compression compression;
     size_t next_boundary; /* the first boundary at or above the last key */
-    /* How many entries of the open table are hidden by a newer entry of the same key, and the range
-     * of the newer ones' sequences. */
+    /* The number of entries in the open table that a newer entry of the same key hides, and the
+     * sequence range of those newer entries. */
     uint64_t superseded_count, superseded_min, superseded_max;
 };
 
@@ -125,13 +125,13 @@ static void output_abort(struct merge_output *output)
 
 struct merge_key_state {
     struct buf user_key;
-    uint64_t tag;         /* of its last entry */
+    uint64_t tag;         /* the tag of the last entry read */
     uint64_t newer;       /* the sequence of the previous entry of the same key; 0: none */
     bool needed_below;    /* an entry of the key at or below the GC horizon was found */
     struct buf tombstone; /* the internal key of an expired entry, as a tombstone */
 };
 
-/* An entry that has expired for all readers counts as a tombstone with its sequence. */
+/* An entry that has expired for all readers counts as a tombstone with the same sequence. */
 static bool entry_has_expired(const struct merge_job *job)
 {
     return entry_tag_kind(entry_key_tag(job->input->key)) == ENTRY_PUT_EXPIRING &&
@@ -187,8 +187,8 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
     return VARVE_OK;
 }
 
-/* An entry that a newer one hides is only written because of a snapshot. The newer one is in the
- * same table, because otherwise both would have been dropped. */
+/* Counts an entry that a newer entry hides and that is only kept for a snapshot. The newer entry is
+ * in the same table: had it been dropped, this entry would have been dropped too. */
 static void superseded_count(struct merge_output *output, uint64_t newer)
 {
     if (output->superseded_count++ == 0 || newer < output->superseded_min)

@@ -1,6 +1,6 @@
 /*
- * engine/merge.h: the merge loop of flushes and compactions: writes sorted entries to tables,
- * without those that nobody needs any more. It does not edit the manifest.
+ * engine/merge.h: the merge loop of flushes and compactions. It writes sorted entries to tables and
+ * drops obsolete entries. It does not edit the manifest.
  */
 #ifndef ENGINE_MERGE_H
 #define ENGINE_MERGE_H
@@ -19,7 +19,7 @@ struct merge_job {
     struct core *core;
     struct manifest *manifest;    /* assigns the ids of the tables */
     struct entry_iterator *input; /* borrowed */
-    struct snapshots_keep keep;   /* read when the job began */
+    struct snapshots_keep keep;   /* what snapshots needed when the job began */
     uint32_t level;
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends when it exceeds this; UINT64_MAX: one table */
@@ -49,8 +49,8 @@ static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_
  * used. VARVE_CLOSED if cancelled. */
 MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit);
 
-/* Opens the tables that `edit` adds and verifies index and filter, before the inputs are given up.
- */
+/* Opens the tables that `edit` adds and verifies their indexes and filters. Called before the
+ * inputs are removed. */
 MUST_CHECK enum varve_status merge_outputs_verify(struct core *core,
                                                   const struct manifest_edit *edit);
 

@@ -10,8 +10,8 @@
  * winner.
  *
  * A child may be a memtable that is written to meanwhile. A new entry may then appear between a
- * seek and the step before it. So after a change to backward, a child steps until it is before the
- * key.
+ * seek and the backward step that follows. So after a change to backward, a child steps until it is
+ * before the key.
  */
 #include "engine/merge_iterator.h"
 

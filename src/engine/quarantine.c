@@ -19,7 +19,7 @@ void quarantine_close(struct quarantine *quarantine)
 }
 
 /* Adds a table and loads its whole filter, if readable. Every probe of a key must give the same
- * result, which a transient error while reading a filter partition would break. */
+ * result. Loading filter partitions on demand would break that after a transient read error. */
 static void table_add(struct quarantine *quarantine, const struct table *table)
 {
     struct quarantined_table *added = &quarantine->tables[quarantine->count++];

@@ -11,7 +11,7 @@
 
 struct quarantined_table {
     const struct table *table;
-    struct table_handle *handle; /* pinned; NULL: its filter cannot be read either */
+    struct table_handle *handle; /* pinned; NULL if the table's filter is unreadable too */
 };
 
 /* The quarantined tables that overlap a plan's key range, at its output level or deeper. A zeroed

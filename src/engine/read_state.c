@@ -1,4 +1,4 @@
-/* See DESIGN.md, "Read path": why the visible sequence is read under the slot's lock. */
+/* "Read path" in DESIGN.md explains why the visible sequence is read under the slot's lock. */
 #include "engine/read_state.h"
 
 #include <assert.h>

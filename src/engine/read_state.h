@@ -1,7 +1,7 @@
 /*
- * engine/read_state.h: the read state: a reference to all that a read needs, the active memtable,
- * the waiting memtables and the version. Immutable except for its reference count; each change
- * publishes a new one. This file does not look at their entries.
+ * engine/read_state.h: the read state references everything that a read needs: the active memtable,
+ * the memtables waiting for a flush, and the version. Immutable except for its reference count;
+ * each change publishes a new one. This file does not look at their entries.
  */
 #ifndef ENGINE_READ_STATE_H
 #define ENGINE_READ_STATE_H
@@ -12,8 +12,8 @@
 #include "engine/version.h"
 #include "os/sync.h"
 
-/* Far more than the option memtables_max allows, because a memtable ends early when a frame cannot
- * be written completely on a full disk. */
+/* Far more than the option memtables_max allows, because a memtable is rotated early when a frame
+ * cannot be written completely on a full disk. */
 #define READ_STATE_WAITING_MAX 128
 
 struct read_state {
@@ -36,7 +36,7 @@ void read_state_follow(struct read_state *read_state, const struct read_state *b
                        const struct memtable *flushed);
 void read_state_ref(struct read_state *read_state);
 void read_state_unref(
-    struct read_state *read_state); /* NULL is allowed; may remove files: hold no lock */
+    struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */
 
 /* Holds the current read state and the visible sequence. Readers take the lock in shared mode. */
 struct read_state_slot {

@@ -1,8 +1,7 @@
 /*
  * Recovery first reads CURRENT, manifest, tables and segments, and changes nothing. Then it writes
  * the log's entries to new tables, and creates a new segment and a new manifest with the whole new
- * state. Replacing CURRENT commits it. Only then are files removed that the new state does not
- * need.
+ * state. Replacing CURRENT commits the recovery. Only then are obsolete files removed.
  */
 #include "engine/recovery.h"
 
@@ -27,10 +26,10 @@ struct recovery {
     uint64_t torn_offset; /* of the manifest's torn record; UINT64_MAX: none */
     bool was_clean;
     bool is_copy;              /* copied from another store, which may still be in use */
-    struct manifest_edit edit; /* adds the tables with the log's entries, and the new segment */
-    uint64_t first_segment, last_segment; /* to be replayed; last_segment 0: none */
-    uint64_t last_sequence;               /* of the manifest and the replayed log */
-    struct recovery_loss loss;            /* recovery modes salvage and point-in-time */
+    struct manifest_edit edit; /* adds the tables built from the WAL, and the new segment */
+    uint64_t first_segment, last_segment; /* the range to replay; empty if last_segment is 0 */
+    uint64_t last_sequence;               /* the highest in the manifest and the replayed WAL */
+    struct recovery_loss loss;            /* used in the salvage and point-in-time modes */
     uint64_t random;                      /* decides how many revisions are skipped */
 };
 
@@ -122,7 +121,7 @@ static enum varve_status segments_check(struct recovery *recovery)
             continue;
         status = store_check_segment(&recovery->files, state, segments->ids[i], &in_log,
                                      may_lose ? NULL : recovery->error);
-        in_log = in_log || status == VARVE_IO; /* the replay reads what it can of it */
+        in_log = in_log || status == VARVE_IO; /* replay salvages the readable parts */
         if ((status == VARVE_CORRUPT || status == VARVE_IO) && may_lose)
             status = VARVE_OK;
         if (status == VARVE_OK && in_log)
@@ -163,7 +162,8 @@ static enum varve_status store_load(struct recovery *recovery)
         return error_set(recovery->error, VARVE_EXISTS, wal->core->dir, STATUS_NO_OFFSET,
                          "there is a store here already");
     status = manifest_load(recovery);
-    /* Do not salvage with a torn manifest: missing tables then mean that it is too old to use. */
+    /* Do not salvage with a torn manifest: missing tables then mean that the manifest is too old to
+     * use. */
     bool salvages = wal->core->options.recovery_mode == VARVE_RECOVERY_SALVAGE &&
                     recovery->torn_offset == UINT64_MAX;
     if (status == VARVE_OK)
@@ -198,7 +198,7 @@ static enum varve_status segments_replay(struct recovery *recovery, struct recov
         if (id > next ||
             (recovery->loss.count > 0 && store_check_segment(&recovery->files, state_of(recovery),
                                                              id, &in_log, NULL) == VARVE_CORRUPT))
-            recovery_replay_gap(replay); /* as recovery_loss_find reported it */
+            recovery_replay_gap(replay); /* recovery_loss_find has reported this gap */
         next = id + 1;
         status = recovery_replay_segment(replay, id);
     }
@@ -223,7 +223,7 @@ static enum varve_status log_replay(struct recovery *recovery)
     return status;
 }
 
-/* The number of revisions that are skipped after an unclean end. */
+/* The number of revisions that are skipped after an unclean shutdown. */
 static uint64_t sequence_gap(const struct recovery *recovery)
 {
     uint64_t last = recovery->last_sequence;
@@ -284,7 +284,7 @@ static void levels_follow(struct wal_set *wal, const struct version *version)
     wal->core->options.max_levels = levels;
 }
 
-/* Publishes the read state and the figures of the log. */
+/* Publishes the read state and the WAL statistics. */
 static void read_state_begin(struct wal_set *wal, struct read_state *read_state)
 {
     wal->core->recovery.history = wal->versions->manifest.mu.state.history;
@@ -336,8 +336,8 @@ static enum varve_status state_advance(struct recovery *recovery, uint64_t segme
     return status;
 }
 
-/* Makes the new state current in memory and on disk. On failure the old one remains, except that
- * after a failure to write the manifest either may be current on disk. */
+/* Makes the new state current in memory and on disk. On failure the old state remains current.
+ * Exception: if writing the manifest fails, either state may be current on disk. */
 static enum varve_status state_commit(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -399,7 +399,7 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
 {
     struct wal_set *wal = recovery->wal;
     const struct store_scan *scan = &recovery->files.scan;
-    /* Files may also seem to be missing because the manifest has lost whole records. */
+    /* Keep unlisted files after any reported loss: the manifest may have lost whole records. */
     bool aside = recovery->torn_offset != UINT64_MAX || recovery->loss.report.size > 0;
 
     for (size_t i = 0; i < scan->tables.count; i++)
@@ -423,7 +423,7 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
         if (scan->segments.ids[i] < first)
             wal_retire(wal, scan->segments.ids[i]);
         else if (scan->segments.ids[i] > last)
-            /* its name is needed again */
+            /* a new segment will need this name */
             core_remove_file(wal->core, FILE_WAL, scan->segments.ids[i]);
 }
 
@@ -460,7 +460,8 @@ static void leftovers_clear(struct recovery *recovery)
         clean_up(recovery, recovery->manifest_id, recovery->first_segment, recovery->last_segment);
 }
 
-/* Opens the store without space for new tables. See "Recovery on a full disk" in DESIGN.md. */
+/* Opens the store when there is no disk space for new tables. See "Recovery on a full disk" in
+ * DESIGN.md. */
 static enum varve_status log_keep(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;

@@ -9,7 +9,7 @@
 #include "engine/recovery_replay.h"
 #include "engine/version_set.h"
 
-/* One for each live segment, in order. The last one is the active memtable. */
+/* One memtable for each live segment, in order. The last one is the active memtable. */
 struct kept_memtables {
     struct memtable *at[READ_STATE_WAITING_MAX + 1];
     size_t count;

@@ -1,6 +1,6 @@
 /*
- * engine/recovery_keep.h: opens a store on a full disk. The log stays as it is, and its entries
- * return to memtables. It writes no table. See "Recovery on a full disk" in DESIGN.md.
+ * engine/recovery_keep.h: opens a store on a full disk. The WAL is kept unchanged and replayed into
+ * memtables. It writes no table. See "Recovery on a full disk" in DESIGN.md.
  */
 #ifndef ENGINE_RECOVERY_KEEP_H
 #define ENGINE_RECOVERY_KEEP_H

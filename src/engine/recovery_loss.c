@@ -156,7 +156,7 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
     if (status != VARVE_OK || loss->report.size == 0)
         return status;
     status = report_write(loss, manifest_id);
-    if (status != VARVE_OK) { /* the log of the process has the same lines */
+    if (status != VARVE_OK) { /* not fatal: the same lines have already been logged */
         loss->report_path[0] = '\0';
         log_write(&loss->core->log, VARVE_LOG_WARNING, "cannot write a report to lost/: %s",
                   status_reason(status));

@@ -10,12 +10,13 @@
 
 struct recovery_loss {
     struct core *core;
-    uint64_t count;  /* damaged places of the log; 0: nothing is lost */
+    uint64_t count;  /* number of damaged WAL ranges; 0: nothing is lost */
     uint64_t frames; /* number of log frames that survive */
     struct log_replay log;
     struct buf report;
-    char report_path[FILENAME_BYTES_MAX]; /* empty: it could not be written */
-    /* Point-in-time: the entries after the first damage, which are dropped, and their user keys. */
+    char report_path[FILENAME_BYTES_MAX]; /* empty if the report could not be written */
+    /* Point-in-time mode: the number of entries dropped after the first damage, and their user key
+     * range. */
     uint64_t dropped;
     struct buf smallest, largest;
 };

@@ -15,7 +15,7 @@ struct recovery_replay {
     struct wal_set *wal;
     struct varve_error *error; /* may be NULL */
     struct log_replay log;
-    struct log_end end; /* of the last segment */
+    struct log_end end; /* where the last replayed segment ends */
     struct replay_buffer buffer;
     struct manifest_edit *tables; /* the tables written so far */
     /* If not NULL, entries go to this memtable instead of the buffer, and nothing is written to
@@ -25,7 +25,7 @@ struct recovery_replay {
     bool stopped;
     uint64_t began_us; /* start of the current time measurement */
 };
-/* Must not be moved in memory. The caller frees `buffer`. */
+/* `replay` must not be moved in memory. The caller frees `buffer`. */
 void recovery_replay_init(struct recovery_replay *replay, struct wal_set *wal,
                           struct manifest_edit *tables, struct varve_error *ret_error);
 

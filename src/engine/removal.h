@@ -17,12 +17,12 @@ struct core;
 struct table_cache;
 
 /* `owner.dropped` removes a table from the caches and deletes its file, on a worker. It does so at
- * once in a stepped store, while closing, or if there is no memory. Failures are logged, and the
- * next open removes the file. The caller holds no lock of the engine. */
+ * once in a store without threads (`stepped`), while closing, or if there is no memory. Failures
+ * are logged, and the next open removes the file. The caller holds no lock of the engine. */
 struct removal {
-    struct table_owner owner; /* of all tables */
+    struct table_owner owner; /* the owner of all tables */
     struct core *core;
-    struct table_cache *tables; /* set before there are tables */
+    struct table_cache *tables; /* set before the first table exists */
     struct thread_job job;
     struct {
         struct mutex lock;

@@ -129,7 +129,7 @@ static enum varve_status state_write(struct repair_job *job)
     char path[FILENAME_BYTES_MAX];
 
     repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
-    if (job->time_ms == 0) /* no file has the store time; starting at 0, nothing would expire */
+    if (job->time_ms == 0) /* no file has the store time, and at time 0 nothing would expire */
         job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,

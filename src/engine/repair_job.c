@@ -44,7 +44,7 @@ enum varve_status repair_report(struct repair_job *job, const struct repair_find
     if (status == VARVE_OK && finding->offset < finding->end_offset)
         status = buf_append_format(report, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
                                    finding->end_offset);
-    /* Errors end in advice, after a semicolon, which is of no use here. */
+    /* Omit the advice that follows a semicolon in error texts. */
     if (status == VARVE_OK)
         status =
             buf_append_format(report, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);

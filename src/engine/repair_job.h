@@ -38,9 +38,9 @@ struct repair_result {
     bool was_damaged;
     bool has_torn_tail;             /* normal after a crash; does not count as damage */
     bool was_resumed;               /* an earlier repair was interrupted; see its report */
-    bool is_uncertain;              /* no manifest could be used, so a loss may be unnoticed */
-    uint64_t losses;                /* findings with is_loss */
-    char aside[FILENAME_BYTES_MAX]; /* the directory with the originals; empty: nothing changed */
+    bool is_uncertain;              /* no usable manifest, so a loss may go unnoticed */
+    uint64_t losses;                /* number of findings with is_loss set */
+    char aside[FILENAME_BYTES_MAX]; /* where the originals were moved; empty if nothing changed */
 };
 
 struct repair_job {
@@ -50,22 +50,22 @@ struct repair_job {
     struct buf report;
     uint64_t losses;
 
-    struct manifest_state state;   /* without a manifest: no tables, and perhaps last_segment 0 */
+    struct manifest_state state;   /* without a manifest, has no tables; last_segment may be 0 */
     uint64_t manifest_id;          /* 0 if no manifest can be used */
-    struct manifest_replay replay; /* of the manifest, as far as it could be read */
+    struct manifest_replay replay; /* the manifest's edits, as far as they were readable */
     struct repair_traces traces;   /* filled if the manifest is unusable */
     struct live_list live;
-    bool adopts;                     /* tables that `state` does not name may have data */
+    bool adopts;                     /* also recover tables that `state` does not list */
     bool merges;                     /* the tables' age order is unknown: merge them */
-    uint64_t last_sequence, time_ms; /* the latest ones in the tables so far */
+    uint64_t last_sequence, time_ms; /* the highest values seen so far */
 
-    struct env *env;   /* for `stage` */
+    struct env *env;   /* used to access `stage` */
     const char *stage; /* the directory for new files; NULL: nothing is written */
     uint64_t first_new_id, next_file_id;
     struct manifest_edit tables; /* adds the tables of the new store */
 
     struct sstable_writer *writer; /* NULL between tables */
-    struct buf last_key;           /* the user key of its last entry */
+    struct buf last_key;           /* the last user key added to `writer` */
 };
 
 /* Adds the finding to the report. VARVE_NO_MEMORY. */

@@ -13,7 +13,7 @@
 struct log_repair {
     struct repair_job *job;
     struct replay_buffer buffer;
-    uint64_t next_sequence;  /* the first one that is neither in a table nor in a frame so far */
+    uint64_t next_sequence;  /* the first sequence not yet seen in a table or frame */
     uint64_t obsolete_until; /* frames up to this sequence are left out */
     struct buf damage;       /* array of struct repair_finding: damage since the last frame */
     uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
@@ -134,7 +134,7 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
     if (status == VARVE_OK)
         status = wal_reader_open_damaged(&reader, job->files.env, path, id,
                                          manifest_state_sealed_length(&job->state, id), job->error);
-    /* A segment that the manifest does not name may not have got its header yet. */
+    /* A segment that the manifest does not name may not have a header yet. */
     if (status == VARVE_CORRUPT)
         status = id <= job->state.last_segment
                      ? damage_add(log, id, 0, WAL_HEADER_BLOCK_BYTES, "the header is damaged")
@@ -168,8 +168,8 @@ static enum varve_status segments_miss(struct log_repair *log, uint64_t first, u
                                                       : "the file is missing");
 }
 
-/* Without a manifest, reports data that may be missing after the last frame. No segment from `next`
- * on exists. A store never removes its last segment, so at least one should exist. */
+/* Without a manifest, reports data that may be missing after the last frame. All existing segments
+ * have ids below `next`. A store never removes its last segment, so at least one should exist. */
 static enum varve_status end_examine(struct log_repair *log, uint64_t next)
 {
     struct repair_job *job = log->job;

@@ -1,6 +1,6 @@
 /*
  * The inputs may overlap in any way, and may contain the same entries. A table is open only while
- * the merge is within its keys, so about as many are open as the store had runs.
+ * the merge is within its key range, so about as many are open as the store had runs.
  */
 #include "engine/repair_merge.h"
 
@@ -54,7 +54,7 @@ static void input_close(struct merge *merge, struct input *input)
     *input = merge->open[--merge->open_count];
 }
 
-/* The open input with the first entry; NULL if there is none. */
+/* Returns the open input with the smallest current key, or NULL if no input is open. */
 static struct input *input_first(const struct merge *merge)
 {
     struct input *first = NULL;

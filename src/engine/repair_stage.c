@@ -1,6 +1,6 @@
 /* A store under repair is marked by a CURRENT that no version of varve opens. From then on files
- * are only renamed, and the new manifest decides where each one belongs. So the exchange can be
- * continued at any point. */
+ * are only renamed, and the new manifest decides where each one belongs. So an interrupted swap can
+ * be resumed at any point. */
 #include "engine/repair_stage.h"
 
 #include <stdio.h>
@@ -20,7 +20,7 @@ static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char
     return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
 }
 
-/* Creates a directory in lost/ if needed, and holds it. */
+/* Creates a directory in lost/ if needed, and keeps it open (env_hold_dir). */
 static enum varve_status dir_hold(const struct repair_stage *stage, struct env *env,
                                   const char *name, char ret_path[FILENAME_BYTES_MAX],
                                   struct env **ret_env)
@@ -165,7 +165,7 @@ static enum varve_status staged_move(void *context, const char *name)
     uint64_t id = 0;
     if (!filename_parse(name, &kind, &id))
         return file_move(install->env, name, stage->path, install->aside);
-    if (is_obsolete(install, kind, id)) /* the repair wrote it as an input of its merge */
+    if (is_obsolete(install, kind, id)) /* an intermediate table of the repair's merge */
         return staged_remove(stage, name);
     return kind == FILE_CURRENT ? VARVE_OK
                                 : file_move(install->env, name, stage->path, stage->home->path);
@@ -184,7 +184,7 @@ static enum varve_status manifest_load(struct install *install, struct varve_err
                            "the files of an unfinished repair are missing here; put them back");
     if (status == VARVE_OK)
         status = store_check_current(&files, &install->manifest_id, ret_error);
-    if (files.scan.manifests.count == 0) /* it was moved already */
+    if (files.scan.manifests.count == 0) /* the manifest was already moved into the store */
         files.dir = install->stage->home->path;
     if (status == VARVE_OK)
         status =

@@ -1,7 +1,7 @@
 /*
- * engine/repair_stage.h: the directory in which a repair writes its files, and their exchange with
- * the originals. It does not read the entries of tables or the log. Not thread safe. All calls
- * return the errors of the environment.
+ * engine/repair_stage.h: manages the directory in which a repair writes its files (the stage), and
+ * swaps those files with the originals. It does not read the entries of tables or the log. Not
+ * thread safe. All calls return the errors of the environment.
  */
 #ifndef ENGINE_REPAIR_STAGE_H
 #define ENGINE_REPAIR_STAGE_H
@@ -12,7 +12,7 @@
 struct repair_stage {
     const struct store_dir *home;
     struct env *lost_env;
-    struct env *env; /* for `path`, and for the store */
+    struct env *env; /* used to access both `path` and the store */
     char lost[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
 };
 

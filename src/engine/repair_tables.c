@@ -137,7 +137,7 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
     if (status == VARVE_OK)
         status = repair_report(salvage->job, &found);
     salvage->search = (struct sstable_search){.file_id = found.id, .file = buf_slice(&content)};
-    /* A file that no manifest names may be a table under another name. */
+    /* A file that the manifest does not list may be a renamed table: trust its footer's id. */
     bool is_renamed =
         status == VARVE_OK && salvage->meta.largest.size == 0 && bytes >= SSTABLE_FOOTER_BYTES &&
         sstable_footer_decode(content.data + bytes - SSTABLE_FOOTER_BYTES, bytes, &footer) ==

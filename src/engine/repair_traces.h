@@ -21,8 +21,9 @@ struct repair_traces {
     struct manifest_edit edit; /* all added tables */
     struct buf tables;         /* array of struct table_trace, sorted by file id */
     size_t gaps;
-    uint64_t last_segment;    /* a lower bound */
-    bool has_first, has_last; /* first_live_segment, last_segment were set after the last gap */
+    uint64_t last_segment; /* the store's last segment id is at least this */
+    /* Whether a record after the last gap set first_live_segment and last_segment, respectively. */
+    bool has_first, has_last;
 };
 void repair_traces_deinit(struct repair_traces *traces);
 
@@ -33,7 +34,7 @@ MUST_CHECK enum varve_status repair_traces_read(struct repair_traces *traces,
                                                 const struct store_files *files, uint64_t id,
                                                 struct manifest_state *state);
 
-/* Borrowed from the traces. NULL: there is none. */
+/* Both return a trace borrowed from `traces`, or NULL if there is none. */
 const struct table_trace *repair_traces_at(const struct repair_traces *traces, size_t index);
 const struct table_trace *repair_traces_find(const struct repair_traces *traces, uint64_t file_id);
 

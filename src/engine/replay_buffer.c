@@ -19,7 +19,7 @@
 
 #define CHUNK_BYTES ((size_t)2 << 20)
 #define ITEMS_LEAST 1024u
-#define PIECE_BYTES 7u /* bytes of a key in a number */
+#define PIECE_BYTES 7u /* key bytes packed into replay_item.number */
 #define VALUE_BYTES_COPIED_MAX 512u
 
 struct replay_entry {
@@ -40,7 +40,7 @@ struct replay_iterator {
     struct entry_iterator base;
     const struct replay_buffer *buffer;
     size_t at;
-    struct buf value; /* a value that stayed in the log */
+    struct buf value; /* holds a large value read back from the WAL */
 };
 
 static void entries_free(struct replay_buffer *buffer)
@@ -192,7 +192,7 @@ static void items_sort(struct replay_item *items, size_t count)
             end++;
         if (end - first < 2)
             continue;
-        if ((items[first].number & 0xff) > PIECE_BYTES) /* the keys continue */
+        if ((items[first].number & 0xff) > PIECE_BYTES) /* the keys have more bytes to compare */
             items_sort(&items[first], end - first);
         else
             qsort(&items[first], end - first, sizeof *items, tag_compare);

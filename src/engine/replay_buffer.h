@@ -18,7 +18,7 @@ struct replay_buffer {
     struct replay_item *items;
     size_t count, capacity;
     size_t bytes;           /* keys, values and their overhead */
-    struct env_file **logs; /* the last one is being replayed */
+    struct env_file **logs; /* open WAL files; the last one is being replayed */
     size_t log_count;
 };
 /* Frees the content. A zeroed buffer is empty. */

@@ -22,7 +22,7 @@ struct commit_waiter {
 };
 void commit_waiter_init(struct commit_waiter *waiter);
 void commit_waiter_deinit(struct commit_waiter *waiter);
-/* After it was woken with DONE, the waiter may no longer exist. */
+/* A waiter that is woken with COMMIT_WAITER_DONE may be destroyed before this call returns. */
 void commit_waiter_wake(struct commit_waiter *waiter, enum commit_waiter_state state);
 /* Blocks until the waiter is woken, and returns the new state. */
 enum commit_waiter_state commit_waiter_wait(struct commit_waiter *waiter);
@@ -31,8 +31,8 @@ enum commit_waiter_state commit_waiter_wait(struct commit_waiter *waiter);
 enum commit_verdict {
     COMMIT_ACCEPTED,
     COMMIT_CONFLICT, /* a condition does not hold, so the batch is not written to the WAL */
-    COMMIT_REFUSED,  /* its conditions could not be validated, see the request's status */
-    COMMIT_AGAIN,    /* its conditions were read too long ago: reread and requeue it */
+    COMMIT_REFUSED,  /* its conditions could not be validated; see the request's status */
+    COMMIT_AGAIN,    /* its condition reads are stale: repeat them and requeue the request */
 };
 
 enum request_place {
@@ -57,10 +57,10 @@ static inline struct pending *pending_of(struct varve_write_request *request)
 
 /* What a group of requests writes. */
 struct write_size {
-    size_t count, bytes; /* batches */
+    size_t count, bytes; /* number and encoded size of the batches */
     size_t entries, entry_bytes;
-    bool sync; /* it has to be durable */
-    bool puts; /* it does more than delete */
+    bool sync; /* the group must be synced */
+    bool puts; /* the group contains a put, not only deletes */
 };
 
 /* A zeroed list is empty. Iterate from `first` along `next`. */

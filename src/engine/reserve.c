@@ -12,14 +12,14 @@
 #include "engine/core.h"
 #include "engine/wal_spares.h"
 
-/* The reserve is 1/N of the tables and a full memtable, within the limits below. */
+/* The reserve's size is (table bytes + memtable_bytes) / N, within the limits below. */
 #define RESERVE_STORE_FRACTION 32u
 #define RESERVE_DISK_FRACTION 16u
 #define RESERVE_MEMTABLE_FRACTION 2u
 #define RESERVE_BYTES_MAX ((uint64_t)32 << 20)
 #define RESERVE_BYTES_MIN ((uint64_t)64 << 10)
 
-/* The reserve only grows while this many times its new size is free. */
+/* The reserve only grows if the free space is at least this multiple of its new size. */
 #define RESERVE_GROW_FREE_FACTOR 4u
 
 /* While the reserve is released, the memtable is flushed when its WAL reaches 1/N of the
@@ -159,7 +159,7 @@ static enum varve_status reserve_restore_locked(struct reserve *reserve)
     if (free_bytes < bytes)
         return VARVE_NO_SPACE;
     status = reserve_write_locked(reserve, bytes);
-    if (status == VARVE_NO_SPACE) /* free space does not show quotas */
+    if (status == VARVE_NO_SPACE) /* the reported free space ignores quotas */
         reserve->mu.retry_at_us = env_mono_us(reserve->core->env) + RESTORE_RETRY_US;
     return status;
 }

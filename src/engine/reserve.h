@@ -22,12 +22,13 @@ struct reserve {
     struct wal_spares *spares;
     struct {
         struct mutex lock;    /* held while the reserve is written or removed */
-        uint64_t retry_at_us; /* monotonic: earliest retry if writing the reserve failed */
-        uint64_t job_at_us[RESERVE_JOBS]; /* monotonic: each job kind's earliest next use */
+        uint64_t retry_at_us; /* earliest retry after a failed write (monotonic time) */
+        /* The monotonic time at which each kind of job may use the reserve again. */
+        uint64_t job_at_us[RESERVE_JOBS];
     } mu;
-    _Atomic uint64_t bytes;     /* its current size */
-    _Atomic bool released;      /* it was released, or is missing on a full disk */
-    _Atomic uint64_t log_bytes; /* while released: log size at which a memtable is flushed */
+    _Atomic uint64_t bytes;     /* current size of the reserve file */
+    _Atomic bool released;      /* the reserve was released, or is missing on a full disk */
+    _Atomic uint64_t log_bytes; /* WAL size that triggers a flush while `released` is set */
 };
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares);
 void reserve_deinit(struct reserve *reserve);
@@ -36,15 +37,15 @@ void reserve_deinit(struct reserve *reserve);
 void reserve_open(struct reserve *reserve);
 
 /* Frees space for deletes and log maintenance that failed on a full disk: removes spare segments,
- * then the reserve. True if another attempt is worthwhile. Locks down to wal.next.lock may be held,
- * but no others. */
+ * then the reserve. True if another attempt is worthwhile. The caller may hold wal.next.lock and
+ * the locks before it in the lock order, but no others. */
 bool reserve_free_space(struct reserve *reserve);
 /* The same for a flush or a compaction. If the job still fails, jobs of its kind get the reserve
  * again only after some time. */
 bool reserve_free_space_for(struct reserve *reserve, enum reserve_job job);
 
-/* Call it after an operation that may have used the reserve: restores it, or sets the store's state
- * to NO_SPACE. */
+/* Restores the reserve, or else sets the store's state to NO_SPACE. Call it after an operation that
+ * may have used the reserve. */
 void reserve_check(struct reserve *reserve);
 
 /* True if puts are allowed: the reserve is complete, or could be restored now. */

@@ -2,9 +2,9 @@
  * Iterates over the tables of a run, one after the other. Only the current table is open. The
  * version knows the key ranges, so a seek opens only the table that it needs.
  *
- * With bounds, the iterator ends when the next entry is outside, and closes the table. Otherwise a
- * slow reader of a short range would pin, for each run, the first block after the range, which may
- * contain a large value.
+ * With bounds, the iterator ends when the next entry is out of bounds, and closes the table.
+ * Otherwise a slow reader of a short range would pin, for each run, the first block after the
+ * range, which may contain a large value.
  */
 #include <assert.h>
 #include <stdlib.h>

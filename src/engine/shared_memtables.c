@@ -10,7 +10,7 @@
 #include "engine/core.h"
 #include "engine/memtable.h"
 
-/* A flush begins when the flushable memtables exceed this multiple of the unused memory limit. */
+/* A flush begins when the flushable memtables exceed this multiple of the memory left. */
 #define FREE_MULTIPLE 2u
 
 #define ASK_AGAIN_US ((uint64_t)500000)
@@ -45,13 +45,14 @@ size_t shared_memtables_stores(struct shared_memtables *all)
     return count;
 }
 
-/* How much counts against the limit, if the memtables of a store have `bytes`. */
+/* Returns how many of a store's memtable `bytes` count against the limit. */
 static int64_t counted(int64_t bytes)
 {
     return (int64_t)positive(bytes - (int64_t)SHARED_CHUNK_BYTES);
 }
 
-/* What a flush of the active memtable would free; 0 if the store is flushing or cannot flush. */
+/* Returns the bytes that flushing the active memtable would free, or 0 if the store is already
+ * flushing or cannot flush. */
 static size_t flushable_bytes(const struct memtable_share *share)
 {
     const struct core *core = share->background->core;

@@ -18,7 +18,7 @@ struct varve_snapshot {
     bool held_back; /* it was the GC horizon of a flush, a compaction or their planning */
     uint64_t sequence;
     uint64_t horizon; /* the sequence of the oldest snapshot when this one was registered */
-    uint64_t time_ms; /* store time at which it was taken; decides about expiry */
+    uint64_t time_ms; /* store time at which it was taken; used for expiry checks */
 };
 
 struct snapshots {
@@ -32,9 +32,9 @@ struct snapshots {
 void snapshots_init(struct snapshots *snapshots);
 void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left */
 
-/* Reads `visible` and registers the caller's snapshot under one lock. Its time is `time_ms`, or the
- * latest one that snapshots_keep returned if that is later, because a compaction may have dropped
- * entries that expired before that time. */
+/* Reads `visible` and registers the caller's snapshot under one lock. The snapshot's time is
+ * `time_ms`, raised to the latest time that snapshots_keep has returned. A compaction may already
+ * have dropped entries that expired before then. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
 /* True if compactions can now drop more: the snapshot was the oldest, and removing it advances the
@@ -42,8 +42,9 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot);
 
-/* The GC horizon: min(oldest snapshot, visible), and the time for decisions about expiry: that of
- * the oldest snapshot, or `now_ms` without one. Both are read under one lock. */
+/* `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry
+ * checks: the oldest snapshot's time, or `now_ms` if there is no snapshot. Both are read under one
+ * lock. */
 #define SNAPSHOTS_KEPT_MAX 64u
 struct snapshots_keep {
     uint64_t sequence;

@@ -12,7 +12,7 @@
 #include "format/backup_list.h"
 
 #define PARTIAL_SUFFIX ".partial"
-#define TEMPORARY_SUFFIX ".tmp" /* of env_replace_file */
+#define TEMPORARY_SUFFIX ".tmp" /* the suffix that env_replace_file uses */
 
 static bool name_is_ours(const char *name)
 {
@@ -24,7 +24,7 @@ static bool name_is_ours(const char *name)
            strcmp(name, BACKUP_LIST_NAME TEMPORARY_SUFFIX) == 0;
 }
 
-/* Collects names, each with its NUL, except CURRENT. */
+/* Collects the NUL-terminated names of store files, except LOCK and CURRENT. */
 static enum varve_status name_gather(void *context, const char *name)
 {
     struct buf *names = context;
@@ -63,7 +63,7 @@ static enum varve_status files_remove(struct env *env, const char *dir)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Accepts only names that a new file system, or an earlier call, creates in a directory. */
+/* Returns VARVE_EXISTS unless `name` comes from a new file system or from an earlier attempt. */
 static enum varve_status not_empty_refuse(void *context, const char *name)
 {
     static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
@@ -153,7 +153,7 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     if (status == VARVE_OK)
         status = env_list(dir->env, dir->partial, foreign_refuse, NULL);
     if (status == VARVE_OK)
-        status = mark_remove(dir->env, dir->partial); /* last: sweeps look for the mark */
+        status = mark_remove(dir->env, dir->partial); /* after the data: sweeps need it */
     if (status == VARVE_OK)
         status = filename_path(path, dir->partial, FILE_LOCK, 0);
     if (status == VARVE_OK)
@@ -205,7 +205,7 @@ static enum varve_status in_place_take(struct staged_dir *dir)
         dir->in_place = true;
         status = partial_lock(dir);
     }
-    if (status == VARVE_OK) /* again, now that it is locked */
+    if (status == VARVE_OK) /* check again, now that the directory is locked */
         status = env_list(dir->env, dir->path, not_empty_refuse, &unfinished);
     if (status == VARVE_OK)
         status =
@@ -287,7 +287,7 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
 
 enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *ret_error)
 {
-    if (dir->in_place) { /* CURRENT was replaced */
+    if (dir->in_place) { /* writing the real CURRENT was the commit */
         dir->made = false;
         return VARVE_OK;
     }

@@ -9,24 +9,24 @@
 #include "format/filename.h"
 #include "os/env.h"
 
-/* An empty file in each incomplete directory, from when it is locked until it is renamed. It
- * distinguishes such a directory from a store that somebody named NAME.partial. */
+/* An empty marker file. An incomplete directory has it from the time it is locked until it is
+ * renamed. It distinguishes such a directory from a store that somebody named NAME.partial. */
 #define STAGED_DIR_MARK "STAGED"
 
 struct staged_dir {
-    struct env *outer; /* for the parent directory, where it is renamed */
+    struct env *outer; /* used for operations in the parent directory, such as the rename */
     struct env *env;   /* resolves `partial` to this directory, and follows no links */
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX];    /* its final name */
-    char partial[FILENAME_BYTES_MAX]; /* its name until then */
+    char partial[FILENAME_BYTES_MAX]; /* its name until staged_dir_commit */
     bool made;                        /* staged_dir_end has to clean up */
     bool in_place;                    /* an existing directory is filled; both names are the same */
 };
 
-/* Creates `path`.partial with only its LOCK, after removing what a crash left of an earlier one.
- * Others may be able to write to the parent directory: no links of theirs are followed, and no
- * directory of theirs is used. VARVE_EXISTS: `path` exists, or `path`.partial contains foreign
- * files. VARVE_LOCKED: somebody else is creating it. Call staged_dir_end after any status. */
+/* Creates and locks `path`.partial, after removing the leftovers of a crashed attempt. Other users
+ * may be able to write to the parent directory, so this follows no symbolic links and reuses no
+ * existing directory. VARVE_EXISTS: `path` exists, or `path`.partial contains foreign files.
+ * VARVE_LOCKED: somebody else is creating it. Call staged_dir_end after any status. */
 MUST_CHECK enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env,
                                               const char *path, struct varve_error *ret_error);
 
@@ -42,15 +42,15 @@ MUST_CHECK enum varve_status staged_dir_commit(struct staged_dir *dir,
                                                struct varve_error *ret_error);
 
 /* Removes what crashes left in `parent`: every NAME.partial that contains the mark, is not locked,
- * and has no foreign files. Returns how many were removed. VARVE_NOT_FOUND: there is no such
- * directory. */
+ * and has no foreign files. Returns how many were removed. VARVE_NOT_FOUND: `parent` does not
+ * exist. */
 MUST_CHECK enum varve_status staged_dir_sweep(struct env *env, const char *parent,
                                               uint64_t *ret_count);
 /* The same for the parent directory of `path`. Failures are ignored; a later call tries again. */
 uint64_t staged_dir_sweep_beside(struct env *env, const char *path);
 
-/* Removes a complete directory. It gets its partial name first, so that the next sweep removes what
- * a crash leaves. VARVE_EXISTS: it contains foreign files, which are kept. */
+/* Removes a complete directory. It is renamed to NAME.partial first, so that staged_dir_sweep can
+ * finish the removal after a crash. VARVE_EXISTS: it contains foreign files, which are kept. */
 MUST_CHECK enum varve_status staged_dir_remove(struct env *env, const char *path);
 
 /* Unlocks the directory. Unless it was committed, removes it with all files that were created in

@@ -9,7 +9,7 @@
 
 #define PARTIAL_SUFFIX ".partial"
 
-/* Collects the final names of all incomplete directories, each with its NUL. */
+/* Collects the NUL-terminated final names of all incomplete directories. */
 static enum varve_status name_gather(void *context, const char *name)
 {
     struct buf *names = context;

@@ -8,9 +8,9 @@
 #include "engine/background.h"
 #include "engine/core.h"
 
-/* An episode begins when writes are slowed down by this percentage of the maximum. */
+/* An episode begins when the write slowdown reaches this percentage of its maximum. */
 #define REPORTED_PERCENT 10u
-/* An episode ends when nothing has stalled writes for this time. */
+/* An episode ends when nothing has stalled writes for this long. */
 #define QUIET_US ((uint64_t)5000000)
 
 void stall_init(struct stall *stall, struct core *core, struct background *background)
@@ -24,7 +24,7 @@ void stall_deinit(struct stall *stall)
     mutex_deinit(&stall->mu.lock);
 }
 
-/* A refusal without a known cause is reported for this time, or until a write succeeds. */
+/* A refusal without a known cause is reported for this long, or until a write succeeds. */
 #define REFUSAL_US ((uint64_t)10000000)
 
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)

@@ -1,6 +1,6 @@
 /*
- * engine/stall.h: why writers are slowed down or stopped. Logs when a write stall begins and ends.
- * The waiting itself is in write_room.h.
+ * engine/stall.h: tracks why writers are slowed down or stopped. Logs when a write stall begins and
+ * ends. The waiting itself is in write_room.h.
  */
 #ifndef ENGINE_STALL_H
 #define ENGINE_STALL_H
@@ -25,15 +25,15 @@ struct stall {
     _Atomic int stop_cause;         /* why the commit leader waits now, or VARVE_STALL_BY_NOTHING */
     _Atomic bool must_rotate;       /* the last group that stalled needed a new memtable */
     _Atomic uint64_t busy_since_us; /* start of the commit group in progress; 0: there is none */
-    _Atomic uint64_t queued_since_us; /* a write has been queued at least since then; 0: none */
+    _Atomic uint64_t queued_since_us; /* since when queued writes have been waiting; 0: none */
     _Atomic int refusal;              /* enum varve_status of the last group, if it was refused */
-    _Atomic uint64_t refused_us;      /* when that was */
+    _Atomic uint64_t refused_us;      /* time of the last refusal */
     struct {
         struct mutex lock;
         unsigned stopped;     /* threads between stall_stop and stall_continue */
         bool reported;        /* the beginning of the stall was logged */
-        uint64_t reported_us; /* when that was */
-        uint64_t quiet_us;    /* since when nothing has stalled writes; 0: something does */
+        uint64_t reported_us; /* when it was logged */
+        uint64_t quiet_us;    /* when writes last stopped being stalled; 0: still stalled */
         uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
     } mu;
 };
@@ -44,8 +44,8 @@ void stall_deinit(struct stall *stall);
  * thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 
-/* The reason why a write has to wait before it gets to the log, or VARVE_STALL_BY_NOTHING. For the
- * commit leader, and for reports. `must_rotate`: the write needs a new memtable. */
+/* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
+ * by the commit leader and for status reports. `must_rotate`: the write needs a new memtable. */
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);
 /* The same for a rotation without a write, which does not wait for level 0. */
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate);
@@ -61,7 +61,8 @@ void stall_account_group(struct stall *stall, enum varve_status status);
 enum varve_status stall_writes_failure(struct stall *stall);
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
-/* Called when a thread begins to wait for room for writes, and when it continues. */
+/* A thread calls stall_stop when it begins to wait in a write stall, and stall_continue
+ * afterwards. */
 void stall_stop(struct stall *stall, enum varve_stall_cause cause);
 void stall_continue(struct stall *stall);
 

@@ -73,7 +73,8 @@ static bool run_has_range_of(const struct run *run, const struct table *table)
            entry_key_compare(table_smallest(run->tables[first]), table_largest(table)) <= 0;
 }
 
-/* The size of a table, without the share of its entries that is deleted or expired. */
+/* Estimates a table's live bytes: its size, scaled by the fraction of entries that are neither
+ * tombstones nor expired. */
 static uint64_t table_live_bytes(const struct table *table, uint64_t now_s)
 {
     const struct manifest_table *meta = &table->meta;

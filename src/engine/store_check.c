@@ -1,4 +1,4 @@
-/* Only files that an interrupted creation of a store leaves may exist without CURRENT. */
+/* Without CURRENT, the only store files allowed are the leftovers of an interrupted creation. */
 #include "engine/store_check.h"
 
 #include <stdio.h>
@@ -21,8 +21,8 @@ static enum varve_status segment_has_frame(const struct store_files *files, uint
     return VARVE_OK;
 }
 
-/* Checks for more than an interrupted creation leaves. Creating a store writes manifest 1 and an
- * empty segment 1 before CURRENT. */
+/* Checks whether the directory has more than the leftovers of an interrupted creation. Creating a
+ * store writes manifest 1 and an empty segment 1 before CURRENT. */
 static enum varve_status files_have_data(const struct store_files *files, bool *ret_has,
                                          struct varve_error *ret_error)
 {

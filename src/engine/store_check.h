@@ -1,6 +1,6 @@
 /*
- * engine/store_check.h: the rules that say what is wrong with the files of a store. Recovery and
- * verification share them, and differ only in what they do about it. Changes nothing on disk.
+ * engine/store_check.h: consistency checks for the files of a store. Recovery and verification
+ * share them, and differ only in how they handle damage. Changes nothing on disk.
  *
  * VARVE_CORRUPT is damage, which `ret_error` describes. All calls also return VARVE_UNSUPPORTED,
  * VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_IO.
@@ -33,9 +33,10 @@ MUST_CHECK enum varve_status store_check_manifest(const struct store_files *file
                                                   uint64_t *ret_torn_offset,
                                                   struct varve_error *ret_error);
 
-/* Checks that a segment exists if the manifest needs it, and is sealed unless it is the last one.
- * A segment after the last one is part of the log (*ret_in_log) only if it directly follows an
- * unsealed one and has frames. Any other frame there is damage. See "WAL rotation" in DESIGN.md. */
+/* Checks that a segment exists if the manifest needs it, and is sealed unless it is the last one. A
+ * segment beyond the manifest's last segment is part of the WAL (*ret_in_log) only if it has frames
+ * and directly follows an unsealed last segment. Frames in any other such segment count as damage.
+ * See "WAL rotation" in DESIGN.md. */
 MUST_CHECK enum varve_status store_check_segment(const struct store_files *files,
                                                  const struct manifest_state *state, uint64_t id,
                                                  bool *ret_in_log, struct varve_error *ret_error);

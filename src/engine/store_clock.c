@@ -1,9 +1,9 @@
 /*
  * Store time is the uptime plus an offset. While the wall clock runs normally, store time is
- * derived from it, which needs only one clock reading. If the result does not fit the latest time
- * that was returned, the lock is taken, the uptime is read as well, and a possible jump is handled.
- * This slow path reads the wall clock first, so preemption between the two readings can only make
- * the wall clock seem behind. If it seemed ahead, store time would advance too far.
+ * derived from it, which needs only one clock reading. If the result is too far from the latest
+ * time that was returned, the lock is taken, the uptime is read as well, and a possible jump is
+ * handled. This slow path reads the wall clock first, so preemption between the two readings can
+ * only make the wall clock seem behind. If it seemed ahead, store time would advance too far.
  */
 #include "engine/store_clock.h"
 
@@ -179,7 +179,7 @@ static int64_t passed_since(int64_t then_ms, int64_t lead_ms, int64_t wall_ms)
     int64_t passed_ms = wall_ms - then_ms;
     if (passed_ms < 0 || (then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS))
         return 0;
-    /* The wall clock was behind then, so it may have been wrong and corrected since. */
+    /* The wall clock was behind store time then, so a large jump may be a clock correction. */
     return lead_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
 }
 

@@ -18,7 +18,7 @@ struct store_clock {
     const struct log *log;
     _Atomic int64_t offset_us; /* store time minus uptime; never decreases after open */
     _Atomic int64_t latest_ms; /* the latest time that was returned */
-    _Atomic int64_t base_ms;   /* store time is at least the wall clock plus this; 0 or negative */
+    _Atomic int64_t base_ms;   /* <= 0; store time is at least the wall clock plus this */
     _Atomic int64_t lead_ms;   /* store time minus the wall clock, 0 while they agree */
     _Atomic uint64_t steps;    /* jumps of the wall clock since the store was opened */
     atomic_bool unsaved;       /* a jump is not in the manifest yet */
@@ -40,8 +40,8 @@ int64_t store_clock_lead_ms(const struct store_clock *clock);
 /* The seconds to add to unix seconds of the wall clock to get store time. */
 int64_t store_clock_lead_s(const struct store_clock *clock);
 
-/* In a batch, an expiry is either in unix seconds or in store time flagged by expiry_mark. Stored
- * entries always contain store time, without the flag. */
+/* In a batch, an expiry is either in unix seconds or, if flagged by expiry_mark, in store time.
+ * Stored entries always contain store time, without the flag. */
 uint64_t expiry_mark(uint64_t store_s);
 uint64_t expiry_to_store(uint64_t given, int64_t lead_s);
 uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s);

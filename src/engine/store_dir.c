@@ -13,9 +13,9 @@
 #include "engine/store_scan.h"
 #include "format/backup_list.h"
 
-#define CURRENT_OF_OURS "varve " /* the beginning of the file */
+#define CURRENT_OF_OURS "varve " /* how varve's CURRENT file begins */
 
-/* Returns the content of CURRENT, truncated if it is too long, or nothing if it is missing. */
+/* Returns the content of CURRENT, truncated if it is too long, or "" if it is missing. */
 static enum varve_status current_peek(const struct store_dir *dir, char ret[CURRENT_BYTES_MAX + 1])
 {
     char path[FILENAME_BYTES_MAX];

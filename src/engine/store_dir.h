@@ -10,7 +10,7 @@
 
 /* Zeroed: closed. Must not be moved in memory while it is open. */
 struct store_dir {
-    struct env *outer; /* looks `path` up anew, so a rename may change what it finds */
+    struct env *outer; /* resolves `path` on each use, so a rename affects it */
     struct env *env;   /* resolves `path` to this directory, even after a rename */
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX]; /* as given, without trailing slashes */
@@ -24,18 +24,19 @@ MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *e
                                             struct varve_error *ret_error);
 void store_dir_close(struct store_dir *dir);
 
-/* Creates lost/ if needed, where recovery saves files. In the returned environment, which the
- * caller releases with env_release_dir, `ret_path` names that directory, never a symbolic link. */
+/* Creates lost/ if needed, where recovery saves files. In the returned environment, `ret_path`
+ * resolves to that directory, never through a symbolic link. The caller releases it with
+ * env_release_dir. */
 MUST_CHECK enum varve_status store_dir_hold_lost(const struct store_dir *dir,
                                                  char ret_path[FILENAME_BYTES_MAX],
                                                  struct env **ret_env);
 
-/* What others have done to the directory of an open store. */
+/* External changes to the directory of an open store. */
 enum store_dir_change {
     STORE_DIR_MOVED = 1 << 0,    /* its path names another directory, or nothing */
     STORE_DIR_UNLOCKED = 1 << 1, /* LOCK was removed */
 };
-/* Checks for these changes now, and returns a set of bits. */
+/* Checks for these changes now. Returns a mask of enum store_dir_change. */
 unsigned store_dir_changes(const struct store_dir *dir);
 
 /* varve_destroy with an environment as an argument. */

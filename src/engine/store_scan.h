@@ -21,7 +21,7 @@ struct store_scan {
     bool has_current, has_current_temporary, has_reserve;
     bool has_live; /* LIVE or LIVE.tmp exists */
     struct id_list manifests, segments, tables;
-    uint64_t id_max; /* the highest id, except those of segments */
+    uint64_t id_max; /* the highest manifest or table id */
 };
 /* Lists `dir`. The caller frees the result with store_scan_deinit. Ignores names that are not the
  * store's. */

@@ -82,7 +82,7 @@ static enum varve_status round_check(const struct round *round, const struct rou
     return status;
 }
 
-/* Closes the files, after checking their footers while `status` is OK. */
+/* Checks the footers, unless an error has already occurred, and closes all files. */
 static enum varve_status round_end(struct round *round, enum varve_status status)
 {
     for (size_t i = 0; i < round->count; i++) {

@@ -15,8 +15,8 @@
 /* A table is rewritten if that drops at least 1/N of its entries' bytes. */
 #define SWEEP_GAIN_FRACTION 8u
 
-/* After a sweep that freed nothing, the next one is due when any of these is reached: deletes as a
- * fraction of all entries, a number of deletes, or a delay. */
+/* After a sweep that freed nothing, the next one is due after deletes of 1/N of all entries, after
+ * this many deletes, or after this delay, whichever comes first. */
 #define SWEEP_DELETES_FRACTION 64u
 #define SWEEP_DELETES_MOST ((uint64_t)1000)
 #define SWEEP_RETRY_US ((uint64_t)10000000)
@@ -31,7 +31,7 @@ struct sweep_job {
     struct table *table;
 };
 
-/* Finds the table in the current version; false if it no longer exists. */
+/* Finds the table in the current version; false if it no longer exists or is quarantined. */
 static bool table_find(struct sweep_job *job, uint64_t file_id, size_t *ret_run)
 {
     const struct version *version = job->read_state->version;
@@ -59,8 +59,8 @@ static void plan_fill(struct sweep_job *job)
     };
 }
 
-/* Adds `it` to the children if it has keys in the table's range, from the internal key `begin` on,
- * and frees it otherwise. */
+/* Adds `it` to the children if it has keys in the table's range, and frees it otherwise. `begin` is
+ * the internal key at which that range starts. */
 static void newer_add(struct sweep_job *job, struct varve_slice begin, struct entry_iterator *it,
                       struct entry_iterator **children, size_t *count)
 {
@@ -129,8 +129,8 @@ static bool older_may_hold(void *context, struct varve_slice user_key)
     return compaction_older_may_hold(job->read_state->version, &job->plan, user_key);
 }
 
-/* Decides whether rewriting the table frees enough, and whether there is space for the rest.
- * Considers the size of the entries, not of the file, because a small file consists mostly of
+/* Decides whether rewriting the table frees enough space, and whether the remaining entries fit on
+ * disk. Considers the size of the entries, not of the file, because a small file consists mostly of
  * metadata. */
 static enum varve_status table_pays(struct sweep_job *job, struct entry_iterator *input,
                                     bool *ret_pays)
@@ -272,7 +272,7 @@ static bool enough_is_free(struct sweep *sweep, uint64_t wanted_bytes)
            free_bytes >= wanted_bytes;
 }
 
-/* Sweeps the tables once. Tables that did not fit may fit once others have freed space. */
+/* Sweeps each table once. A table that there was no space to rewrite may fit in a later pass. */
 static bool sweep_pass(struct sweep *sweep, const struct buf *ids, uint64_t wanted_bytes)
 {
     bool made = false;

@@ -1,6 +1,6 @@
 /*
  * engine/sweep.h: frees space on a full disk by removing deleted and overwritten entries from
- * tables, where a compaction has no space for that. See "Disk space" in DESIGN.md.
+ * tables when there is too little space for a compaction. See "Disk space" in DESIGN.md.
  */
 #ifndef ENGINE_SWEEP_H
 #define ENGINE_SWEEP_H
@@ -22,7 +22,7 @@ struct sweep {
     uint64_t found_nothing_us, deletes_seen, deletes_wanted;
 };
 
-/* Rewrites tables without the entries that newer ones hide, until `wanted_bytes` are free. Returns
+/* Rewrites tables to drop the entries that newer ones hide, until `wanted_bytes` are free. Returns
  * true if it freed any space. The calling thread must hold no locks and have no running
  * compaction. */
 bool sweep_free_space(struct sweep *sweep, uint64_t wanted_bytes);

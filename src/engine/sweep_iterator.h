@@ -8,10 +8,10 @@
 #include "engine/snapshot.h"
 #include "format/entry.h"
 
-/* `newer` iterates over entries that are all newer than those of the same key in `table`. An entry
- * of `table` is left out if `newer` has an entry of the same key at or below keep.sequence, because
- * no reader can see it then. Takes ownership of both iterators, even if it fails. Supports
- * seek_first and next. VARVE_NO_MEMORY. */
+/* For each key, the entries in `newer` must be newer than those in `table`. An entry of `table` is
+ * left out if `newer` has an entry of the same key at or below keep.sequence, because no reader can
+ * see it then. Takes ownership of both iterators, even if it fails. Supports seek_first and next.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sweep_iterator_new(struct entry_iterator *table,
                                                 struct entry_iterator *newer,
                                                 struct snapshots_keep keep,

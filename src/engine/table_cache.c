@@ -1,15 +1,15 @@
 /*
  * Open tables are in a hash table of shards, each with a lock. The shard has one reference to a
  * handle, and each pin another. References are added only under the shard's lock, and dropped
- * without it. The last one closes the table.
+ * without it. Dropping the last reference closes the table.
  *
  * The limits apply to all shards together. If they are exceeded, unpinned tables are closed by the
  * CLOCK algorithm: a hand moves through the shards and their handles, and closes a table that was
- * not used since it last passed. So a hit changes no list. The memory limit is only checked when a
- * table is opened, and now and then while partitioned ones are used.
+ * not used since the hand last passed. So a hit changes no list. The memory limit is only checked
+ * when a table is opened, and now and then while partitioned ones are used.
  *
- * A table changes between resident and partitioned by being closed, so a reader never changes under
- * its users. "Index and filter" in DESIGN.md has the rules.
+ * To switch between resident and partitioned, a table is closed and reopened, so its sstable_reader
+ * never changes while in use. "Index and filter" in DESIGN.md has the rules.
  *
  * If the process runs out of file descriptors, each of its stores closes a table.
  *
@@ -30,7 +30,7 @@
 #include "os/sync.h"
 
 #define SHARD_COUNT 16u
-#define BUCKET_COUNT 256u /* per shard; 4,000 open tables fill about one each */
+#define BUCKET_COUNT 256u /* per shard; about one table per bucket with 4,000 open tables */
 
 #define CLOSE_POLL_US 100u
 #define CLOSED_MOST 64u /* maximum tables closed by one acquire or release */
@@ -42,7 +42,7 @@
 /* A partitioned table reserves 1/N of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
-/* A partitioned table needs one use per this many bytes of its resident size to become resident. */
+/* A partitioned table may become resident after (resident size / N) uses. */
 #define PROMOTION_BYTES_PER_USE 1024u
 
 struct table_handle {
@@ -52,11 +52,11 @@ struct table_handle {
     uint64_t file_id;
     struct table_cache *owner;
     _Atomic size_t charged_bytes;
-    struct size_estimate if_resident; /* zeroed unless it is partitioned */
+    struct size_estimate if_resident; /* size if it were resident; zero unless partitioned */
     _Atomic size_t uses;              /* only counted for a partitioned table */
     _Atomic uint32_t references;
     bool can_shrink; /* resident, and large enough to be partitioned */
-    bool used;       /* since the hand last passed; under the shard's lock */
+    bool used;       /* CLOCK reference bit; guarded by the shard's lock */
 };
 
 struct table_shard {
@@ -68,7 +68,7 @@ struct table_shard {
 
 struct table_cache {
     struct process_fd_cache fd_cache;
-    struct table_cache *host; /* itself, unless it is a guest */
+    struct table_cache *host; /* points to this cache unless it is a guest */
     uint64_t guest_id;        /* starts at 1 */
     _Atomic uint64_t last_id; /* the last id that this host has assigned */
     struct env *env;
@@ -77,7 +77,7 @@ struct table_cache {
     struct block_cache *blocks;
     struct table_watcher *watcher; /* NULL: no watcher */
     _Atomic size_t open_count, can_shrink_count;
-    _Atomic size_t hand;         /* the shard in which a table is closed next */
+    _Atomic size_t hand;         /* CLOCK hand: the next shard to evict from */
     _Atomic uint64_t suspect;    /* file id of a table that may be damaged, or 0 */
     struct table_shard shards[]; /* SHARD_COUNT; none in a guest */
 };
@@ -154,7 +154,7 @@ static void handle_free(struct table_cache *cache, struct table_handle *handle)
                               memory_order_relaxed);
     atomic_fetch_sub_explicit(&cache->host->open_count, 1, memory_order_relaxed);
     sstable_reader_free(handle->reader);
-    if (handle->owner != cache->host) /* last, because the guest may be freed at once */
+    if (handle->owner != cache->host) /* do this last: the guest may then be freed */
         atomic_fetch_sub(&handle->owner->open_count, 1);
     free(handle);
 }
@@ -444,7 +444,7 @@ __attribute__((noinline)) static void promote_if_due(struct table_cache *cache,
     if (uses % (bytes / PROMOTION_BYTES_PER_USE) != 0)
         return;
     if (bytes > resident_room(cache)) {
-        close_some(cache->host, true); /* tables that were pinned during the last open */
+        close_some(cache->host, true); /* retry tables that were pinned at the last open */
         return;
     }
     const uint64_t hash = hash_mix(handle->file_id);
@@ -464,7 +464,7 @@ void table_cache_release(struct table_cache *cache, struct table_handle *handle)
     if (handle->if_resident.max != 0)
         promote_if_due(cache, handle);
     handle_unref(cache, handle);
-    if (are_too_many(cache->host)) /* this pin kept the table open */
+    if (are_too_many(cache->host)) /* pins may have prevented eviction until now */
         close_some(cache->host, false);
 }
 

@@ -1,8 +1,8 @@
 /*
- * engine/table_cache.h: a cache of open tables, limited in number and in memory. Approximately the
- * least recently used table is closed first. Tables in use are never closed, so the limits may be
- * exceeded. Tables are resident while there is room, and partitioned otherwise (sstable_reader.h).
- * Thread safe.
+ * engine/table_cache.h: a cache of open tables, limited in number and in memory. Eviction is
+ * approximately LRU. Tables in use are never closed, so the limits may be exceeded. While there is
+ * room, a table keeps its whole index and filter in memory (resident). Otherwise it loads parts of
+ * them on demand (partitioned); see sstable_reader.h. Thread safe.
  */
 #ifndef ENGINE_TABLE_CACHE_H
 #define ENGINE_TABLE_CACHE_H
@@ -39,16 +39,17 @@ bool table_cache_acquire_open(struct table_cache *cache, const struct table *tab
 void table_cache_release(struct table_cache *cache, struct table_handle *handle);
 struct sstable_reader *table_handle_reader(struct table_handle *handle);
 
-/* sstable_reader_load_filter, blocking. The filter is charged even if the table is partitioned. */
+/* Calls sstable_reader_load_filter in blocking mode. The filter's memory is charged to the block
+ * cache even if the table is partitioned. */
 MUST_CHECK enum varve_status table_cache_load_filter(struct table_cache *cache,
                                                      struct table_handle *handle);
 
 /* Closes tables until they are within their memory limit, leaving `more_bytes` for other uses. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes);
 
-/* Closes a removed table, once its last pin is released, and drops its blocks, which would occupy
- * the cache for long. (If the table was closed before or is partitioned, its data blocks are
- * evicted as usual.) Table ids are never reused. */
+/* Closes a removed table once its last pin is released. Also drops its blocks, which would
+ * otherwise stay in the block cache for a long time. (If the table was closed before or is
+ * partitioned, its data blocks are evicted as usual.) Table ids are never reused. */
 void table_cache_drop(struct table_cache *cache, uint64_t file_id);
 
 /* Notified when a read finds damage in a table. Called on the reading thread, which may hold any

@@ -12,8 +12,8 @@
 
 struct verify {
     struct store_files files;
-    struct core *core;          /* of the store whose copy is verified, or NULL */
-    struct table_cache *tables; /* of that store */
+    struct core *core;          /* the store whose copy is verified, or NULL */
+    struct table_cache *tables; /* that store's table cache */
     bool salvages;              /* skip tables in quarantine */
     varve_verify_fn each;
     void *context;
@@ -201,7 +201,7 @@ enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
     status = env_info(env, path, &info);
     if (status == VARVE_OK && info.is_directory)
-        status = VARVE_NOT_FOUND; /* a lock on it would not lock the store */
+        status = VARVE_NOT_FOUND; /* locking a directory named LOCK would not lock the store */
     if (status == VARVE_OK)
         status = env_lock_file(env, path, &lock);
     /* LOCK was removed, or we may not write to it: lock the directory itself. */

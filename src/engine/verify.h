@@ -1,6 +1,6 @@
 /*
- * engine/verify.h: varve_verify with an environment as an argument, and for a directory that nobody
- * else uses. This file repairs nothing.
+ * engine/verify.h: variants of varve_verify that take an environment, for directories that nobody
+ * else is using. This file repairs nothing.
  */
 #ifndef ENGINE_VERIFY_H
 #define ENGINE_VERIFY_H

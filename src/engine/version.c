@@ -15,7 +15,7 @@
 /* The tables of a run, shared by versions. */
 struct run_tables {
     _Atomic uint32_t references;
-    struct table *tables[]; /* referenced */
+    struct table *tables[]; /* holds a reference to each */
 };
 
 enum varve_status table_new(const struct manifest_table *meta, struct table_owner *owner,
@@ -139,7 +139,7 @@ void version_unref(struct version *version)
     free(version);
 }
 
-/* Compares two tables for a sorted list; returns 0 if they cannot both be in it. */
+/* Compares two tables for a sorted list; returns 0 if they clash (same id or overlap). */
 typedef int (*table_order_fn)(const struct table *a, const struct table *b);
 
 static int order_by_id(const struct table *a, const struct table *b)
@@ -234,7 +234,7 @@ static bool lists_merge(struct table_list *merged, const struct table_list *base
 /* The tables that an edit removes and adds. Both lists have the same sort order. */
 struct changes {
     struct table_list removed; /* tables of the base version */
-    struct table_list added;   /* referenced */
+    struct table_list added;   /* holds a reference to each */
 };
 
 static void changes_sort(struct changes *changes, int (*compare)(const void *a, const void *b))

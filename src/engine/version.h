@@ -50,7 +50,7 @@ static inline struct varve_slice table_largest(const struct table *table)
     return buf_slice(&table->meta.largest);
 }
 
-/* Part of the table cannot be read, so compactions do not take it: see "Damaged tables" in
+/* True if part of the table is unreadable. Compactions skip such a table: see "Damaged tables" in
  * DESIGN.md. Reads use it like any other table. */
 static inline bool table_is_quarantined(const struct table *table)
 {
@@ -61,17 +61,16 @@ static inline bool table_is_quarantined(const struct table *table)
 struct run_totals {
     uint64_t file_bytes, entries;
     uint64_t expiring;     /* entries with an expiry */
-    uint64_t garbage;      /* entries that can be dropped at some time: tombstones, superseded ones,
-                            * and those with an expiry */
+    uint64_t garbage;      /* entries that may become droppable: tombstones, superseded, expiring */
     size_t quarantined;    /* number of tables in quarantine */
-    unsigned compressions; /* a bit for each enum compression of a readable table */
+    unsigned compressions; /* bit mask of the enum compression values of readable tables */
 };
 
 /* Tables with disjoint ranges in key order. Immutable; versions share it. */
 struct run {
     uint64_t id;
     size_t table_count;
-    struct table **tables; /* referenced */
+    struct table **tables; /* the run holds a reference to each */
     struct run_totals totals;
 };
 /* Returns a run with its totals. It borrows `tables` and takes no references. */
@@ -113,8 +112,8 @@ MUST_CHECK enum varve_status version_apply(const struct version *base,
 MUST_CHECK enum varve_status version_to_edit(const struct version *version,
                                              struct manifest_edit *edit);
 
-/* The prefix that user keys probably have, judging by the tables; empty if there are none. Borrowed
- * from the version. */
+/* Returns the likely common prefix of user keys, estimated from the tables; empty if there are no
+ * tables. Borrowed from the version. */
 struct varve_slice version_expected(const struct version *version);
 
 uint64_t version_level_bytes(const struct version *version, size_t level);

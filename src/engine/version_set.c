@@ -129,7 +129,8 @@ static struct read_state *publish_locked(struct version_set *versions,
     read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
     struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
     if (version != NULL)
-        log_figures_update(versions); /* last, so that a flush shown as done has a visible table */
+        /* After publishing: a finished flush's table must be visible. */
+        log_figures_update(versions);
     figures_update(versions, read_state);
     return before;
 }

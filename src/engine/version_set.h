@@ -15,7 +15,7 @@ struct version_set {
     struct read_state_slot read_state;
     struct manifest manifest;
     struct core *core;
-    /* File ids (fixed64) of tables that an edit may have added, although it failed. Under
+    /* File ids (fixed64) of the tables added by edits whose outcome is unknown. Guarded by
      * manifest.lock. */
     struct buf undecided_tables;
     /* Called after each change of the read state, before the next one. May acquire leaf locks
@@ -49,8 +49,8 @@ MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
 /* Writes LIVE if it is due. A failure is logged, and the next compaction tries again. */
 void version_set_write_live(struct version_set *versions);
 
-/* Publishes a new active memtable. The previous one becomes a waiting one. wal.lock is held.
- * VARVE_NO_MEMORY, VARVE_BUSY (too many are waiting): nothing has changed. */
+/* Publishes a new active memtable. The previous one then waits for its flush. The caller holds
+ * wal.lock. VARVE_NO_MEMORY, VARVE_BUSY (too many are waiting): nothing has changed. */
 MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,
                                                   struct memtable *active);
 

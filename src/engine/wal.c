@@ -1,8 +1,8 @@
 /*
  * Recovery relies on two ordering rules. In a rotation, the new file and its directory entry are
- * durable before its first frame is written. In a seal, the previous segment is synced, then one
- * durable edit records its length and names the new one, and only then may frames in the new one be
- * acknowledged as durable.
+ * durable before its first frame is written. Sealing first syncs the previous segment. Then one
+ * durable edit records its length and names the new segment. Only after that may frames in the new
+ * segment be acknowledged as durable.
  */
 #include "engine/wal.h"
 
@@ -16,8 +16,8 @@
 #define ZERO_STEP_BYTES_MAX ((uint64_t)1 << 20)
 #define ZERO_STEP_FREE_FRACTION 16u
 
-/* A segment counts as long when it exceeds all three limits below: an age, a fraction of the
- * tables' size, and a minimum size. See "Size of the log" in DESIGN.md. */
+/* A segment counts as long when it exceeds all three limits below: an age, 1/N of the tables' size,
+ * and a minimum size. See "Size of the log" in DESIGN.md. */
 #define LONG_US ((uint64_t)4000000)
 #define LONG_TABLES_FRACTION 4u
 #define LONG_BYTES_MIN ((uint64_t)4 << 20)
@@ -324,8 +324,8 @@ static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
     mutex_unlock(&wal->next.lock);
 }
 
-/* Publishes `memtable`, and makes the active segment the full one, in one step. So a flush that
- * finds the previous memtable also finds that its segment has to be sealed. */
+/* Publishes `memtable`, and moves the active segment to `full`, in one step. So a flush that finds
+ * the previous memtable also finds that its segment has to be sealed. */
 static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable *memtable)
 {
     mutex_lock(&wal->full.lock);

@@ -25,12 +25,12 @@ struct wal_set {
     struct mutex lock; /* guards the fields below, memtable inserts and publishing writes */
     struct wal_writer writer;
     struct memtable *memtable; /* the active one; referenced by the read state */
-    _Atomic uint64_t begun_us; /* monotonic: when the segment became the active one */
+    _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */
     uint64_t last_sequence;    /* of the last frame */
-    uint64_t marked_offset;    /* the synced_offset in the last frame */
+    uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
     bool must_rotate;          /* the active segment is damaged, or cannot grow */
-    bool must_flush;           /* the disk has little more space than the flush needs */
-    bool must_seal;            /* the full segment has to be sealed before the next frame */
+    bool must_flush;           /* flush now: the disk has barely enough space for it */
+    bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
     struct {
         struct mutex lock;        /* held while sealing the segment */
         struct wal_writer writer; /* of the previous segment; its file is NULL once sealed */
@@ -40,7 +40,7 @@ struct wal_set {
         struct lost_tail tails[2];
         size_t tail_count;
     } full;
-    uint64_t sealed_id; /* recovery continued this segment, which is sealed already */
+    uint64_t sealed_id; /* id of an already sealed segment that recovery made active; 0: none */
     struct {
         struct mutex lock;        /* held while the segment is created */
         struct wal_writer writer; /* created in advance; its file is NULL until then */
@@ -65,17 +65,18 @@ uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
  * full. False while another memtable awaits its flush, because rotating could stall writes. */
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
 
-/* WAL rotation: starts the next segment and a new memtable. The previous segment is full and still
- * has to be sealed; see "WAL rotation" in DESIGN.md. On failure nothing has changed.
+/* WAL rotation: starts the next segment and a new memtable. The previous segment moves to `full`
+ * and still has to be sealed; see "WAL rotation" in DESIGN.md. On failure nothing has changed.
  * VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_BUSY (too many memtables
  * wait). */
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
 
-/* Seals the full segment, if there is one. If another thread is doing that, waits for it. On OK,
- * every frame before the active segment is durable; hold wal.lock for as long as you rely on that.
- * Returns the errors of wal_rotate_locked, and the segment then stays unsealed. */
+/* Seals the previous segment (`full`), if there is one. If another thread is doing that, waits for
+ * it. On OK, every frame before the active segment is durable; hold wal.lock for as long as you
+ * rely on that. Returns the errors of wal_rotate_locked, and the segment then stays unsealed. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
-/* Like wal_seal, and clears `must_seal`. Call it with wal.lock before writing the next frame. */
+/* Like wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
+ * frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
 /* Syncs the active segment, so that all visible entries survive a power failure. Do not hold
@@ -84,16 +85,17 @@ MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
 
 /* Syncs and seals the whole log, and marks the store as cleanly shut down. If the active segment
  * cannot be sealed, because there is no space for the next one, it is synced, and the next open
- * continues it. Errors as of wal_rotate_locked. */
+ * continues it. Returns the errors of wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_finish(struct wal_set *wal);
 
-/* For the background job after a rotation: seals the full segment and creates the next one. If a
- * step fails, the next write that depends on it retries it and reports any error. */
+/* For the background job after a rotation: seals the previous segment and creates the next one. If
+ * a step fails, the next write that depends on it retries it and reports any error. */
 void wal_maintain(struct wal_set *wal);
 
-/* Frees the disk space that is kept for later writes. */
+/* Frees spare segments and preallocated WAL space. */
 void wal_trim(struct wal_set *wal);
-/* True if the log keeps more disk space than the next writes would preallocate again. */
+/* True if trimming is worthwhile: the WAL holds more unused disk space than the next writes would
+ * preallocate anyway. */
 bool wal_can_trim(const struct wal_set *wal);
 
 /* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */

@@ -1,8 +1,8 @@
 /*
- * Flushes retire segments in the order of their ids, so a pinned segment has been retired exactly
- * if its id is below `retired_end`. The pins and `retired_end` are read and changed under one lock.
- * So exactly one caller recycles a segment: the flush that retires it, or the one that removes the
- * last pin.
+ * Flushes retire segments in the order of their ids, so a pinned segment has been retired if and
+ * only if its id is below `retired_end`. The pins and `retired_end` are read and changed under one
+ * lock. So exactly one caller recycles a segment: the flush that retires it, or the one that
+ * removes the last pin.
  */
 #include "engine/wal_pin.h"
 

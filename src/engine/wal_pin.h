@@ -28,12 +28,12 @@ struct wal_pins {
 void wal_pins_init(struct wal_pins *pins);
 void wal_pins_deinit(struct wal_pins *pins); /* no pin may be left */
 
-/* Hold manifest.lock, so that the segments are live: they cannot be retired before the pin is set.
- */
+/* The caller holds manifest.lock, so that the segments cannot be retired before they are pinned. */
 void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_t last);
 
-/* For wal_unpin: removes the first segment from the pin, or the pin from the list if none of its
- * segments was retired. True if the caller has to retire *ret_id. */
+/* One step of wal_unpin. If the pin's first segment was retired while pinned, unpins that segment.
+ * Otherwise removes the pin from the list and sets *ret_done. Returns true if the caller must
+ * retire segment *ret_id. */
 bool wal_pins_shrink(struct wal_pins *pins, struct wal_pin *pin, bool *ret_done, uint64_t *ret_id);
 
 /* For wal_retire: true if `id` is pinned. Whoever removes the pin then retires the segment. */

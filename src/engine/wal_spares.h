@@ -25,7 +25,7 @@ struct wal_spares {
         size_t count;
     } mu;
     _Atomic uint64_t bytes; /* of all spare segments */
-    atomic_bool wanted;     /* segments are filled so fast that recycling pays */
+    atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
 };
 void wal_spares_init(struct wal_spares *spares, struct core *core);
 void wal_spares_deinit(struct wal_spares *spares);

@@ -1,7 +1,7 @@
 /*
  * Everything here happens before a commit group has written anything, so a group for which there is
  * no room fails without side effects. While a thread waits, it releases wal.lock, and others may
- * rotate or flush; so each wait is followed by a new decision.
+ * rotate or flush; so all conditions are rechecked after each wait.
  */
 #include "engine/write_room.h"
 
@@ -24,11 +24,11 @@
 #define GROW_RETRY_US ((uint64_t)500000)
 
 /* On a small disk, a memtable is flushed while there is still space for its table, but not before
- * its segment has 1/N of a full memtable. */
+ * its segment reaches 1/N of memtable_bytes. */
 #define SEGMENT_FRACTION_MIN 16u
 
-/* How often a write on a full disk may wait for background jobs: in total, and for compactions,
- * which may take long. */
+/* How many times a write on a full disk may wait for background jobs. Waits for compactions have a
+ * lower limit, because compactions can be slow. */
 #define FULL_WAITS_MAX 50u
 #define FULL_COMPACTION_WAITS_MAX 5u
 
@@ -37,8 +37,8 @@
 #define SLOWDOWN_US_MAX ((uint64_t)20000)
 #define SLOWDOWN_PERCENT_MIN 1u
 
-/* A memtable below 1/N of a full one is not flushed early to free memory: that would free
- * little and create many small tables while readers use the memory. */
+/* A memtable below 1/N of memtable_bytes is not flushed early to free memory. If readers hold the
+ * memory, such flushes would free little and create many small tables. */
 #define EARLY_FLUSH_FRACTION_MIN 8u
 
 static bool memtable_is_full(const struct write_room *room)
@@ -64,7 +64,8 @@ static enum varve_status progress_wait_locked(struct write_room *room, enum varv
     stall_stop(room->stall, cause);
     mutex_unlock(&room->wal->lock);
     bool progress = background_wait(room->background, &seen, STALL_CHECK_MS);
-    (void)background_retry_due(room->background); /* the commit thread may be the one that waits */
+    /* The commit thread normally retries failed jobs, but it may be the thread waiting here. */
+    (void)background_retry_due(room->background);
     mutex_lock(&room->wal->lock);
     if (room->progress_seen < seen)
         room->progress_seen = seen;
@@ -280,7 +281,8 @@ void write_room_rotate_for_others(struct write_room *room)
         status = wal_rotate_locked(room->wal);
         COUNT(core->counters.early_flushes, status == VARVE_OK);
     }
-    /* A write that failed may have left chunks in an empty memtable, which no flush frees. */
+    /* Count it as a failure if no flush is pending. A failed write may have left chunks in an empty
+     * memtable, and no flush frees those. */
     memtable_share_rotated(&room->share, atomic_load(&core->figures.waiting_memtables) == 0);
     mutex_unlock(&room->wal->lock);
     if (status != VARVE_OK)
@@ -319,8 +321,8 @@ void write_room_slow_down_locked(struct write_room *room, const struct write_siz
     COUNT(core->counters.slowdown_us, delay_us);
 }
 
-/* The disk is full, and nothing of the group is written. Frees space, or waits for a job that will.
- * Only deletes may use the reserve. True if another attempt is worthwhile. */
+/* Called when the disk is full, before the group has written anything. Frees space, or waits for a
+ * job that will. Only deletes may use the reserve. True if another attempt is worthwhile. */
 static bool space_free_locked(struct write_room *room, const struct write_size *size,
                               unsigned *waits)
 {

@@ -40,7 +40,7 @@ struct write_room {
     /* Guarded by wal.lock. */
     bool had_turn;          /* the group has waited for the flushes that other stores had queued */
     uint64_t progress_seen; /* see background_wait */
-    uint64_t grow_at_us;    /* monotonic: the next attempt of write_room_log_grows */
+    uint64_t grow_at_us;    /* earliest retry of write_room_log_grows (monotonic time) */
 };
 
 /* The following functions need wal.lock. Those that wait for flushes or compactions release it
@@ -48,8 +48,8 @@ struct write_room {
 
 /* Makes room for `size` in the memtable and in the active segment, and seals the previous segment
  * if that is necessary. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_NO_MEMORY,
- * VARVE_NO_FILES, VARVE_CLOSED (see varve_interrupt): nothing was written. After VARVE_NO_SPACE,
- * deletes alone may still find room. */
+ * VARVE_NO_FILES, VARVE_CLOSED (see varve_interrupt): nothing was written. After VARVE_NO_SPACE, a
+ * group with only deletes may still succeed. */
 MUST_CHECK enum varve_status write_room_find_locked(struct write_room *room,
                                                     const struct write_size *size);
 
@@ -58,15 +58,15 @@ MUST_CHECK enum varve_status write_room_find_locked(struct write_room *room,
 void write_room_slow_down_locked(struct write_room *room, const struct write_size *size);
 
 /* Rotates the memtable, even an empty one, for a flush or a checkpoint. Uses the reserve on a full
- * disk. Errors as of wal_rotate_locked. */
+ * disk. Returns the errors of wal_rotate_locked. */
 MUST_CHECK enum varve_status write_room_rotate_locked(struct write_room *room);
 
 /* Rotates a memtable that contains tombstones when the disk is full and no writes arrive. Flushes
  * and sweeps cannot reclaim deleted data while its tombstones are in the active memtable. */
 void write_room_rotate_deletes_locked(struct write_room *room);
 
-/* Tests whether the log can grow, because free space does not show every limit or quota. After a
- * failure it tries again only after a while. Do not hold wal.lock. */
+/* Tests whether the log can grow, because the reported free space ignores some limits and quotas.
+ * After a failure, it returns false for a while without testing again. Do not hold wal.lock. */
 bool write_room_log_grows(struct write_room *room);
 
 /* Rotates the memtable if other stores need its memory. Do not hold wal.lock. */

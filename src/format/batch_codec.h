@@ -19,7 +19,7 @@
 struct batch_op {
     enum entry_kind kind;
     struct varve_slice key;
-    struct varve_slice value; /* with the 8 bytes of expiry for ENTRY_PUT_EXPIRING */
+    struct varve_slice value; /* includes the 8-byte expiry for ENTRY_PUT_EXPIRING */
 };
 
 /* Appends one operation. VARVE_NO_MEMORY leaves the buf unchanged. */

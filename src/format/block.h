@@ -85,7 +85,7 @@ void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_
 void block_iterator_next(struct block_iterator *it);
 void block_iterator_prev(struct block_iterator *it);
 
-/* Gives a zeroed iterator a key buffer of the caller, BLOCK_KEY_ROOM_BYTES long. The iterator then
+/* Gives a zeroed iterator a caller-owned key buffer, BLOCK_KEY_ROOM_BYTES long. The iterator then
  * allocates nothing and needs no deinit. */
 static inline void block_iterator_use_key_buffer(struct block_iterator *it, uint8_t *room)
 {

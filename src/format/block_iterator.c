@@ -165,8 +165,8 @@ void block_iterator_seek_last(struct block_iterator *it)
         forward_to(it, it->restarts_offset);
 }
 
-/* Loads the keys of all restart points in parallel; the binary search would wait for each of them
- * in turn. */
+/* Prefetches the keys of all restart points in parallel. Otherwise the binary search would take one
+ * cache miss after another. */
 static void restarts_prefetch(const struct block_iterator *it)
 {
     if (it->restart_count > RESTARTS_PREFETCHED)
@@ -209,7 +209,7 @@ void block_iterator_prev(struct block_iterator *it)
         iterator_end(it);
         return;
     }
-    /* the last restart before this entry */
+    /* Find the last restart point before this entry. */
     uint32_t low = 0, high = it->restart_count - 1;
     while (low < high) {
         uint32_t middle = low + (high - low + 1) / 2;

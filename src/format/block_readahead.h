@@ -11,8 +11,8 @@
 struct block_readahead {
     uint8_t *stored;
     size_t capacity;
-    uint64_t begin, end; /* the part of the file that it holds */
-    uint8_t *unpacked;   /* the last block taken, unless it is uncompressed in `stored` */
+    uint64_t begin, end; /* the file range that `stored` holds */
+    uint8_t *unpacked;   /* the last block taken, decompressed; NULL if it was not compressed */
 };
 
 static inline bool block_readahead_holds(const struct block_readahead *readahead,

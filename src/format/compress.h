@@ -5,7 +5,7 @@
  *           exactly that many bytes
  *
  * A compressed block is smaller than its content, and the content has at most COMPRESS_BYTES_MAX
- * bytes. Larger claims are rejected before memory is allocated.
+ * bytes. Larger stated sizes are rejected before memory is allocated.
  */
 #ifndef FORMAT_COMPRESS_H
 #define FORMAT_COMPRESS_H
@@ -24,8 +24,9 @@ struct compressor {
 };
 void compressor_deinit(struct compressor *compressor);
 
-/* Compresses `raw` into ret_bytes, which has room for raw.size bytes. *ret_size is 0 when that
- * saves less than an eighth: store the block uncompressed then. VARVE_NO_MEMORY. */
+/* Compresses `raw` into ret_bytes, which has room for raw.size bytes. *ret_size is 0 if compression
+ * saves less than 1/8 of raw.size; the caller then stores the block uncompressed.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compress_block(struct compressor *compressor, enum compression kind,
                                             struct varve_slice raw, uint8_t *ret_bytes,
                                             size_t *ret_size);

@@ -20,7 +20,7 @@
 enum entry_kind {
     ENTRY_DELETE = 0,
     ENTRY_PUT = 1,
-    ENTRY_PUT_EXPIRING = 2, /* the value begins with 8 bytes, little-endian: expiry, unix seconds */
+    ENTRY_PUT_EXPIRING = 2, /* the value begins with its expiry (fixed64, store time in seconds) */
     ENTRY_KIND_MAX = ENTRY_PUT_EXPIRING,
     ENTRY_KIND_SEEK = 0xff, /* sorts before every entry with its sequence; never stored */
 };
@@ -55,8 +55,8 @@ static inline uint64_t entry_key_tag(struct varve_slice internal_key)
     assert(internal_key.size >= ENTRY_TAG_BYTES);
     return fixed64_decode(internal_key.data + internal_key.size - ENTRY_TAG_BYTES);
 }
-/* The order of varve_slice_compare. Most keys differ in their first two words, and comparing these
- * costs less than calling memcmp. */
+/* Orders keys like varve_slice_compare. Most keys differ in their first two words, and comparing
+ * these costs less than calling memcmp. */
 static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
 {
     const size_t word = sizeof(uint64_t);

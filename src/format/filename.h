@@ -53,8 +53,9 @@ bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id
 /* The content of CURRENT while a repair replaces the files of a store. */
 #define CURRENT_IN_REPAIR "unfinished repair of a varve store\n"
 size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
-/* Recognizes a CURRENT that is not a usable store's: VARVE_UNSUPPORTED (a store of LevelDB or
- * RocksDB), VARVE_CORRUPT (CURRENT_UNFINISHED), each with a message; else VARVE_OK. */
+/* Recognizes two special contents of CURRENT, and sets *ret_text to a message for each. Returns
+ * VARVE_UNSUPPORTED for a LevelDB or RocksDB store, VARVE_CORRUPT for CURRENT_UNFINISHED, and
+ * otherwise VARVE_OK. */
 MUST_CHECK enum varve_status current_stranger(const void *data, size_t size, const char **ret_text);
 MUST_CHECK enum varve_status current_decode(const void *data, size_t size,
                                             uint64_t *ret_manifest_id);

@@ -73,7 +73,8 @@ enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, s
     return handle_of(cursor, at, ret_handle) ? VARVE_OK : status_raise(VARVE_CORRUPT);
 }
 
-/* Where block `at` ends with its trailer; UINT64_MAX if the cursor does not have it. */
+/* Returns the end offset of block `at`, including its trailer, or UINT64_MAX if the cursor has no
+ * index entry for that block. */
 static uint64_t block_end(const struct index_cursor *cursor, size_t at)
 {
     if (cursor->resident != NULL)

@@ -15,10 +15,11 @@ struct index_cursor {
     const struct sstable_index *resident; /* NULL: the index is read in partitions */
     size_t count;                         /* number of data blocks in the table */
     struct block_ref partition;
-    size_t first, end; /* the partition has the blocks first <= n < end */
+    size_t first, end; /* the pinned partition covers data blocks [first, end) */
 };
 
-/* `cursor` is zeroed. The reader and the fetcher must outlive it. `fill`: cache the partitions. */
+/* `cursor` must be zeroed. The reader and the fetcher must outlive it. `fill`: cache the
+ * partitions. */
 static inline void index_cursor_init(struct index_cursor *cursor, struct sstable_reader *reader,
                                      struct block_fetcher *fetcher, bool fill)
 {
@@ -58,7 +59,8 @@ index_cursor_find(struct index_cursor *cursor, struct varve_slice target, size_t
     return VARVE_OK;
 }
 
-/* The handle of block `at` < count. It lies within the data blocks. */
+/* Returns the handle of block `at` (< count). The handle is guaranteed to lie within the table's
+ * data blocks. */
 MUST_CHECK static inline enum varve_status
 index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle *ret_handle)
 {

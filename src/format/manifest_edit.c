@@ -140,7 +140,7 @@ static enum varve_status table_encode(const struct manifest_table *t, struct buf
     return status;
 }
 
-/* The field for a tag; NULL for a tag that may be repeated or is unknown. */
+/* The field for a tag; NULL for a tag that is repeatable, a flag or unknown. */
 static uint64_t *single_field(struct manifest_edit *edit, uint64_t tag, bool **ret_has)
 {
     switch (tag) {

@@ -14,7 +14,7 @@
  *           have no such field, the others are in the order of the added tables
  *    12 to 15: see TAG_HISTORY and the next ones in manifest_edit.c
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
- *           the newer entries; tables without any have no such field, the others as for 11
+ *           the newer entries; tables without any have no such field, the others ordered as in 11
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
  */
@@ -35,13 +35,13 @@ struct manifest_table {
     uint64_t entry_count; /* 0 if the table is in quarantine */
     uint64_t tombstone_count;
     uint64_t expiring_count;
-    uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries, unix seconds; else 0 and 0 */
+    uint64_t expiry_min_s, expiry_max_s; /* in seconds of store time; both 0 if nothing expires */
     /* The number of overwritten entries that were kept for a snapshot, and the smallest and
      * greatest sequence of the entries that replaced them. An overwritten entry is garbage once the
      * oldest snapshot sees its replacement. All 0 if there are none. */
     uint64_t superseded_count, superseded_min, superseded_max;
     uint64_t sequence_min, sequence_max;
-    uint64_t time_min_ms, time_max_ms; /* store time of its oldest and newest entries' flushes */
+    uint64_t time_min_ms, time_max_ms; /* store time of the oldest and newest source flush */
     enum compression compression;      /* as requested; single blocks may be uncompressed */
     struct buf smallest, largest;      /* internal keys */
 };
@@ -65,8 +65,8 @@ struct manifest_edit {
     uint64_t next_run_id;
     uint64_t last_sequence;      /* no later write gets a smaller sequence */
     uint64_t store_time_ms;      /* store time never falls below it */
-    uint64_t first_live_segment; /* the first one that recovery replays */
-    uint64_t last_segment;       /* from now on frames in this segment may be durable */
+    uint64_t first_live_segment; /* the first segment that recovery replays */
+    uint64_t last_segment;       /* newest segment; its frames may now count as durable */
     bool clean_shutdown;         /* every segment is sealed and there was no write since */
     uint64_t wall_time_ms;       /* the wall clock at store_time_ms, if it differs */
     uint64_t history;            /* history id: random, not 0 */

@@ -1,7 +1,7 @@
 /*
  * Records are numbered and their crcs cover the manifest's id. So a repeated or missing record, or
- * one of another manifest, is detected. A manifest is small compared with its data and is read as a
- * whole.
+ * one of another manifest, is detected. A manifest is small compared with the store's data and is
+ * read as a whole.
  */
 #include "format/manifest_log.h"
 

@@ -1,7 +1,7 @@
 /*
  * format/partition_map.h: divides a table's index and filter blocks into partitions that can be
- * read and verified one by one. The map has about a hundredth of their size, and follows from their
- * bytes alone. It is searched in its encoded form (FORMAT.md). Immutable, thread safe.
+ * read and verified one by one. The map is about 1% of the size of those blocks, and is computed
+ * from their bytes alone. It is searched in its encoded form (FORMAT.md). Immutable, thread safe.
  *
  * Partitions have numbers: first those of the index, then those of the filter.
  */
@@ -37,9 +37,9 @@ MUST_CHECK enum varve_status partition_map_init(struct partition_map *map,
                                                 struct block_handle index,
                                                 struct block_handle filter);
 
-/* The place of partition `at` < count in the file. It has no trailer. */
+/* The file location of partition `at` (< count). Partitions have no block trailer. */
 struct block_handle partition_map_handle(const struct partition_map *map, size_t at);
-/* The inverse, for a handle that partition_map_handle has returned. */
+/* Returns the partition number for a handle that partition_map_handle has returned. */
 size_t partition_map_at(const struct partition_map *map, struct block_handle handle);
 
 /* The first index partition whose last separator is >= the internal key `target`; index_count if

@@ -73,7 +73,7 @@ struct sstable_properties {
     uint64_t time_min_ms, time_max_ms;
     uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries; 0 and 0 if there are none */
     struct buf smallest, largest;        /* internal keys */
-    struct buf partition_map;            /* partition_map.h; may be empty */
+    struct buf partition_map;            /* see partition_map.h; may be empty */
 };
 void sstable_properties_deinit(struct sstable_properties *properties);
 
@@ -97,7 +97,8 @@ MUST_CHECK enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_F
                                                    uint64_t file_bytes,
                                                    struct sstable_footer *ret_footer);
 
-/* A handle as an index value. Encode returns the end; decode rejects trailing bytes. */
+/* Encode and decode a handle as the value of an index entry. Encoding returns a pointer past the
+ * last byte; decoding rejects trailing bytes. */
 uint8_t *block_handle_encode(uint8_t *at, struct block_handle handle);
 bool block_handle_decode(struct varve_slice bytes, struct block_handle *ret_handle);
 

@@ -1,4 +1,5 @@
-/* A point lookup in one table. With a resident index it does without a cursor, which is faster. */
+/* A point lookup in one table. A resident index is searched directly, which is faster than using an
+ * index cursor. */
 #include "format/index_cursor.h"
 
 /* Returns the iterator's current entry if it has the target's user key. */
@@ -44,7 +45,7 @@ block_get(struct sstable_reader *reader, struct block_fetcher *fetcher, struct b
     return status;
 }
 
-/* The steps of sstable_reader_get, any of which may have to read a partition. */
+/* sstable_reader_get for a partitioned reader. Each index access may have to read a partition. */
 static enum varve_status partitioned_get(struct sstable_reader *reader,
                                          struct block_fetcher *fetcher, struct varve_slice target,
                                          bool fill, uint64_t *ret_tag,

@@ -19,7 +19,7 @@
 
 #define PREFIX_BYTES sizeof(uint64_t)
 #define TAIL_BYTES_MIN (1u + ENTRY_TAG_BYTES)
-#define ENTRY_BYTES_MIN (3u + 1u + ENTRY_TAG_BYTES + 2u) /* three sizes, a key, a handle */
+#define ENTRY_BYTES_MIN (3u + 1u + ENTRY_TAG_BYTES + 2u) /* three lengths, a key, a handle */
 
 static inline uint64_t big_endian(const uint8_t *at)
 {
@@ -58,7 +58,7 @@ struct separators {
     uint32_t *ends;
     uint8_t *bytes;              /* internal keys, concatenated */
     size_t count_max, bytes_max; /* capacities */
-    uint64_t data_end;           /* no block may end beyond it */
+    uint64_t data_end;           /* all data blocks must end at or before this offset */
 };
 
 static struct varve_slice separator_at(const struct separators *separators, size_t at)
@@ -76,7 +76,7 @@ static enum varve_status separators_new(struct separators *separators, uint64_t 
     separators->bytes_max = block_bytes;
     separators->data_end = data_end;
     separators->ends = malloc((size_t)count * sizeof *separators->ends);
-    separators->bytes = malloc(block_bytes); /* enough: index keys share no prefixes */
+    separators->bytes = malloc(block_bytes); /* suffices: keys are not prefix-compressed */
     if (separators->ends == NULL || separators->bytes == NULL)
         return status_raise(VARVE_NO_MEMORY);
     return VARVE_OK;
@@ -274,8 +274,8 @@ static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
 }
 
 /* Compares the user key of separator `at` with `user_key`, which has the same shared prefix and the
- * same prefix_of value. If that value holds fewer than 8 bytes of one key, that key ends there, and
- * the other one has zeros in the remaining bytes. */
+ * same prefix_of value. If the prefix_of value covers fewer than 8 bytes of one key, that key ends
+ * there, and the other one has zeros in the remaining bytes. */
 static int tail_compare(const struct sstable_index *index, size_t at, struct varve_slice user_key)
 {
     const struct varve_slice tail = tail_at(index, at);

@@ -11,7 +11,7 @@ struct sstable_index {
     size_t count;        /* number of data blocks, at least 1 */
     size_t common_bytes; /* length of the prefix that all separators' user keys share */
     uint64_t *prefixes;  /* the next 8 bytes of each separator's user key, as a number */
-    uint32_t *offsets;   /* of each block, and the end of the last one */
+    uint32_t *offsets;   /* the offset of each block, then the end of the last block */
     uint64_t *far;       /* replaces `offsets` when the data blocks end beyond 4 GiB */
     uint32_t *tail_ends; /* the end of each separator's tail, in `common` */
     uint8_t *common;     /* the shared prefix, then all tails */

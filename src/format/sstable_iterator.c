@@ -23,10 +23,10 @@
 
 struct sstable_iterator {
     struct entry_iterator base;
-    uint64_t *skipped; /* counts skipped damage; if NULL, damage is an error */
+    uint64_t *skipped; /* counts skipped damaged blocks; if NULL, damage is an error */
     struct index_cursor index;
     size_t pinned_at;     /* number of the pinned block; index.count if there is none */
-    struct block_ref pin; /* if pin.pin is NULL, the block is in `readahead` */
+    struct block_ref pin; /* the current block; if pin.pin is NULL, it is in `readahead` */
     struct block_readahead readahead;
     struct block_iterator data;
     struct {
@@ -47,7 +47,7 @@ static void block_drop(struct sstable_iterator *it)
     it->pinned_at = it->index.count;
 }
 
-/* Invalidates the iterator, at an end or after a failure. */
+/* Invalidates the iterator, at either end of the table or after a failure. */
 static void stop(struct sstable_iterator *it, enum varve_status status)
 {
     block_drop(it);
@@ -80,7 +80,8 @@ static bool may_read_ahead(const struct sstable_iterator *it, size_t at)
            at == it->prefetch.next_at && it->prefetch.bytes != 0;
 }
 
-/* Errors are ignored: the block is then fetched, and the fetch reports what is wrong. */
+/* Fills the readahead buffer. Errors are ignored here: the iterator then fetches the block
+ * normally, and that fetch reports the error. */
 static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     const size_t held = it->readahead.capacity;
@@ -158,7 +159,8 @@ static inline bool entry_show(struct sstable_iterator *it)
     return true;
 }
 
-/* True if the iterator failed in a block that it should skip. */
+/* If the iterator failed on a damaged block and may skip damage, counts the block, clears the error
+ * and returns true. */
 static inline bool is_to_skip(struct sstable_iterator *it)
 {
     const enum varve_status status = it->base.status;

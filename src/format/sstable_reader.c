@@ -26,10 +26,10 @@ struct sstable_reader {
     uint64_t data_end; /* end of the data blocks */
     struct sstable_properties properties;
     struct block_handle index_block, properties_block;
-    struct sstable_index index;     /* zeroed if partitioned */
+    struct sstable_index index;     /* zeroed if the reader is partitioned */
     struct block_handle filter;     /* size 0: the table has none */
     _Atomic(uint8_t *) filter_data; /* NULL until loaded */
-    struct partition_map map;       /* zeroed if resident */
+    struct partition_map map;       /* zeroed if the index is resident */
     atomic_bool skips_filter;       /* a filter partition is damaged */
 };
 
@@ -59,8 +59,9 @@ static inline enum varve_status bytes_read(const struct sstable_reader *reader, 
     return status == VARVE_OK && got != bytes ? status_raise(VARVE_CORRUPT) : status;
 }
 
-/* Reads and verifies a block as stored, with its trailer. Free a data block with buffer_free
- * (os/pages.h). With `is_part` (filter, index or properties), the memory is aligned; use free(). */
+/* Reads and verifies a block as stored, with its trailer. The caller frees a data block with
+ * buffer_free (os/pages.h). `is_part` selects a meta block (filter, index or properties), which is
+ * aligned to a cache line and freed with free(). */
 static enum varve_status block_read(const struct sstable_reader *reader, struct block_handle handle,
                                     bool is_part, bool may_wait, uint8_t **ret_data)
 {
@@ -276,8 +277,8 @@ static enum varve_status filter_read(const struct sstable_reader *reader, bool m
     return VARVE_OK;
 }
 
-/* Computes the partition map from the file. A damaged filter gets no partitions, which
- * sstable_reader_probe reports. */
+/* Computes the partition map from the file. A damaged filter gets no partitions, and
+ * sstable_reader_probe then returns VARVE_CORRUPT. */
 static enum varve_status map_compute(const struct sstable_reader *reader, struct buf *out)
 {
     uint8_t *index = NULL, *filter = NULL;
@@ -538,7 +539,7 @@ enum varve_status sstable_reader_fetch_partition(struct sstable_reader *reader,
         fetcher->fetch(fetcher, reader, partition_map_handle(&reader->map, at), fill, ret);
     if (status != VARVE_OK || ret->data.size == partition_bytes(&reader->map, at))
         return status;
-    fetcher->release(fetcher, ret); /* cached before somebody replaced the file */
+    fetcher->release(fetcher, ret); /* stale: the file was replaced after this was cached */
     return status_raise(VARVE_CORRUPT);
 }
 

@@ -45,9 +45,9 @@ MUST_CHECK enum varve_status sstable_reader_open(struct env *env, const char *pa
                                                  uint64_t file_id, uint64_t file_bytes,
                                                  struct sstable_reader **ret_reader,
                                                  struct varve_error *ret_error);
-/* Like sstable_reader_open, but opens a partitioned reader if the table allows it and a resident
- * one might need more than `room_bytes`. The index and filter are then read only if the table has
- * no partition map. */
+/* Like sstable_reader_open, but opens a partitioned reader if the table is large enough and a
+ * resident reader might need more than `room_bytes`. Opening a partitioned reader reads the index
+ * and filter only if the table has no stored partition map. */
 MUST_CHECK enum varve_status sstable_reader_open_within(struct env *env, const char *path,
                                                         uint64_t file_id, uint64_t file_bytes,
                                                         size_t room_bytes,
@@ -78,9 +78,9 @@ struct size_estimate sstable_reader_resident_bytes(const struct sstable_reader *
 bool sstable_reader_can_partition(const struct sstable_reader *reader); /* false for small tables */
 bool sstable_reader_has_filter(const struct sstable_reader *reader);
 /* Loads and verifies the filter unless it is already in memory or the table has none. Call it
- * before sstable_reader_may_contain, and to verify a whole table. With `may_wait` false it reads
- * from the page cache only, else returns VARVE_WOULD_BLOCK. VARVE_CORRUPT, VARVE_UNSUPPORTED,
- * VARVE_IO, VARVE_NO_MEMORY. */
+ * before sstable_reader_may_contain, and to verify a whole table. If `may_wait` is false, it
+ * returns VARVE_WOULD_BLOCK unless the filter is in the page cache. VARVE_CORRUPT,
+ * VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_reader_load_filter(struct sstable_reader *reader,
                                                         bool may_wait,
                                                         struct varve_error *ret_error);
@@ -101,7 +101,8 @@ MUST_CHECK enum varve_status sstable_reader_probe(struct sstable_reader *reader,
  * of reader. The result is valid until the reader is freed. index_cursor.h works with both. */
 const struct sstable_index *sstable_reader_index(const struct sstable_reader *reader);
 const struct partition_map *sstable_reader_partitions(const struct sstable_reader *reader);
-/* Fetches partition `at` of the map, unpacked. The caller releases it. Errors of the fetcher. */
+/* Fetches partition `at` of the map, unpacked. The caller releases it. Returns the fetcher's
+ * errors. */
 MUST_CHECK enum varve_status sstable_reader_fetch_partition(struct sstable_reader *reader,
                                                             struct block_fetcher *fetcher,
                                                             size_t at, bool fill,
@@ -142,9 +143,9 @@ MUST_CHECK enum varve_status sstable_reader_unpack_block(struct sstable_reader *
 void sstable_reader_will_read(struct sstable_reader *reader, uint64_t offset, uint64_t size);
 
 /* Finds the newest entry of the target's user key that is not newer than the target's sequence.
- * That is the first entry >= the internal key `target`, if it has the same user key, else
- * VARVE_NOT_FOUND. Does not use the filter. On VARVE_OK `ret_value` is valid until the caller
- * releases `ret_pin`. */
+ * That is the first entry >= the internal key `target`. VARVE_NOT_FOUND if there is no such entry
+ * or it has another user key. Does not use the filter. On VARVE_OK `ret_value` is valid until the
+ * caller releases `ret_pin`. */
 MUST_CHECK enum varve_status sstable_reader_get(struct sstable_reader *reader,
                                                 struct block_fetcher *fetcher,
                                                 struct varve_slice target, bool fill,

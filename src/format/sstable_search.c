@@ -27,9 +27,10 @@ static bool key_follows(struct varve_slice key, const struct buf *last)
 }
 
 /* Returns the size of the uncompressed data block at the start of `bytes`, or 0 if there is none.
- * The entries end at the first restart offset, 0, which is not a valid entry. The restart count is
- * the first later fixed32 that equals its own index in the restart array. No later restart offset
- * equals its index, because entries are longer than one byte. */
+ * The restart array begins with offset 0, and four zero bytes cannot begin an entry, so they mark
+ * the end of the entries. The restart count is the first later fixed32 that equals its own index in
+ * the restart array. No later restart offset equals its index, because entries are longer than one
+ * byte. */
 static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
 {
     struct varve_slice rest = bytes, key = {0}, value = {0};

@@ -15,7 +15,7 @@ struct sstable_search {
     size_t offset;            /* offset of the block found; after VARVE_END, the file size */
     struct varve_slice block; /* uncompressed; entries are valid and sort after earlier blocks */
     size_t gap_bytes;         /* damaged bytes before `offset` that may have held entries */
-    /* after VARVE_END: an intact meta block follows the last data block */
+    /* Valid after VARVE_END: true if an intact meta block follows the last data block. */
     bool is_complete;
     size_t end_offset;
     uint8_t *unpacked;

@@ -23,14 +23,14 @@ struct sstable_writer {
     struct sstable_writer_options options;
     struct sstable_properties properties;
     struct buf out;      /* output that is not written yet */
-    uint64_t out_offset; /* its offset in the file */
+    uint64_t out_offset; /* file offset at which `out` begins */
     struct compressor compressor;
     struct block_builder data, index;
     bool block_pending; /* the last finished block has no index entry yet */
     struct block_handle pending;
     struct buf pending_key; /* the last key of that block */
     struct buf separator;
-    struct buf hashes; /* uint64_t each */
+    struct buf hashes; /* uint64_t hashes of the user keys, for the filter */
     uint64_t last_hash;
     size_t metered_bytes;
 };
@@ -167,7 +167,7 @@ static size_t separator_size(struct varve_slice last, struct varve_slice next, b
     *ret_raise = last.data[same] + 1 < next.data[same];
     if (*ret_raise || next.size > same + 1)
         return same + 1;
-    /* `next` has no such prefix: increment a later byte of `last` instead */
+    /* No proper prefix of `next` separates the keys, so increment a later byte of `last`. */
     *ret_raise = true;
     for (size_t i = same + 1; i + 1 < last.size; i++) {
         if (last.data[i] != UINT8_MAX)
@@ -196,7 +196,7 @@ static enum varve_status separator_make(struct varve_slice last, struct varve_sl
         return status;
     if (raise)
         out->data[size - 1]++;
-    /* the user key is greater than last's, so use the tag that sorts first */
+    /* The separator's user key is greater than that of `last`, so use the tag that sorts first. */
     return buf_append_fixed64(out, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
 }
 
@@ -288,7 +288,7 @@ uint64_t sstable_writer_bytes(const struct sstable_writer *writer)
     return bytes;
 }
 
-/* Also builds the partition map, which needs the filter and the `index` block. */
+/* Writes the filter block. Also builds the partition map, which needs the filter and `index`. */
 static enum varve_status filter_store(struct sstable_writer *writer, struct varve_slice index,
                                       struct block_handle *ret_handle)
 {

@@ -1,11 +1,11 @@
 /*
- * Frames are read through a window of the file, which holds the current frame as a whole. A frame's
- * size is used only after its header's crc matched, so a forged length cannot make the window grow.
- * The search for frames in the tail reads pieces of a fixed size instead.
+ * Frames are read through a buffer (`window`) that holds the whole current frame. A frame's size is
+ * used only after its header's crc matched, so a forged length cannot make the window grow. The
+ * search for frames in the tail reads fixed-size chunks instead.
  *
- * Why the search can trust a frame that it finds after a bad one: the header's crc covers the
- * segment's random salt. Writers of values do not know the salt, and it changes when a file is
- * recycled. Sequences must also keep increasing.
+ * The search can trust a frame that it finds after a bad one, because the header's crc covers the
+ * segment's random salt. Clients do not know the salt, and it changes when a file is recycled.
+ * Sequences must also keep increasing.
  */
 #include "format/wal_reader.h"
 
@@ -151,7 +151,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
         return status;
     }
     reader->window_offset = offset;
-    return window->size >= size ? VARVE_OK : status_raise(VARVE_IO); /* truncated meanwhile */
+    return window->size >= size ? VARVE_OK : status_raise(VARVE_IO); /* the file has shrunk */
 }
 
 static const uint8_t *window_at(const struct wal_reader *reader, uint64_t offset)
@@ -311,7 +311,7 @@ static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
     return from + i;
 }
 
-/* Checks whether a frame of this segment was begun at the bad offset itself. */
+/* Marks the tail as torn if a partial frame of this segment follows the last valid frame. */
 static enum varve_status bad_place_look(struct wal_reader *reader, struct wal_tail *tail)
 {
     uint64_t left = reader->file_bytes > tail->offset ? reader->file_bytes - tail->offset : 0;

@@ -26,7 +26,7 @@ struct wal_reader {
     uint64_t salt;
     uint64_t offset;        /* end of the last valid frame */
     bool sealed;            /* the manifest knows the segment's length */
-    uint64_t limit;         /* no frame ends past it: the sealed length or the file size */
+    uint64_t limit;         /* frames must end within this: the sealed length or the file size */
     uint64_t next_sequence; /* the next frame's first sequence is at least this */
     uint64_t synced_offset; /* the largest synced_offset of the frames read so far */
     uint64_t frames;
@@ -77,14 +77,14 @@ MUST_CHECK enum varve_status wal_frame_next_batch(struct varve_slice *payload_re
  * every 8-byte aligned offset up to the end of the file for frames with this segment's salt and id
  * and a sequence of at least next_sequence. Memory use is bounded. */
 enum wal_tail_kind {
-    WAL_TAIL_CLEAN,   /* no frame was begun after the last valid one */
+    WAL_TAIL_CLEAN,   /* nothing of a further frame follows the last valid one */
     WAL_TAIL_TORN,    /* a header with this segment's id at the bad offset, or valid frames after
                          it, but none of them says that the bad offset had been synced */
     WAL_TAIL_DAMAGED, /* a later valid frame says that the bad offset had been synced */
 };
 struct wal_tail {
     enum wal_tail_kind kind;
-    uint64_t offset;         /* the end of the last valid frame */
+    uint64_t offset;         /* the end of the last valid frame: the "bad offset" */
     uint64_t end_offset;     /* the end of the segment's own data after `offset`; equal to it when
                                 CLEAN. Where only a bad header was found, the end of that header */
     uint64_t frames_dropped; /* valid frames after the bad offset */
@@ -99,8 +99,8 @@ MUST_CHECK enum varve_status wal_reader_skip_damage(struct wal_reader *reader,
                                                     uint64_t *ret_sequence);
 
 /* True when no frame is missing between sequence `next` and this frame. Sequences may only jump at
- * the first frame of a segment, and only if the previous segment is sealed: it is then complete,
- * and revisions were skipped after it. */
+ * the first frame of a segment, and only if the previous segment is sealed: a sealed segment is
+ * complete, so the gap means skipped revisions, not lost frames. */
 static inline bool wal_sequence_follows(const struct wal_frame *frame, uint64_t next,
                                         bool behind_unsealed)
 {

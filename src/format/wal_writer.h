@@ -24,7 +24,7 @@ struct wal_writer {
     uint32_t frames_since_sync;
     bool damaged;     /* a write or sync failed: no more frames can be written */
     bool sync_failed; /* the durable content is unknown: the writer can only be closed */
-    struct buf frame; /* being built */
+    struct buf frame; /* the frame being built */
     uint32_t batch_count;
 };
 
@@ -42,20 +42,21 @@ MUST_CHECK enum varve_status wal_writer_take_up(struct wal_writer *writer, struc
                                                 const char *path, uint64_t segment_id,
                                                 uint64_t offset);
 
-/* Preallocates space for a frame of `frame_bytes`, and more where there is room. The frame's commit
- * can then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite existing
- * ones (copy on write). */
+/* Preallocates space for a frame of `frame_bytes`, and more if disk space allows. The frame's
+ * commit can then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite
+ * existing ones (copy on write). */
 MUST_CHECK enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_bytes);
 /* Frees the preallocated space from `until` on; frames must end before it. */
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until);
 /* Frees all preallocated space that no frame uses, down to a segment's minimum size. */
 void wal_writer_trim(struct wal_writer *writer);
 
-/* Begin a frame, add batches to it, write it. begin and add only fill memory. VARVE_NO_MEMORY from
- * either: call begin again. VARVE_TOO_LARGE from add: the frame would exceed 4 GiB; it is
- * unchanged. commit: after VARVE_NO_SPACE nothing of the frame was written and `damaged` stays
- * false. Any other failure sets `damaged`, because part of the frame may be in the file. A damaged
- * writer accepts none of these calls. */
+/* begin and add build a frame in memory, and commit writes it. If begin or add returns
+ * VARVE_NO_MEMORY, start again with begin. If the frame would exceed 4 GiB, add returns
+ * VARVE_TOO_LARGE and leaves it unchanged. If commit gets VARVE_NO_SPACE while preallocating,
+ * nothing of the frame was written and `damaged` stays false. Any other failure of commit sets
+ * `damaged`, because part of the frame may be in the file. A damaged writer accepts none of these
+ * calls. */
 MUST_CHECK enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
                                               uint64_t commit_time_ms);
 MUST_CHECK enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice batch);

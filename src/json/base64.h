@@ -23,7 +23,7 @@ static inline size_t base64_encoded_size(size_t size)
 MUST_CHECK enum varve_status base64_encode(struct varve_slice bytes, struct buf *out);
 MUST_CHECK enum varve_status base64url_encode(struct varve_slice bytes, struct buf *out);
 
-/* Append the decoded bytes. They reserve BASE64_DECODE_SLACK bytes more than they append.
+/* Append the decoded bytes. Both functions reserve BASE64_DECODE_SLACK bytes more than they append.
  * VARVE_INVALID, VARVE_NO_MEMORY: `out` is unchanged. */
 #define BASE64_DECODE_SLACK 4
 MUST_CHECK enum varve_status base64_decode(struct varve_slice text, struct buf *out);

@@ -116,7 +116,7 @@ static const bool needs_escape[256] = {[0 ... 0x1f] = true, ['"'] = true, ['\\']
 
 static void append_escape(struct json_writer *writer, uint8_t byte)
 {
-    static const char short_forms[] = "\"\"\\\\\bb\ff\nn\rr\tt"; /* a byte, then its letter */
+    static const char short_forms[] = "\"\"\\\\\bb\ff\nn\rr\tt"; /* pairs: byte, escape letter */
     for (const char *form = short_forms; *form != '\0'; form += 2) {
         if ((uint8_t)form[0] == byte) {
             append_byte(writer, '\\');

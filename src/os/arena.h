@@ -36,15 +36,15 @@ struct arena {
     uint8_t *at, *end;
     size_t chunk_bytes;
     size_t used_bytes;     /* allocated, including padding */
-    size_t reserved_bytes; /* obtained from the system, including spare chunks */
+    size_t reserved_bytes; /* total size of all chunks, including spare ones */
     size_t promised_bytes; /* the part of the last reservation that is not allocated yet */
     struct arena_chunks spare;
 };
 
 void arena_init(struct arena *arena, size_t chunk_bytes);
 
-/* Frees everything, or moves up to `keep_max` chunks of the regular size to `keep` (may be
- * NULL). */
+/* Frees all chunks, except that up to `keep_max` chunks of the regular size are moved to `keep` if
+ * it is not NULL. */
 void arena_deinit(struct arena *arena, struct arena_chunks *keep, size_t keep_max);
 
 /* Reserves `size` bytes in total (each allocation is rounded up to 8), so that the following

@@ -46,7 +46,7 @@ static enum varve_status write_and_sync(struct env *env, const char *path,
     const unsigned flags = ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE;
     struct env_file *file = NULL;
     enum varve_status status = env_open(env, path, flags, &file);
-    if (status == VARVE_EXISTS) { /* an interrupted replacement left it */
+    if (status == VARVE_EXISTS) { /* left over from an interrupted replacement */
         status = env_remove(env, path);
         if (status == VARVE_OK)
             status = env_open(env, path, flags, &file);

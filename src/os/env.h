@@ -56,8 +56,8 @@ struct env_file_ops {
     /* Reads `size` bytes, fewer only at the end of the file. */
     enum varve_status (*read)(struct env_file *file, uint64_t offset, void *data, size_t size,
                               size_t *ret_size);
-    /* Like read, but non-blocking: reads the page cache only, else returns VARVE_WOULD_BLOCK. If
-     * NULL, read is used. */
+    /* Like read, but non-blocking: returns VARVE_WOULD_BLOCK unless the data is in the page cache.
+     * If NULL, read is used. */
     enum varve_status (*read_cached)(struct env_file *file, uint64_t offset, void *data,
                                      size_t size, size_t *ret_size);
     /* Asks for prefetching. Never blocks. May be NULL. */
@@ -65,8 +65,8 @@ struct env_file_ops {
     /* Writes all data and extends the file if needed. After a failure any part may have been
      * written. */
     enum varve_status (*write)(struct env_file *file, uint64_t offset, struct varve_slice data);
-    /* Like write, for a part of the file that was written before and need not be synced soon.
-     * Cheaper than write, but makes the next sync slower. If NULL, write is used. */
+    /* Like write, but only overwrites existing bytes, and may use mmap. It is cheaper than write
+     * but slows the next sync, so it suits data that is not synced soon. If NULL, write is used. */
     enum varve_status (*store)(struct env_file *file, uint64_t offset, struct varve_slice data);
     /* Starts writeback, because the data will be synced soon. May block until the disk accepts it.
      * May be NULL. */
@@ -90,7 +90,7 @@ struct env_ops {
     enum varve_status (*make_dir)(struct env *env, const char *path);   /* VARVE_EXISTS */
     enum varve_status (*remove_dir)(struct env *env, const char *path); /* must be empty */
     enum varve_status (*sync_dir)(struct env *env, const char *path);
-    /* Replaces `to`. */
+    /* Replaces `to` if it exists. */
     enum varve_status (*rename)(struct env *env, const char *from, const char *to);
     enum varve_status (*remove)(struct env *env, const char *path);
     enum varve_status (*link)(struct env *env, const char *from, const char *to);
@@ -106,7 +106,7 @@ struct env_ops {
     uint64_t (*mono_us)(struct env *env);                   /* monotonic */
     uint64_t (*uptime_us)(struct env *env);                 /* monotonic, includes suspend */
     enum varve_status (*random)(struct env *env, void *data, size_t size);
-    /* See env_hold_dir. NULL: paths always refer to the same files. */
+    /* See env_hold_dir. May be NULL if a path always refers to the same file. */
     enum varve_status (*hold_dir)(struct env *env, const char *path, unsigned flags,
                                   struct env **ret_env);
     void (*release_dir)(struct env *env); /* NULL: nothing to release */
@@ -125,9 +125,9 @@ enum env_hold_flags {
 };
 
 /* Returns an environment like `env` in which `path` and all names below it keep referring to the
- * present directory, even if it is renamed or replaced or if the process changes its working
- * directory. Paths are compared as text. `env` and `path` must stay valid until env_release_dir,
- * which also accepts `env` itself. VARVE_NOT_FOUND. */
+ * directory that `path` names now, even if it is renamed or replaced or if the process changes its
+ * working directory. Paths are compared as text. `env` and `path` must stay valid until
+ * env_release_dir, which also accepts `env` itself. VARVE_NOT_FOUND. */
 static inline MUST_CHECK enum varve_status env_hold_dir(struct env *env, const char *path,
                                                         unsigned flags, struct env **ret_env)
 {
@@ -147,7 +147,7 @@ size_t env_files_max(void);
 
 /* Wrappers that call the functions of an environment. */
 #define ENV_CALL static inline MUST_CHECK enum varve_status
-/* Turns VARVE_NOT_FOUND into VARVE_IO, for calls that need the file. */
+/* Turns VARVE_NOT_FOUND into VARVE_IO, for calls in which a missing file is an I/O error. */
 ENV_CALL env_needed(enum varve_status status)
 {
     return status == VARVE_NOT_FOUND ? status_raise_errno(VARVE_IO, ENOENT) : status;

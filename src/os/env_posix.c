@@ -2,9 +2,10 @@
  * The real environment. All calls except `store` go directly to the kernel and keep no state here,
  * so the kernel provides the thread safety.
  *
- * A held directory is an environment that wraps another one. Paths that begin with the held
- * directory are resolved relative to its descriptor, by the system calls that end in "at"; with
- * several held directories, the innermost one counts. All other paths are resolved as usual.
+ * env_hold_dir returns a "held directory": an environment that wraps another one. Paths that begin
+ * with the held directory are resolved relative to its descriptor, by openat and its relatives;
+ * with several held directories, the innermost one is used. All other paths are resolved as
+ * usual.
  */
 #include "os/env_posix.h"
 
@@ -28,7 +29,7 @@
 /* The process's umask applies to these modes. */
 #define FILE_MODE 0640
 #define DIRECTORY_MODE 0750
-#define OPEN_TRIES 100 /* other threads may take the descriptor that was freed */
+#define OPEN_TRIES 100 /* retry limit: another thread may take a descriptor just freed */
 
 struct posix_file {
     struct env_file base;
@@ -112,7 +113,7 @@ int posix_open_at(const struct posix_name *at, int flags)
 
 /* A new file in a held directory stays accessible to everybody who may write to the directory:
  *
- * - What root creates gets the directory's owner. Otherwise the store's own user could not open it
+ * - Files that root creates get the directory's owner. Otherwise that user could not open it
  *   any more after root has run a tool or the server once.
  * - If the group may write to the directory and read the file, it may also write to the file. Some
  *   container platforms start a service as another user each time, and only the group stays.
@@ -197,7 +198,7 @@ static enum varve_status file_read_cached(struct env_file *file, uint64_t offset
     return VARVE_OK;
 }
 
-/* The kernel reads in the background, regardless of the advice for the whole file. */
+/* The kernel prefetches in the background, even if the file has POSIX_FADV_RANDOM. */
 static void file_will_read(struct env_file *file, uint64_t offset, uint64_t size)
 {
     posix_fadvise(posix_file(file)->fd, (off_t)offset, (off_t)size, POSIX_FADV_WILLNEED);
@@ -238,9 +239,9 @@ static void file_will_sync(struct env_file *file, uint64_t offset, uint64_t size
 }
 
 /* Never repeat a failed fdatasync: the second call may report success for pages that the kernel has
- * dropped. An interruption (possible on network file systems) says nothing about the pages, so only
- * a completed call counts. The window is closed first, because a sync write-protects mapped pages
- * one by one. */
+ * dropped. EINTR (possible on network file systems) is not a writeback failure, so that case is
+ * retried. The mmap append window is closed first, because a sync write-protects mapped pages one
+ * by one. */
 static enum varve_status file_sync(struct env_file *file)
 {
     mmap_window_close(&posix_file(file)->window);

@@ -6,13 +6,13 @@
 
 #include "os/env.h"
 
-/* A path as arguments for the system calls that end in "at". */
+/* A path, split into the arguments of openat and its relatives. */
 struct posix_name {
     int dir_fd; /* AT_FDCWD: `name` is a normal path */
     const char *name;
     bool no_links; /* see ENV_HOLD_NO_LINKS */
 };
-/* Valid as long as `env` and `path`. */
+/* The result is valid as long as `env` and `path` are. */
 struct posix_name posix_name_of(const struct env *env, const char *path);
 
 MUST_CHECK enum varve_status posix_status(int error);

@@ -17,7 +17,7 @@
 #define WINDOW_BYTES ((size_t)1 << 20)
 #define PAGE_BYTES_MOST ((uint64_t)65536) /* a multiple of all page sizes */
 
-/* The copy that this thread is executing. */
+/* Describes the memcpy into a window that this thread is executing, for the SIGBUS handler. */
 struct guarded_copy {
     sigjmp_buf failed;
     const uint8_t *to;

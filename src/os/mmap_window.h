@@ -30,8 +30,8 @@ struct mmap_window {
 };
 
 /* Writes `data` to [offset, offset + data.size), which must be within the file and already
- * allocated. Moves the window if needed. VARVE_UNSUPPORTED: nothing was written, use another way.
- * VARVE_IO: any part may have been written. */
+ * allocated. Moves the window if needed. VARVE_UNSUPPORTED: nothing was written, the caller falls
+ * back to a normal write. VARVE_IO: any part may have been written. */
 MUST_CHECK enum varve_status mmap_window_write(struct mmap_window *window, int fd, uint64_t offset,
                                                struct varve_slice data);
 void mmap_window_close(struct mmap_window *window);

@@ -1,10 +1,10 @@
 /*
- * A store is locked twice, because either lock can fail alone.
+ * Both the LOCK file and its directory are locked, because neither lock always suffices.
  *
  * The file lock is an open file description lock. Unlike a classic fcntl lock it also excludes a
  * second user in this process, and closing another descriptor of the same file does not release it.
  * But if somebody deletes a "stale" LOCK file, the next process can lock a new file of that name.
- * So the directory is locked too, which cannot be deleted while it has content. Where the file
+ * The directory lock prevents that, because a non-empty directory cannot be deleted. Where the file
  * system cannot lock directories, the file lock must suffice.
  *
  * A forked child inherits copies of the descriptors and thereby the lock, so it closes them at the

@@ -12,7 +12,7 @@
 
 #include <stdbool.h>
 
-/* Changes in the child at a fork. Read it through process_generation. */
+/* Incremented in the child after each fork. Read it through process_generation. */
 extern unsigned process_forks;
 
 static inline unsigned process_generation(void)
@@ -27,8 +27,8 @@ void process_watch_forks(void);
  * closes `fd` and returns -1 with errno. */
 int process_move_fd(int fd);
 
-/* A descriptor that a forked child closes automatically, because it holds a lock, which the child
- * would otherwise keep. Close it with process_fd_close. A zeroed struct has no descriptor. */
+/* A descriptor that holds a file lock. A forked child closes it automatically, so that the child
+ * does not keep the lock. Close it with process_fd_close. A zeroed struct has no descriptor. */
 struct process_fd {
     struct process_fd *next, **link;
     int fd;

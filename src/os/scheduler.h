@@ -13,7 +13,8 @@
 
 struct scheduler;
 
-/* Embedded in an object of its owner, who sets `run`. The other fields are the scheduler's. */
+/* The caller embeds this struct in its own object and sets `run`. The other fields are private to
+ * the scheduler. */
 struct scheduler_task {
     /* Returns after how many milliseconds the task is due again. */
     unsigned (*run)(struct scheduler_task *task);

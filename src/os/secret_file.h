@@ -9,14 +9,15 @@
 #include "base/status.h"
 
 enum secret_file_rule {
-    /* owned by this user or root; no access for others, except that the group may read a file owned
-     * by root */
+    /* The file must belong to this user or to root. Other users must have no access, except that
+     * the group may read a file owned by root. */
     SECRET_FILE_PRIVATE,
     SECRET_FILE_ANY,
 };
 
-/* Appends the whole file. VARVE_INVALID if it is not a regular file, breaks the rule or is larger
- * than `bytes_max`, VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY, each with `ret_error`. */
+/* Appends the whole file to `out`. VARVE_INVALID if it is not a regular file, violates `rule` or is
+ * larger than `bytes_max`. VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY. Every failure sets
+ * `ret_error`. */
 MUST_CHECK enum varve_status secret_file_read(const char *path, enum secret_file_rule rule,
                                               size_t bytes_max, struct buf *out,
                                               struct varve_error *ret_error);

@@ -22,7 +22,8 @@ static void must(int error)
         abort();
 }
 
-/* Identifies the calling thread; never 0. Reading the register saves a call in each lock. */
+/* Identifies the calling thread; never 0. Reading the thread pointer register saves a call to
+ * pthread_self in each lock operation. */
 static uintptr_t this_thread(void)
 {
 #if (defined(__x86_64__) || defined(__aarch64__)) && __GNUC__ >= 11

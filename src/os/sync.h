@@ -12,7 +12,7 @@
 
 struct mutex {
     pthread_mutex_t lock;
-    _Atomic uintptr_t holder; /* 0: none */
+    _Atomic uintptr_t holder; /* the owning thread; 0: unlocked */
 };
 void mutex_init(struct mutex *mutex);
 void mutex_deinit(struct mutex *mutex);

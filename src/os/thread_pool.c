@@ -41,7 +41,7 @@ struct job_queue {
 
 struct worker {
     struct thread_job turn; /* must be first; used only in guest pools */
-    uint64_t busy_since_ms; /* guarded by the pool's lock; 0: it has no job */
+    uint64_t busy_since_ms; /* start of its job, 0 if idle; guarded by the pool's lock */
     struct thread_pool *pool;
     enum thread_job_priority priority;
     enum { WORKER_NONE, WORKER_RUNS, WORKER_ENDED } state; /* guarded by the pool's lock */
@@ -363,7 +363,7 @@ void thread_pool_submit(struct thread_pool *pool, struct thread_job *job)
     queue_push(queue, job);
     pool->mu.unfinished++;
     if (pool->mu.stopping)
-        pool_wake_all_locked(pool); /* thread_pool_free may share the condition variable */
+        pool_wake_all_locked(pool); /* a single signal might wake only thread_pool_free */
     else
         cond_signal(&queue->wake);
     if (pool->on_demand)

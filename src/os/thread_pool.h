@@ -20,8 +20,8 @@ struct thread_pool;
 enum thread_job_priority { THREAD_JOB_HIGH, THREAD_JOB_LOW };
 #define THREAD_JOB_PRIORITIES 2
 
-/* Embedded in an object of its owner. Once `run` begins, the owner may reuse it, for instance
- * submit it again. */
+/* The caller embeds this struct in its own object. Once `run` begins, the caller may reuse the job,
+ * for instance submit it again. */
 struct thread_job {
     void (*run)(struct thread_job *job);
     enum thread_job_priority priority;

@@ -37,7 +37,7 @@ int main(int count, char **arguments)
     if (options.help)
         return print_help();
     if (options.compared_count == 0 &&
-        options.engine == &engine_varve) /* as varved does; other engines use the default heap */
+        options.engine == &engine_varve) /* tune malloc as varved does, only for varve */
         heap_set_up();
     if (options.software_crc)
         crc32c_use_software();

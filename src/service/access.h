@@ -1,7 +1,7 @@
 /*
  * service/access.h: authenticates a request by its Authorization field (RFC 6750) and checks its
- * scopes. It knows tokens and their scopes, but no handler. On any status other than VARVE_OK
- * `ret_problem` is set. Thread safe.
+ * scopes. It does not depend on any handler. On any status other than VARVE_OK `ret_problem` is
+ * set. Thread safe.
  */
 #ifndef SERVICE_ACCESS_H
 #define SERVICE_ACCESS_H
@@ -13,7 +13,7 @@
 
 /* The client's identity and rights. A zeroed one has no rights. */
 struct access {
-    unsigned scopes;             /* enum token_scope, or-ed */
+    unsigned scopes;             /* bit mask of enum token_scope */
     char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
 };
 
@@ -23,7 +23,7 @@ MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
                                              const struct fields *fields, struct access *ret_access,
                                              struct problem *ret_problem);
 
-/* Responds with 403 insufficient_scope unless the client has one of `scopes`. */
+/* Fails with 403 insufficient_scope unless the client has at least one of `scopes`. */
 MUST_CHECK enum varve_status access_require(const struct access *access, unsigned scopes,
                                             struct problem *ret_problem);
 

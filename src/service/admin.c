@@ -208,7 +208,7 @@ static enum varve_status prepare_compact(struct exchange *exchange)
     return status;
 }
 
-/* Both functions run on a worker. */
+/* run_flush and run_compact run on a worker thread. */
 static void run_flush(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);

@@ -75,7 +75,8 @@ static enum exchange_step explain(struct exchange *exchange, enum varve_status s
     return exchange_refuse(exchange);
 }
 
-/* `value` contains a byte that says whether to salvage, and then the name with its NUL. */
+/* exchange->value holds the arguments: one byte for the salvage flag, then the NUL-terminated
+ * name. */
 static void run_backup(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);

@@ -1,6 +1,6 @@
 /*
- * service/backup.h: the handler of POST /admin/backup. It knows the folder for backups, not what
- * the engine copies into it.
+ * service/backup.h: the handler of POST /admin/backup. It decides where the backup goes; the engine
+ * decides what is copied.
  */
 #ifndef SERVICE_BACKUP_H
 #define SERVICE_BACKUP_H

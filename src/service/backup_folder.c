@@ -71,12 +71,12 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
 
 struct own_backup {
     char name[BACKUP_NAME_BYTES];
-    bool is_foreign; /* it has another history, or a higher revision, than the store */
+    bool is_foreign; /* its history id differs from the store's, or its revision is higher */
     bool is_ahead;   /* the timestamp in the name is later than that of the backup just made */
 };
 
 struct content {
-    uint64_t history, revision; /* the store's; set by the caller of content_read */
+    uint64_t history, revision; /* of the open store; set by the caller of content_read */
     uint64_t newest_ms;         /* time of the newest backup that is not foreign */
     struct buf own;             /* the scheduled backups, as struct own_backup */
 };
@@ -259,7 +259,7 @@ static void run_opening(struct thread_job *job)
     else if (count > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);
-    uint64_t none = 0; /* a backup that a client has made meanwhile is newer */
+    uint64_t none = 0; /* keeps newest_ms if a client has made a backup meanwhile */
     atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
     buf_deinit(&content.own);
     atomic_store(&service->backups.is_busy, false);

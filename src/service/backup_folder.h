@@ -1,6 +1,6 @@
 /*
- * service/backup_folder.h: the folder of the setting backup_dir. Backups are made in it on request
- * and at intervals; the oldest of the scheduled ones are removed. It knows no requests.
+ * service/backup_folder.h: manages the backup_dir folder. Backups are made in it on request and on
+ * a schedule, and the oldest scheduled backups are removed. It does not depend on HTTP.
  */
 #ifndef SERVICE_BACKUP_FOLDER_H
 #define SERVICE_BACKUP_FOLDER_H

@@ -9,8 +9,8 @@
  * read-only batch are validated against the snapshot.
  *
  * A check needs only the revision of a key, but the whole block has to be read and decompressed. So
- * each key is read once, values count against a budget, and reading stops if the client
- * disconnects.
+ * each key is read once, the sizes of the values count against LIMIT_BATCH_READ_BYTES, and reading
+ * stops if the client disconnects.
  *
  * Workers prepare batches that are large, read a lot of data or need disk I/O. If the event loop
  * discovers this while preparing a batch, a worker restarts the preparation.
@@ -47,7 +47,7 @@ struct batch_work {
     size_t read_bytes;     /* total size of the values read so far */
     bool reads_too_much;
     uint64_t revision; /* the snapshot's revision */
-    /* only while the batch is being prepared */
+    /* These fields are valid only while the batch is being prepared. */
     const struct varve_snapshot *snapshot; /* NULL if none is needed */
     struct write_index index;
 };
@@ -224,7 +224,8 @@ static enum varve_status fail_check(struct exchange *exchange, size_t index, uin
     return status == VARVE_OK ? VARVE_OK : problem_set_status(problem, status);
 }
 
-/* Sets the problem for a failure. VARVE_WOULD_BLOCK is not one: a worker retries the batch. */
+/* Sets exchange->problem for `status`. VARVE_WOULD_BLOCK sets nothing, because a worker then
+ * retries the batch. */
 static enum varve_status explain(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_WOULD_BLOCK)
@@ -313,9 +314,9 @@ static void classify_ops(struct batch_work *work)
     }
 }
 
-/* Checks the token's scopes, once the operations are known. A batch that writes needs only the
- * write scope for its checks. A batch without operations is an import of an empty stream, so it
- * needs the write scope too. */
+/* Checks the token's scopes, once the operations are known. Check operations need the read scope
+ * only in a batch without writes. An empty batch is an import of an empty stream, so it needs the
+ * write scope. */
 static enum varve_status check_access(struct exchange *exchange)
 {
     const struct batch_work *work = work_of(exchange);
@@ -419,7 +420,7 @@ static void run_prepare(struct thread_job *job)
     exchange_job_done(exchange, prepare(exchange));
 }
 
-/* Sends the problem, unless the client has disconnected. */
+/* Sends the error response, unless the client has disconnected. */
 static enum exchange_step give_up(struct exchange *exchange)
 {
     bool abandoned = atomic_load_explicit(&work_of(exchange)->abandoned, memory_order_relaxed);
@@ -451,7 +452,7 @@ static enum exchange_step start(struct exchange *exchange)
             return commit(exchange, status);
         problem_deinit(&exchange->problem);
         work->on_worker = true;
-        if (!work->long_to_make) /* it needs the disk */
+        if (!work->long_to_make) /* the batch needs disk I/O or reads a lot */
             return exchange_defer(exchange, run_prepare, commit);
     }
     return exchange_work(exchange, THREAD_JOB_HIGH, run_prepare, commit);

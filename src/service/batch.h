@@ -1,6 +1,6 @@
 /*
  * service/batch.h: the handler of POST /kv/batch, which applies writes, reads and checks
- * atomically. It knows the operations, but not their JSON (service/batch_body.h).
+ * atomically. service/batch_body.h parses the JSON of the operations.
  */
 #ifndef SERVICE_BATCH_H
 #define SERVICE_BATCH_H

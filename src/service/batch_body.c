@@ -248,8 +248,8 @@ static enum varve_status count_elements(struct json_reader *reader, struct json_
 #define LINES_HINT "to send one operation per line, use application/x-ndjson"
 
 /*
- * Returns whether `name` is a member of an operation. At the top level of the body, it suggests
- * that the client omitted the enclosing "ops" object.
+ * Returns whether `name` is a member name of an operation. Such a name at the top level of the body
+ * suggests that the client did not wrap its operations in "ops".
  */
 static bool is_of_operation(const json_t *name)
 {
@@ -364,7 +364,7 @@ static enum varve_status check_stream_end(struct json_reader *reader, struct var
     return VARVE_OK;
 }
 
-/* Finds the operations of a body with one per line. The last line feed may be missing. */
+/* Finds the operations of an NDJSON body, one per line. The last line feed may be missing. */
 static enum varve_status find_lines(struct json_reader *reader, struct op_list *list)
 {
     char pointer[OP_POINTER_BYTES];

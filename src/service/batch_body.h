@@ -21,11 +21,11 @@ enum batch_op_kind { BATCH_PUT, BATCH_DELETE, BATCH_GET, BATCH_CHECK };
 struct batch_op {
     enum batch_op_kind kind;
     struct varve_slice key;       /* 1 to VARVE_KEY_BYTES_MAX bytes */
-    struct varve_slice value;     /* BATCH_PUT */
+    struct varve_slice value;     /* only for BATCH_PUT */
     uint64_t ttl_s;               /* BATCH_PUT: TTL in seconds; 0 if not given */
     uint64_t expires_at;          /* BATCH_PUT: expiry in unix seconds; 0 if not given */
-    uint64_t revision;            /* BATCH_CHECK */
-    enum value_encoding encoding; /* BATCH_GET */
+    uint64_t revision;            /* BATCH_CHECK: the revision that the key must have */
+    enum value_encoding encoding; /* BATCH_GET: how to encode the value in the response */
 };
 
 /* The operations of a batch body. A zeroed struct is empty. */
@@ -47,8 +47,8 @@ enum batch_form {
 
 /*
  * Parses `body`, which the caller may free afterwards. Invalid operations are added to the
- * problem's "errors" until that list is full, with the JSON pointer /ops/N in either form.
- * `ret_ops` must be empty; the caller frees it with batch_ops_deinit. VARVE_INVALID,
+ * problem's "errors" until that list is full. In both forms, the JSON pointer /ops/N identifies the
+ * operation. `ret_ops` must be empty; the caller frees it with batch_ops_deinit. VARVE_INVALID,
  * VARVE_TOO_LARGE, VARVE_NO_MEMORY: `ret_problem` is set.
  */
 MUST_CHECK enum varve_status batch_body_parse(struct varve_slice body, enum batch_form form,

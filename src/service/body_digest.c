@@ -1,6 +1,6 @@
 /*
- * The body is hashed in parts as it is received, so that a large one does not block the event loop
- * at its end. Unknown algorithms are ignored (RFC 9530).
+ * The body is hashed incrementally as it arrives, because hashing a large body at once would block
+ * the event loop. Unknown algorithms are ignored (RFC 9530).
  */
 #include "service/body_digest.h"
 
@@ -13,7 +13,7 @@
 #define DIGEST_BYTES_MAX 64u
 
 static const struct {
-    const char *name; /* as in the header fields */
+    const char *name; /* the algorithm's name in header fields */
     gnutls_digest_algorithm_t algorithm;
     size_t size;
 } kinds[] = {

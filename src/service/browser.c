@@ -21,7 +21,7 @@
 #include "service/authority.h"
 #include "service/target.h"
 
-#define SHOWN_BYTES 128 /* length of a field's value in error messages */
+#define SHOWN_BYTES 128 /* error messages quote at most this much of a field's value */
 
 static struct varve_slice field_value(const struct browser_request *request, enum field field)
 {

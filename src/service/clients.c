@@ -56,7 +56,8 @@ static void begin(struct event_loop *loop, struct MHD_Connection *mhd_connection
     size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
     size_t limit =
         file_shares_served(service->connection_files, loop->settings->config.max_connections);
-    /* This limit is checked here, because libmicrohttpd's own limit cannot change while it runs. */
+    /* The connection limit is enforced here, because libmicrohttpd's own limit cannot be changed at
+     * run time. */
     size_t refused = file_shares_refused(service->connection_files, limit);
     connection->over_limit = others >= limit + loop->half_closed.count;
     connection_enter(connection, CONNECTION_NEW, loop->now_ms);

@@ -1,7 +1,7 @@
 /*
  * service/clients.h: the client connections of an event loop: which are served, which are refused,
- * and which are closed because of a time limit. It knows no request. For the event loop's thread
- * only.
+ * and which are closed because of a time limit. It does not handle requests. For the event loop's
+ * thread only.
  */
 #ifndef SERVICE_CLIENTS_H
 #define SERVICE_CLIENTS_H

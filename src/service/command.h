@@ -25,7 +25,7 @@ struct call {
     struct session *session;
     struct transaction *transaction;
     struct reply *reply; /* the session's reply buffer */
-    size_t reply_at;     /* where the reply to this command, or to its EXEC, begins there */
+    size_t reply_at;     /* offset in `reply` where the reply to this command or its EXEC begins */
     struct varve_db *db;
     const struct varve_slice *arguments; /* the first is the command's name */
     size_t count;
@@ -43,9 +43,9 @@ enum command_flag {
     COMMAND_NO_MULTI = 1 << 8,  /* refused in MULTI: EXEC may be retried or run on a worker */
 };
 
-/* VARVE_OK: there is a reply, which may be an error. VARVE_WOULD_BLOCK: the command must run on a
- * worker. VARVE_BUSY with COMMAND_WALKS: it needs another step. Any other status discards the reply
- * and the writes, and is converted to an error reply. */
+/* A command's handler. VARVE_OK: it has written a reply, which may be an error. VARVE_WOULD_BLOCK:
+ * the command must run on a worker. VARVE_BUSY with COMMAND_WALKS: the command needs another step.
+ * Any other status discards the reply and the writes, and is converted to an error reply. */
 typedef enum varve_status command_fn(struct call *call);
 
 struct command {
@@ -53,7 +53,7 @@ struct command {
     command_fn *run;
     int arity; /* number of arguments, including the name; -n: at least n */
     unsigned flags;
-    unsigned scopes; /* enum token_scope, or-ed; all of them are needed */
+    unsigned scopes; /* bitmask of enum token_scope; the token must have all of them */
     /* Positions of the keys among the arguments. A last_key of -1 means the last argument. */
     int first_key, last_key, key_step;
 };
@@ -76,8 +76,9 @@ enum varve_status call_refuse(struct call *call, const char *text);
 enum varve_status call_refuse_syntax(struct call *call);
 enum varve_status call_refuse_integer(struct call *call);
 
-/* Replies with a value. VARVE_BUSY: other responses use the memory budget. VARVE_NO_MEMORY: this
- * reply alone is larger than both the budget and LIMIT_BATCH_RESPONSE_BYTES already. */
+/* Replies with a value. VARVE_BUSY: other responses have used up the memory budget.
+ * VARVE_NO_MEMORY: this reply alone already exceeds both the budget and
+ * LIMIT_BATCH_RESPONSE_BYTES. */
 MUST_CHECK enum varve_status call_reply_value(struct call *call, struct varve_slice value);
 /* Charges a long reply without values to the budget, after it was written. The same errors. */
 MUST_CHECK enum varve_status call_charge_reply(struct call *call);

@@ -11,7 +11,7 @@
 
 #define NUMBER_DIGITS_MAX 18u                      /* so that a length cannot overflow */
 #define WORDS_LINE_BYTES (16u << 10)               /* maximum length of an inline command */
-#define KEY_LINE_BYTES (VARVE_KEY_BYTES_MAX + 40u) /* PUT, a key and a length */
+#define KEY_LINE_BYTES (VARVE_KEY_BYTES_MAX + 40u) /* fits PUT, a key and the value's length */
 #define CUT_LINE "the line is too long"
 
 static enum input_step refuse(struct command_input *input, enum input_step step, const char *error)

@@ -27,10 +27,10 @@ enum input_step {
     INPUT_COMMAND, /* a complete command; ignore it if it has no arguments */
     INPUT_REFUSED, /* invalid, see `error`; the next command can still be parsed */
     INPUT_BROKEN,  /* invalid, see `error`; the connection must be closed */
-    INPUT_BROWSER, /* it is HTTP, which a web page can make a browser send */
+    INPUT_BROWSER, /* the input is HTTP, so it may come from a web page */
 };
 
-/* Offsets from the beginning of the command. */
+/* The position of an argument. `at` is its offset from the beginning of the command. */
 struct input_span {
     size_t at, size;
 };
@@ -43,7 +43,7 @@ struct command_input {
     size_t wanted;     /* number of arguments that are still missing */
     bool has_size;     /* the size of the next argument is known */
     size_t size;       /* size of the next argument, if has_size */
-    const char *error; /* static */
+    const char *error; /* static: message for INPUT_REFUSED and INPUT_BROKEN */
     size_t drop_bytes; /* bytes to skip after a refused command */
     bool drops_line;   /* skip everything up to the end of the line */
 };

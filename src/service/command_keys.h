@@ -1,6 +1,6 @@
 /*
- * service/command_keys.h: commands on keys: whether they exist and when they expire. They touch no
- * socket. service/command.h says when handlers are called.
+ * service/command_keys.h: commands on keys: whether they exist and when they expire. They do not
+ * use sockets. service/command.h says when handlers are called.
  */
 #ifndef SERVICE_COMMAND_KEYS_H
 #define SERVICE_COMMAND_KEYS_H

@@ -1,6 +1,6 @@
 /*
- * The loop uses edge-triggered epoll and registers each socket only once. So a request and its
- * reply need one call to receive and one to send, and a whole pipeline of requests needs no more.
+ * The loop uses edge-triggered epoll and registers each socket only once. So a request, or a whole
+ * pipeline of requests, costs one system call to receive and one to send.
  */
 #include "service/command_loop.h"
 
@@ -44,7 +44,7 @@ struct command_loop {
 
     struct connection_list sessions;
     struct half_closed half_closed;
-    struct session_list ready; /* to be served in this iteration or the next */
+    struct session_list ready; /* sessions to serve in this iteration or the next */
     size_t offloaded;          /* sessions that workers are using */
     uint64_t ticked_ms;
     uint64_t refused_before; /* service->responses_refused at the last tick */
@@ -145,7 +145,7 @@ static void accept_clients(struct command_loop *loop)
         if (fd >= 0)
             begin_client(loop, fd);
         else if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM)
-            watch_listener(loop, false); /* until the next tick */
+            watch_listener(loop, false); /* stop accepting until the next tick */
         if (fd < 0 && errno != ECONNABORTED && errno != EINTR)
             return;
     }

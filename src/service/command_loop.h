@@ -22,8 +22,8 @@ MUST_CHECK enum varve_status command_loop_new(struct service *service, unsigned 
 void command_loop_free(struct command_loop *loop); /* accepts NULL */
 
 /*
- * Starts the thread. VARVE_IO. The other two functions work like event_loop_drain and
- * event_loop_join, and have no effect if the thread was not started.
+ * Starts the thread. VARVE_IO. command_loop_drain and command_loop_join work like event_loop_drain
+ * and event_loop_join, and have no effect if the thread was not started.
  */
 MUST_CHECK enum varve_status command_loop_start(struct command_loop *loop);
 void command_loop_drain(struct command_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms);

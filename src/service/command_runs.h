@@ -2,7 +2,7 @@
  * service/command_runs.h: commits the writes of all sessions of an event loop. A run is a session's
  * sequence of commands since its first uncommitted write. The runs are executed one after the other
  * in one transaction and committed together. So clients that change the same key do not conflict
- * with each other. It knows no socket. For the loop's thread.
+ * with each other. This module does not use sockets. For the loop's thread only.
  */
 #ifndef SERVICE_COMMAND_RUNS_H
 #define SERVICE_COMMAND_RUNS_H
@@ -22,7 +22,7 @@ struct command_part {
     struct varve_write_request write; /* must be first; owns its batch, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
-    struct varve_db *db; /* for `job` */
+    struct varve_db *db; /* the store that `job` commits to */
     struct thread_job job;
 };
 
@@ -35,8 +35,8 @@ struct command_runs {
     struct session_list waiting;    /* sessions that want to write during a commit */
     struct command_part parts[COMMAND_PARTS_MAX];
     size_t part_count;
-    size_t pending; /* parts that are being committed */
-    size_t alone;   /* how many of the next transactions have only one session each */
+    size_t pending; /* number of parts whose commit is in flight */
+    size_t alone;   /* the next N transactions are limited to one session each */
 };
 
 void command_runs_init(struct command_runs *runs, struct session_host *host,

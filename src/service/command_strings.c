@@ -1,7 +1,7 @@
 /*
- * Commands on values. If the new value depends on the old one, reading the old one makes it a
- * condition of the commit. If another client changes it first, the commit fails and the handler is
- * called again.
+ * Commands on values. If the new value depends on the old one, reading the old value adds a
+ * condition to the commit. If another client changes the key first, the commit fails and the
+ * handler is called again.
  */
 #include "service/command_strings.h"
 

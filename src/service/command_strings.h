@@ -1,6 +1,6 @@
 /*
- * service/command_strings.h: commands on values. They touch no socket. service/command.h says when
- * handlers are called.
+ * service/command_strings.h: commands on values. They do not use sockets. service/command.h says
+ * when handlers are called.
  */
 #ifndef SERVICE_COMMAND_STRINGS_H
 #define SERVICE_COMMAND_STRINGS_H

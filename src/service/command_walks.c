@@ -100,8 +100,8 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
     return false;
 }
 
-/* Appends the key's size and the key. VARVE_NO_MEMORY: there is no memory, or the budget for
- * responses is used up. */
+/* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY: there is no memory, or
+ * the budget for responses is used up. */
 static enum varve_status add_found(struct call *call, struct varve_slice key)
 {
     struct session_walk *walk = &call->session->walk;
@@ -135,7 +135,7 @@ static void reply_found(struct call *call)
     }
 }
 
-/* `next` is the key to continue with; NULL: there is none. */
+/* Replies to SCAN. `next` is the key at which the scan continues, or NULL if it is complete. */
 static enum varve_status reply_scan(struct call *call, const struct varve_slice *next)
 {
     uint64_t number = 0;

@@ -1,5 +1,5 @@
 /*
- * service/command_walks.h: commands that read many keys, in steps. They touch no socket.
+ * service/command_walks.h: commands that read many keys, in steps. They do not use sockets.
  * service/command.h says when handlers are called.
  */
 #ifndef SERVICE_COMMAND_WALKS_H

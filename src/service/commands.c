@@ -279,15 +279,15 @@ static enum varve_status run_unwatch(struct call *call)
     struct session_queue *queue = &call->session->queue;
     reply_ok(call->reply);
     if (queue->is_open)
-        return VARVE_OK; /* EXEC may be retried, so it clears the watched keys when it ends */
+        return VARVE_OK; /* keep the watches for a retry of EXEC, which clears them at its end */
     buf_clear(&queue->watched);
     buf_clear(&queue->watched_keys);
     return VARVE_OK;
 }
 
 /*
- * If a key is not in memory, a worker calls this again. So on failure the watches added so far are
- * undone.
+ * If a key has to be read from disk, a worker runs this handler again. So a failure removes the
+ * watches that this call has added.
  */
 static enum varve_status run_watch(struct call *call)
 {
@@ -342,8 +342,8 @@ static size_t take_size(const uint8_t **at)
     return size;
 }
 
-/* A failure of the store or a lack of memory ends the whole EXEC; an error of one command does
- * not. */
+/* Runs one queued command. A storage error or a lack of memory aborts the whole EXEC. An error
+ * reply to this command does not. */
 static enum varve_status run_queued(struct call *call, const struct command *command)
 {
     struct buf *out = &call->reply->out;

@@ -1,6 +1,6 @@
 /*
- * service/commands.h: executes the commands that a session has received. It knows neither sockets
- * nor threads; if it cannot continue, its result says why.
+ * service/commands.h: executes the commands that a session has received. It does not manage sockets
+ * or threads. When it cannot continue, it returns the reason.
  */
 #ifndef SERVICE_COMMANDS_H
 #define SERVICE_COMMANDS_H
@@ -14,7 +14,7 @@ enum commands_outcome {
     COMMANDS_SERVED,    /* one command was served, and there may be more */
     COMMANDS_NONE_LEFT, /* the next command is not complete */
     COMMANDS_ENOUGH,    /* other clients should have their turn */
-    COMMANDS_FULL,      /* the client has to receive replies first */
+    COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
     COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
     COMMANDS_NEED_DISK, /* the next command must run on a worker */
     COMMANDS_NEED_WALK, /* the next command must run on a scanner, in steps */

@@ -132,7 +132,8 @@ static void format_number(uint64_t number, const struct unit *units, char *ret_t
     snprintf(ret_text, CONFIG_TEXT_BYTES, "%" PRIu64 "%s", number / units->factor, unit);
 }
 
-/* Describes the expected format, because most mistakes concern it: 64MB, 1.5G, 1 h. */
+/* Describes the expected format for error messages. Most mistakes are format errors, such as
+ * "64MB", "1.5G" or "1 h". */
 static const char *describe_number(enum config_kind kind)
 {
     const struct unit *units = units_of(kind);

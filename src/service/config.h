@@ -3,10 +3,9 @@
  * bounds and help text; the file, environment variables, flags and --print-config all use it.
  *
  * In the file a setting is a line `name = value`; there are no [sections]. Lines that begin with #
- * or ; are comments. A comment can also follow a value: after a blank and ;, or after a # with
- * blanks on both sides. The environment variable is VARVE_NAME=value. The flag is --name=value or
- * --name value, with - for _. The value of a boolean flag can be omitted (true), and otherwise
- * needs the form with =.
+ * or ; are comments. A comment can also follow a value, if it begins with " ;" or " # ". The
+ * environment variable is VARVE_NAME=value. The flag is --name=value or --name value, with dashes
+ * in place of underscores. A boolean flag is either --name, which means true, or --name=value.
  *
  * Quotes around a value are removed. Values that another program would interpret differently are
  * refused; service/config_value.h has the rules. Variables that Kubernetes sets for a Service are
@@ -49,7 +48,7 @@ struct service_config {
     char cors_origins[CONFIG_TEXT_BYTES];
 
     bool insecure;       /* accept other machines without TLS or tokens */
-    bool simple_paths;   /* service/simple.h */
+    bool simple_paths;   /* enables the routes of service/simple.h */
     size_t http_threads; /* 0: one per core */
     enum varve_log_level log_level;
     enum config_log_format log_format;

@@ -25,7 +25,7 @@
 
 struct loader {
     struct service_config config;
-    char path[CONFIG_TEXT_BYTES]; /* of the configuration file; empty: none */
+    char path[CONFIG_TEXT_BYTES]; /* path of the configuration file; empty if there is none */
     enum config_action action;
     struct varve_error *error;      /* may be NULL */
     int set_at[CONFIG_FIELD_COUNT]; /* line of each setting in the file; 0 if absent */
@@ -37,7 +37,7 @@ struct file_reader {
     FILE *file;
     int line;
     int read_error;           /* errno; 0: none */
-    enum varve_status status; /* the first error; `error` describes it */
+    enum varve_status status; /* the first error; loader->error describes it */
 };
 
 /* Converts --log-level to log_level. Longer names are truncated, and then match no setting. */
@@ -109,13 +109,14 @@ static size_t get_line(FILE *file, char *line, int size)
     return length;
 }
 
-/* libinih would ignore whatever follows the ] of such a line. */
+/* Detects a [section] line. libinih would silently ignore any text after the ]. */
 static bool is_section(const char *line)
 {
     return line[strspn(line, BYTE_ORDER_MARK " \t\v\f\r")] == '[';
 }
 
-/* Editors show a line break there, but the text behind it would be part of a comment or a value. */
+/* Detects a carriage return in the middle of a line. Editors show it as a line break, but the text
+ * after it would be parsed as part of the same comment or value. */
 static bool has_inner_return(const char *line)
 {
     const char *rest = line + strcspn(line, "\r");
@@ -250,8 +251,8 @@ static enum varve_status load_environment(struct loader *loader, char *const *en
 /* The flags. */
 
 struct flag {
-    const char *text; /* as given */
-    size_t text_size; /* without its value */
+    const char *text; /* the command-line argument, unchanged */
+    size_t text_size; /* length of `text` without the =value part */
     char name[NAME_BYTES];
     const char *value; /* NULL: none */
 };
@@ -376,7 +377,8 @@ static enum varve_status check_address(const struct service_config *config, cons
                      setting, host);
 }
 
-/* Directories that do not exist yet are the same if their names and their parents are. */
+/* Returns whether two paths name the same directory. Directories that do not exist yet are compared
+ * by name and parent directory. */
 static bool is_same_dir(const char *one, const char *other)
 {
     char copies[2][CONFIG_TEXT_BYTES], *a = copies[0], *b = copies[1];

@@ -31,7 +31,7 @@ enum config_kind {
 #define CONFIG_MIB(n) ((uint64_t)(n) << 20)
 #define CONFIG_GIB(n) ((uint64_t)(n) << 30)
 
-/* kind, name, member, default, least, most, choices, help */
+/* Columns: kind, name, struct member, default, minimum, maximum, choices, help text. */
 #define CONFIG_MAP(X)                                                                              \
     X(ADDRESS, listen, listen, "127.0.0.1:7070", 0, 0, NULL,                                       \
       "address:port to serve on; [address]:port for IPv6")                                         \
@@ -180,9 +180,9 @@ enum config_place {
 struct config_field {
     const char *name;
     enum config_kind kind;
-    size_t offset;            /* of the member in struct service_config */
+    size_t offset;            /* offset of the member in struct service_config */
     const char *default_text; /* in the format of config_field_format */
-    uint64_t least, most;     /* for numbers */
+    uint64_t least, most;     /* minimum and maximum of a numeric setting */
     const char *choices;      /* CONFIG_CHOICE: "a|b|c" */
     const char *help;
 };

@@ -1,7 +1,7 @@
 /*
- * A path can contain nearly any character, so text with the syntax of another program would
- * silently become a wrong path: "data" with its quotes, or data # on the ssd. So ambiguous values
- * are refused, and '...' marks text that is meant literally.
+ * A path can contain nearly any character, so another program's syntax, such as quotes or a
+ * trailing comment, could silently become part of the path. So ambiguous values are refused, and
+ * '...' marks text that is meant literally.
  */
 #include "service/config_value.h"
 

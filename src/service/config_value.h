@@ -15,7 +15,7 @@
 #include <stdbool.h>
 
 #define CONFIG_TEXT_BYTES 512u   /* maximum length of a setting's text with its NUL */
-#define CONFIG_REASON_BYTES 256u /* length of the reason why a text is refused */
+#define CONFIG_REASON_BYTES 256u /* buffer size for the reason why a value is refused */
 
 enum config_source { CONFIG_FROM_FILE, CONFIG_FROM_ENVIRONMENT, CONFIG_FROM_FLAG };
 

@@ -77,11 +77,12 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 struct tcp_view {
     bool is_tcp;
     bool peer_ended;
-    uint64_t quiet_ms;    /* since the last data was received */
+    uint64_t quiet_ms;    /* time since data was last received */
     uint64_t acked_bytes; /* bytes that the peer has acknowledged since the connection began */
 };
 
-/* For sockets that are not TCP the kernel has no such figures; only the idle timeout applies. */
+/* Reads the socket's TCP_INFO. Non-TCP sockets have none, so they are reported as having received
+ * nothing for `age_ms`. */
 static struct tcp_view read_tcp_state(const struct connection *connection, uint64_t age_ms)
 {
     struct tcp_info info = {0};
@@ -119,7 +120,8 @@ static enum connection_verdict overdue_if(bool overdue)
     return overdue ? CONNECTION_OVERDUE : CONNECTION_STAYS;
 }
 
-/* Gives the client time until the next check. False if it had that already in this phase. */
+/* Extends the deadline to the next check. Returns false if it was already extended in this
+ * phase. */
 static bool extend_once(struct connection *connection)
 {
     bool is_first = !connection->is_extended;
@@ -127,8 +129,9 @@ static bool extend_once(struct connection *connection)
     return is_first;
 }
 
-/* If data is waiting to be read, the server may be the late one, for example because it was paused.
- * So the deadline moves to the next check, but only once: a client can always send more. */
+/* If data is waiting to be read, the delay may be the server's fault, for example because the
+ * process was paused. So the deadline is extended to the next check. This happens only once,
+ * because a client could keep sending data to avoid the timeout. */
 static enum connection_verdict request_overdue_if(struct connection *connection, bool overdue)
 {
     return overdue_if(overdue && !(connection_has_unread(connection) && extend_once(connection)));

@@ -1,8 +1,8 @@
 /*
  * service/connection.h: one client connection: the phase of its current request, and whether that
  * has exceeded its time limit. libmicrohttpd's own timeout only detects inactivity, so a client
- * could defeat it by sending a byte now and then. This file knows the socket and the settings, but
- * no request. For the event loop's thread only.
+ * could defeat it by sending a byte now and then. This file uses only the socket and the settings,
+ * not the request. For the event loop's thread only.
  */
 #ifndef SERVICE_CONNECTION_H
 #define SERVICE_CONNECTION_H
@@ -39,16 +39,17 @@ struct connection {
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;
     uint64_t since_ms;       /* when the phase began */
-    bool is_extended;        /* NEW to BODY: was given time until the next check */
-    uint64_t body_bytes;     /* BODY: received so far */
-    uint64_t response_bytes; /* RESPONSE: its size; STREAM: passed to libmicrohttpd so far */
+    bool is_extended;        /* NEW to BODY: the deadline has already been extended once */
+    uint64_t body_bytes;     /* BODY: bytes received so far */
+    uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes given to libmicrohttpd so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
-    uint64_t acked_before;   /* RESPONSE, if charged: the connection's bytes before this response */
-    uint64_t acked_bytes;    /* RESPONSE, STREAM: acknowledged since the connection began */
+    uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
+    uint64_t acked_bytes;    /* RESPONSE, STREAM: total bytes that the client has acknowledged */
     uint64_t acked_ms;  /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
     bool starved;       /* STREAM: there is no data to send yet */
     uint64_t looked_ms; /* STREAM: when it was last checked */
-    int64_t lag_ms, busy_lag_ms; /* STREAM: lag behind body_min_rate, response_min_rate */
+    /* STREAM: how far the client lags behind body_min_rate and response_min_rate, respectively */
+    int64_t lag_ms, busy_lag_ms;
     struct handshake handshake;
 };
 
@@ -92,8 +93,8 @@ enum scan_cut connection_check_scan(struct connection *connection,
 /* Returns whether the kernel has received data that has not been read. */
 bool connection_has_unread(const struct connection *connection);
 
-/* Returns whether the client has closed its sending side. For connections whose request waits,
- * because libmicrohttpd does not read from them. */
+/* Returns whether the client has closed its sending side. This check is needed while a request
+ * waits, because libmicrohttpd does not read from the connection then. */
 bool connection_peer_has_gone(const struct connection *connection);
 
 /* Shuts the socket down. libmicrohttpd notices that in its next run and closes the connection. */

@@ -1,6 +1,6 @@
 /*
  * service/crash.h: saves the last log lines when the process crashes: fatal signals wait until the
- * queued lines are written. It knows only the log.
+ * queued lines are written. It depends only on the logger.
  */
 #ifndef SERVICE_CRASH_H
 #define SERVICE_CRASH_H

@@ -24,7 +24,7 @@ struct cursor {
     bool is_prefix;              /* last_key stands for all keys that begin with it */
     bool has_delimiter;          /* the scan groups keys by a delimiter */
     struct varve_slice last_key; /* the next page begins after it */
-    struct varve_slice ahead;    /* `end`, or `start` if reverse; empty: no bound */
+    struct varve_slice ahead;    /* the scan's `end`, or `start` if reverse; empty: no bound */
     uint64_t behind_hash;        /* cursor_bound_hash of `start`, or of `end` if reverse */
 };
 

@@ -49,8 +49,8 @@ static bool take_tag(struct varve_slice *in, struct varve_slice *ret_tag, bool *
     return true;
 }
 
-/* Proxies that compress a response add the content coding to its tag: Apache and Caddy change "42"
- * to "42-gzip". */
+/* Returns whether `end` is a tag's closing quote, optionally preceded by a content coding. Proxies
+ * that compress a response add the coding: Apache and Caddy change "42" to "42-gzip". */
 static bool is_end_of_tag(struct varve_slice end)
 {
     static const char *const ends[] = {"\"", "-gzip\"", "-br\"", "-zstd\"", "-deflate\""};

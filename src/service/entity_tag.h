@@ -30,7 +30,7 @@ bool entity_tag_is_listed(struct varve_slice list, const char *tag, bool *ret_li
  * in If-Match, which requires the strong comparison. A zeroed struct is empty. */
 struct entity_tags {
     bool given;
-    bool any;             /* `*` */
+    bool any;             /* the field's value is `*` */
     bool has_weak;        /* If-Match contained a weak tag, which was ignored */
     struct buf revisions; /* owned: an array of uint64_t */
 };

@@ -16,12 +16,12 @@
  * expensive. libmicrohttpd may close a lingering connection; its request then exists without a
  * connection until the store has delivered the commit.
  *
- * Sleeping in the daemon: a poll before the daemon's own epoll_wait is a fourth system call for
- * each request of a single client. So a busy loop that expects nothing in its mailbox skips the
- * poll and sleeps in that epoll_wait. It does so only with too few connections to fill the daemon's
- * event array. Then the daemon's first callback updates the time and the settings
- * (event_loop_note_progress). A signal to the mailbox does not end this sleep, so the timeout is
- * short.
+ * Sleeping in the daemon: with a single client, a poll before the daemon's own epoll_wait adds a
+ * fourth system call to each request. So a busy loop that expects nothing in its mailbox skips the
+ * poll and sleeps in that epoll_wait. It does so only if there are too few connections to fill the
+ * daemon's event array. After the sleep, the daemon's first callback updates the time and the
+ * settings (event_loop_note_progress). A signal to the mailbox does not end this sleep, so the
+ * timeout is short.
  *
  * An iteration of the loop: sleep unless there is work, empty the mailbox, run the daemon, submit
  * all writes of the iteration in one step, and call on_tick twice a second.
@@ -43,9 +43,10 @@
 #include "service/settings.h"
 #include "service/wire.h"
 
-/* The header fields, the request line, their parsed form and the response's header share this
- * memory. It is cleared for every request, so it is kept small: enough for 16 KiB of header, or for
- * 18 KiB of header and target with 64 bytes per field, and the field that http.c adds. */
+/* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
+ * parsed form and the response's header. It is cleared for every request, so it is kept small. It
+ * fits 16 KiB of header, or 18 KiB of header and target including 64 bytes of overhead per field,
+ * plus the Cookie field that http.c inserts. */
 #define CONNECTION_MEMORY_BYTES ((20u << 10) + 256)
 #define LISTEN_BACKLOG 1024u
 #define SLEEP_MS 250
@@ -66,7 +67,7 @@ uint64_t event_loop_clock_ms(void)
     return event_loop_clock_us() / 1000;
 }
 
-/* Updates what may have changed while the loop slept. */
+/* Updates the loop's time, heartbeat and settings after a sleep. */
 static void refresh(struct event_loop *loop)
 {
     loop->is_stale = false;
@@ -274,7 +275,7 @@ static void *loop_main(void *context)
     loop->daemon = NULL;
     loop->epoll_fd = -1;
     half_closed_drop_all(&loop->half_closed);
-    while (loop->waiting > 0) { /* for scans that were cancelled */
+    while (loop->waiting > 0) { /* wait for cancelled scans to finish */
         sleep_for_events(loop);
         take_delivered(loop);
     }
@@ -354,8 +355,8 @@ static enum varve_status start_daemon(struct event_loop *loop)
     return VARVE_OK;
 }
 
-/* libmicrohttpd closes the listener after some failures of its start, but not after all. No other
- * thread opens listeners, so a descriptor that still listens has not been reused. */
+/* When MHD_start_daemon fails, it may or may not have closed the listener. No other thread opens
+ * listeners, so a descriptor that still listens has not been reused. */
 static void close_if_listening(int fd)
 {
     int listens = 0;

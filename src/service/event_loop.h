@@ -67,7 +67,7 @@ struct event_loop_calls {
 struct event_loop {
     const struct event_loop_calls *calls;
     struct service *service; /* borrowed */
-    unsigned index;          /* of this loop among the service's loops */
+    unsigned index;          /* position among the service's loops */
     struct MHD_Daemon *daemon;
     int listen_fd; /* owned; -1 after it was closed */
     int epoll_fd;  /* owned by the daemon */
@@ -81,11 +81,11 @@ struct event_loop {
     struct meter meter;
 
     /* used by the loop's thread only */
-    struct settings *settings; /* a reference, updated in every iteration */
+    struct settings *settings; /* holds a reference; refreshed in every iteration */
     uint64_t now_us;           /* time of this iteration, or of its last response */
     uint64_t now_ms;           /* time of this iteration */
     uint64_t ticked_ms;        /* when on_tick was last called */
-    bool is_stale;             /* the daemon may have slept since time and settings were read */
+    bool is_stale;             /* time and settings may be outdated, as the daemon may have slept */
     bool resumed;              /* a wait has ended since the last run of the daemon */
     bool moved;                /* the daemon's last run did more than poll waiting requests */
     bool wakes_again;          /* the daemon has to run again at once */
@@ -93,12 +93,12 @@ struct event_loop {
     size_t waiting;            /* write requests that have not been delivered yet */
     size_t lingering;          /* waiting requests whose connections are not suspended */
 
-    /* state of the files that handle connections and requests */
+    /* state used by the modules that handle connections and requests */
     struct connection_list connections;
     struct handshakes handshakes;
     struct half_closed half_closed;               /* closed connections that are still read from */
     uint64_t refused_before;                      /* service->responses_refused at the last tick */
-    uint64_t serial;                              /* number of the last request */
+    uint64_t serial;                              /* sequence number for the next request's ID */
     struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
     size_t exchanges; /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
@@ -124,8 +124,9 @@ void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_
 void event_loop_join(struct event_loop *loop);
 
 /*
- * Each of libmicrohttpd's callbacks in event_loop_calls calls this before it uses the loop's time
- * or settings, except on_request while the request waits after event_loop_linger.
+ * Records that the daemon has done work, and refreshes the loop's time and settings if they are
+ * stale. Each libmicrohttpd callback in event_loop_calls must call this before using them. The
+ * exception is on_request while the request waits after event_loop_linger.
  */
 void event_loop_note_progress(struct event_loop *loop);
 
@@ -150,8 +151,8 @@ void event_loop_linger_on(struct event_loop *loop, struct event_loop_wait *wait)
  */
 enum lifecycle_step event_loop_close(struct event_loop *loop, struct event_loop_wait *wait,
                                      bool has_iterator);
-/* Submits a write at the end of this iteration, together with all others. Call event_loop_offload
- * before. */
+/* Queues a write. The loop submits all queued writes together at the end of this iteration. Call
+ * event_loop_offload first. */
 void event_loop_gather(struct event_loop *loop, struct varve_db *db,
                        struct varve_write_request *request);
 

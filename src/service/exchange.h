@@ -34,7 +34,7 @@ struct body_digest;
 enum exchange_phase {
     EXCHANGE_NEW,      /* the request line has been received */
     EXCHANGE_BODY,     /* the header is checked, the body is being received */
-    EXCHANGE_WAITING,  /* for the store, a worker or a scanner */
+    EXCHANGE_WAITING,  /* waiting for the store, a worker or a scanner */
     EXCHANGE_ANSWERED, /* the response is being sent */
 };
 
@@ -84,8 +84,8 @@ struct stream {
 
 struct exchange {
     /*
-     * These buffers are reused for the next request. The members from `loop` on are cleared
-     * (service/exchange_pool.h).
+     * The members before `loop` are buffers that the next request reuses. The other members are
+     * cleared between requests (service/exchange_pool.h).
      */
     struct buf raw_target;
     struct buf header_list; /* an array of struct header */
@@ -95,7 +95,7 @@ struct exchange {
 
     struct event_loop *loop;
     struct connection *peer;     /* NULL after the connection has closed */
-    struct exchange *next_spare; /* while it is unused */
+    struct exchange *next_spare; /* link in the loop's list of unused exchanges */
     enum exchange_phase phase;
     uint64_t started_us;
 
@@ -109,7 +109,7 @@ struct exchange {
     struct request_id id;
     struct access access;
     struct target target;
-    const struct route *route; /* NULL: not found */
+    const struct route *route; /* NULL if no route matches */
     struct varve_db *db;       /* set if the route needs the store */
 
     /* the request's body: service/request_body.h */
@@ -120,7 +120,7 @@ struct exchange {
     struct body_digest *digest; /* owned; NULL: the client sent none */
 
     /* set by handlers */
-    enum representation representation; /* of a write's request body, or of a read's response */
+    enum representation representation; /* format of a write's body or a read's response */
     enum value_encoding encoding;
     enum varve_sync sync;
     uint64_t ttl_s; /* 0: none */
@@ -191,7 +191,7 @@ MUST_CHECK enum varve_status exchange_begin_batch(struct exchange *exchange);
 
 /*
  * Commits `batch`. exchange_revision then returns its revision. If validating its conditions needs
- * disk reads, a worker submits it.
+ * disk reads, a worker submits the batch.
  */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* Runs `run` on a worker, with a job of this exchange. `run` must end with exchange_job_done. Jobs
@@ -221,8 +221,8 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status);
 /* Calls the continuation when the wait is over. */
 enum exchange_step exchange_go_on(struct exchange *exchange);
 /*
- * Frees the scan's iterator after the connection has closed. A scanner thread does this, because it
- * may block on disk.
+ * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a
+ * scanner thread does the work.
  */
 void exchange_close_scan(struct exchange *exchange);
 /* Releases the request body's share of the service's memory budget. */

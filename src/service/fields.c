@@ -1,6 +1,6 @@
 /*
- * All fields are looked up in one pass, by a byte made of the length and the first letter of the
- * name. Later checks only test bits.
+ * All fields are looked up in one pass, using a one-byte hash of the name's length and first
+ * letter. Later checks only test bits.
  *
  * A field is refused if ignoring it would do something that the client did not ask for: store a
  * part as the whole value, write without the condition, or store compressed bytes without their
@@ -50,7 +50,7 @@ static const char method_itself[] = "the request's own method";
 struct refusal {
     enum field field;
     unsigned uses;        /* kinds of requests for which the field is refused */
-    const char *harmless; /* a value with which it is accepted; NULL: none */
+    const char *harmless; /* the one value that is still accepted; NULL if there is none */
     enum problem_code code;
     const char *advice;
 };

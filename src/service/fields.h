@@ -15,7 +15,7 @@
 #include "service/header_text.h"
 #include "service/problem.h"
 
-/* name, text, may occur only once */
+/* Columns: enum suffix, field name, whether the field may occur only once. */
 #define FIELD_MAP(X)                                                                               \
     X(HOST, "Host", true)                                                                          \
     X(CONTENT_LENGTH, "Content-Length", true)                                                      \
@@ -90,7 +90,7 @@ static inline const struct header *fields_find(const struct fields *fields, enum
 const struct header *fields_next(const struct fields *fields, enum field field,
                                  const struct header *last);
 
-/* The kind of a request, which decides what a field would mean. */
+/* The kind of a request, which determines the header fields that are refused. */
 enum field_use {
     FIELD_USE_GET = 1 << 0, /* reads a key */
     FIELD_USE_PUT = 1 << 1,

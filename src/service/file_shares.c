@@ -1,7 +1,7 @@
 /*
  * Some descriptors are reserved for the WAL, the manifest, compaction outputs, backups and the
- * event loops. Tables get the part of the rest that connections do not need, or half of the rest if
- * that is more, but no more than their configured number.
+ * event loops. Tables and connections share the rest. Tables get whatever connections do not need,
+ * and at least half, but never more than their configured limit.
  */
 #include "service/file_shares.h"
 

@@ -13,7 +13,7 @@
 
 struct file_shares {
     size_t tables;      /* table files that the store may keep open */
-    size_t connections; /* including those over the limit */
+    size_t connections; /* open connections, including those that only get a 503 */
 };
 
 /* Divides `files` descriptors for a server with `loops` event loops. `connections` and `tables` are

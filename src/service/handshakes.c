@@ -1,10 +1,10 @@
 /*
- * libmicrohttpd documents suspending only for request handlers, but calls none during a handshake.
- * Between two runs it is safe as well: the daemon has no thread of its own, and has reported every
- * connection that it released.
+ * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
+ * handler during a handshake. Suspending between two runs of the daemon is also safe: the daemon
+ * has no thread of its own, and has reported every connection that it released.
  *
  * The sockets are watched level-triggered, so bytes that arrived before the suspension are noticed.
- * So is connection_shut, which is how timeouts and the drain end a suspended handshake.
+ * connection_shut also triggers an event, so timeouts and draining can end a suspended handshake.
  */
 #include "service/handshakes.h"
 
@@ -49,8 +49,9 @@ static int socket_of(const struct handshake *one)
     return MHD_get_connection_info(one->connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
 }
 
-/* A session has a description once its handshake is complete. If memory for it is lacking, the
- * handshake counts as complete, because a connection with a request must not be suspended here. */
+/* GnuTLS returns a session description only after the handshake is complete. If allocating the
+ * description fails, the handshake counts as complete, because a connection that has a request must
+ * not be suspended here. */
 static bool is_complete(gnutls_session_t session)
 {
     errno = 0;
@@ -69,7 +70,7 @@ static void suspend_if_incomplete(struct handshakes *all, struct handshake *one)
     struct epoll_event event = {
         .events = gnutls_record_get_direction(session) == 0 ? EPOLLIN : EPOLLOUT, .data.ptr = one};
     if (epoll_ctl(all->epoll_fd, EPOLL_CTL_ADD, socket_of(one), &event) != 0)
-        return; /* the daemon completes this one by retrying */
+        return; /* not suspended: the daemon keeps retrying this handshake */
     MHD_suspend_connection(one->connection);
     one->is_suspended = true;
     all->suspended++;
@@ -85,7 +86,7 @@ void handshakes_resume(struct handshakes *all, struct handshake *one)
 {
     if (!one->is_suspended)
         return;
-    epoll_ctl(all->epoll_fd, EPOLL_CTL_DEL, socket_of(one), NULL); /* cannot fail: it was added */
+    epoll_ctl(all->epoll_fd, EPOLL_CTL_DEL, socket_of(one), NULL); /* cannot fail: fd was added */
     MHD_resume_connection(one->connection);
     all->suspended--;
     handshakes_add(all, one, one->connection);

@@ -1,7 +1,7 @@
 /*
- * service/handshakes.h: keeps TLS handshakes that wait for their clients from using the processor.
- * In epoll mode libmicrohttpd takes a socket for ready until its handshake is complete, and retries
- * it in every run without a pause. So such connections are suspended until their sockets are really
+ * service/handshakes.h: prevents busy-waiting while a TLS handshake waits for its client. In epoll
+ * mode libmicrohttpd treats a socket as ready until its handshake is complete, and retries the
+ * handshake without a pause. So such connections are suspended until their sockets are really
  * ready. For the event loop's thread only.
  */
 #ifndef SERVICE_HANDSHAKES_H
@@ -14,33 +14,35 @@
 
 struct MHD_Connection;
 
-/* Part of a connection. Zeroed means no handshake. */
+/* The TLS handshake state of a connection. A zeroed struct means no handshake. */
 struct handshake {
     struct MHD_Connection *connection; /* borrowed */
-    struct handshake *next;            /* among the running ones */
+    struct handshake *next;            /* link in the `running` list */
     bool is_suspended;
 };
 
 struct handshakes {
-    int epoll_fd;              /* owned; readable when a suspended one can go on; -1 without TLS */
-    size_t suspended;          /* how many */
-    struct handshake *running; /* those that the daemon's current or next run works on */
+    int epoll_fd;     /* owned; watches the sockets of suspended handshakes; -1 without TLS */
+    size_t suspended; /* number of suspended handshakes */
+    struct handshake *running; /* handshakes that the daemon's current or next run processes */
 };
 
-/* VARVE_NO_FILES. Call handshakes_deinit even after a failure. */
+/* May fail with VARVE_NO_FILES. Call handshakes_deinit even after a failure. */
 MUST_CHECK enum varve_status handshakes_init(struct handshakes *all, bool has_tls);
 void handshakes_deinit(struct handshakes *all);
 
-/* A connection with TLS has been accepted; any connection is being closed. */
+/* Call handshakes_add when a TLS connection is accepted. Call handshakes_remove when any connection
+ * begins its first request or closes. */
 void handshakes_add(struct handshakes *all, struct handshake *one,
                     struct MHD_Connection *connection);
 void handshakes_remove(struct handshakes *all, const struct handshake *one);
 
-/* Call these before and after a run of the daemon, never from its callbacks. */
+/* Call the first function before a run of the daemon and the second after it. Never call them from
+ * the daemon's callbacks. */
 void handshakes_resume_ready(struct handshakes *all);
 void handshakes_suspend_incomplete(struct handshakes *all);
 
-/* Resumes `one` if it is suspended. None may be suspended when the daemon stops. */
+/* Resumes `one` if it is suspended. All handshakes must be resumed before the daemon stops. */
 void handshakes_resume(struct handshakes *all, struct handshake *one);
 
 #endif

@@ -11,7 +11,7 @@
 
 #include "json/digits.h"
 
-#define VALUE_SHOWN_BYTES 64 /* length of a field's value in error messages */
+#define VALUE_SHOWN_BYTES 64 /* error messages quote at most this much of a field's value */
 #define QUALITY_MAX 1000     /* q=1, in thousandths */
 
 const char *const representation_types[REPRESENTATION_COUNT] = {

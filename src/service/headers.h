@@ -29,9 +29,9 @@ struct framing {
 MUST_CHECK enum varve_status framing_check(const struct fields *fields, struct framing *ret_framing,
                                            struct problem *ret_problem);
 
-/* Chooses one of `offers` (media types, preferred one first) by all Accept fields with their
- * q-values and ranges. The highest q wins, then the earlier offer. Without Accept it is the first
- * offer. If no offer is acceptable, the 406 lists them. */
+/* Chooses the media type in `offers` that best matches the ranges and q-values of all Accept
+ * fields. The highest q wins, then the earlier offer. Without Accept, the first offer is chosen. If
+ * no offer is acceptable, the 406 lists them. */
 MUST_CHECK enum varve_status accept_choose(const struct fields *fields, const char *const *offers,
                                            size_t offer_count, size_t *ret_choice,
                                            struct problem *ret_problem);

@@ -1,6 +1,6 @@
 /*
- * service/health.h: the state of the service, the same for /health and for the metrics. It only
- * reads.
+ * service/health.h: determines the state of the service for both /health and the metrics. It has no
+ * side effects.
  */
 #ifndef SERVICE_HEALTH_H
 #define SERVICE_HEALTH_H

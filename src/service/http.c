@@ -3,7 +3,7 @@
  * the request line), with the complete header, with each part of the body, once without data at the
  * end, and, if the handler waited, again when the wait is over.
  *
- * libmicrohttpd closes the connection after a response that is queued in the call with the header.
+ * If a response is queued in the header call, libmicrohttpd closes the connection afterwards.
  * A refused request with a body gets its response in that call, before the body is sent. A refused
  * request without a body gets its response in the next call, which keeps the connection open. If
  * the client sends the body nevertheless, service/half_closed.h discards it.
@@ -29,7 +29,7 @@
 #include "service/stream.h"
 #include "service/wire.h"
 
-#define FIELD_MEMORY_BYTES 64u /* what libmicrohttpd needs for a field beside its text */
+#define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
 /* Responses */
 
@@ -162,7 +162,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
         MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
     if (peer == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
-    if (peer->phase == CONNECTION_NEW) /* from now on only its handler may suspend it */
+    if (peer->phase == CONNECTION_NEW) /* from now on only a request handler may suspend it */
         handshakes_remove(&loop->handshakes, &peer->handshake);
     struct exchange *exchange = exchange_take(loop);
     if (exchange == NULL)
@@ -344,7 +344,8 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
         return;
     if (done->response.streams)
         record(done);
-    /* Data that arrives after this time counts as the next request. now_ms may be too early. */
+    /* Data that arrives after the idle phase begins counts as the next request. So use now_us,
+     * which each response updates; now_ms is the start of the iteration and may be too early. */
     connection_enter(done->peer, CONNECTION_IDLE, loop->now_us / 1000);
     done->peer->request = NULL;
     done->peer->scan = NULL;

@@ -20,13 +20,14 @@
 /* Seeds jansson's hash function. Call it once, before any thread starts. */
 void json_body_setup(void);
 
-/* {"value":…,"encoding":"base64"|"utf8","ttl":…}. The decoded value replaces the content of
- * `ret_value`. Without "ttl" `ret_ttl_s` is 0. */
+/* Parses {"value":…,"encoding":"base64"|"utf8","ttl":…}. The decoded value replaces the content of
+ * `ret_value`. If "ttl" is absent, `ret_ttl_s` is set to 0. */
 MUST_CHECK enum varve_status json_body_parse_put(struct varve_slice body, size_t value_bytes_max,
                                                  struct buf *ret_value, uint64_t *ret_ttl_s,
                                                  struct problem *ret_problem);
 
-/* {"key":…,"value":…}, both text. The slices point into `bytes`, whose content is replaced. */
+/* Parses {"key":…,"value":…}, where both members are plain text. The slices point into `bytes`,
+ * whose content is replaced. */
 MUST_CHECK enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *bytes,
                                                   struct varve_slice *ret_key,
                                                   struct varve_slice *ret_value,
@@ -35,8 +36,9 @@ MUST_CHECK enum varve_status json_body_parse_pair(struct varve_slice body, struc
 #define BACKUP_NAME_BYTES 65u /* including the NUL */
 bool json_body_is_backup_name(struct varve_slice name);
 
-/* {"name":…,"salvage":true}. The name consists of 1 to 64 characters of A-Z a-z 0-9 . _ - and must
- * not begin with a dot or end with ".partial". Without "salvage" `ret_salvage` is not changed. */
+/* Parses {"name":…,"salvage":true}. The name consists of 1 to 64 characters of A-Z a-z 0-9 . _ -
+ * and must not begin with a dot or end with ".partial". If "salvage" is absent, `ret_salvage` is
+ * not changed. */
 MUST_CHECK enum varve_status json_body_parse_backup(struct varve_slice body,
                                                     char ret_name[BACKUP_NAME_BYTES],
                                                     bool *ret_salvage, struct problem *ret_problem);

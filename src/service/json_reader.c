@@ -230,7 +230,7 @@ static void complain_unknown(struct json_reader *reader, const char *parent,
                          parent[0] == '\0' ? "; put the data to store into \"value\"" : "");
 }
 
-/* Takes a member whose name was not recognised, either because it is unknown or because it has
+/* Parses a member whose name was not recognised, either because it is unknown or because it has
  * escapes. */
 static bool take_other(struct json_reader *reader, struct json_cursor *cursor,
                        struct varve_slice name_text, const char *parent, bool is_operation,

@@ -21,7 +21,7 @@
 /* The state while one body is parsed. */
 struct json_reader {
     struct varve_slice body;    /* borrowed */
-    size_t value_count;         /* brackets and commas so far */
+    size_t value_count;         /* opening brackets and commas counted so far */
     enum problem_code too_many; /* the problem's code if there are too many values */
     const char *pointer;        /* borrowed: JSON pointer of the parsed text; NULL: none */
     struct problem *problem;
@@ -63,10 +63,10 @@ enum json_member_kind {
 /* A zeroed struct stands for an absent member. */
 struct json_member {
     enum json_member_kind kind;
-    struct varve_slice json; /* its JSON text; borrowed */
+    struct varve_slice json; /* borrowed: the value's raw JSON text */
     struct varve_slice text; /* the decoded string; borrowed */
     int64_t number;          /* value of an integer */
-    json_t *owned;           /* memory that `text` points to; NULL: it points into the body */
+    json_t *owned;           /* jansson value that backs `text`; NULL if `text` is in the body */
 };
 static inline bool json_member_is_given(const struct json_member *member)
 {
@@ -78,14 +78,15 @@ bool json_member_is(const struct json_member *member, const char *text);
 struct json_members {
     struct json_member op, key, key64, value, encoding, ttl, revision, expires_at;
 };
-/* Returns the member with that name, or NULL if an operation, or a PUT body, has no such member. */
+/* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
+ * names of a batch operation instead of those of a PUT body. */
 struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
                                       bool is_operation);
-void json_members_deinit(struct json_members *members); /* accepts zeroed ones */
+void json_members_deinit(struct json_members *members); /* accepts a zeroed struct */
 
-/* Parses an object and reports unknown members. The members borrow `text`. VARVE_END: the text is a
- * value of another type. Any other failure means invalid JSON or no memory. `ret_members` must be
- * zeroed; deinit it in any case. */
+/* Parses an object and reports unknown members. The members borrow `text`. VARVE_END: the text is
+ * valid JSON but not an object. Any other failure means invalid JSON or no memory. `ret_members`
+ * must be zeroed; deinit it in any case. */
 MUST_CHECK enum varve_status json_reader_read_members(struct json_reader *reader,
                                                       struct varve_slice text, const char *parent,
                                                       bool is_operation,

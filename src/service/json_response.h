@@ -15,13 +15,14 @@
 #include "base/status.h"
 #include "service/value_encoding.h"
 
-/* The commit that put a value, and when the value expires. */
+/* A value's revision and expiry time. */
 struct json_stamp {
     uint64_t revision;
     uint64_t expires_at; /* unix seconds; 0: never, and the member is omitted */
 };
 
-/* {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}; "key64" if the key is not text. */
+/* Appends {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}. If the key is not text,
+ * "key64" replaces "key". */
 MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_slice key,
                                                 struct varve_slice value,
                                                 enum value_encoding encoding,
@@ -40,11 +41,12 @@ MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve
 MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
                                                size_t value_bytes, struct json_stamp stamp);
 
-/* A page of a scan: begin, items, end. VARVE_END: the item was left out because the page would
- * exceed LIMIT_RANGE_PAGE_BYTES. The first item is always added. */
+/* Builds a page of a scan: call json_page_begin, add the items, then call json_page_end. VARVE_END:
+ * the item was left out because the page would exceed LIMIT_RANGE_PAGE_BYTES. The first item is
+ * always added. */
 struct json_page {
     struct buf *out;   /* borrowed */
-    size_t start_size; /* size of `out` where the items begin */
+    size_t start_size; /* offset in `out` where the items begin */
     uint64_t count;
 };
 MUST_CHECK enum varve_status json_page_begin(struct json_page *page, struct buf *out);
@@ -98,15 +100,15 @@ MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count
  * LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
 struct json_results {
     struct buf text;
-    struct buf holes; /* an array of size_t: where the batch's revision belongs in `text` */
+    struct buf holes; /* array of size_t: offsets in `text` at which to insert the revision */
 };
 #define JSON_REVISION_OF_BATCH 0u
 void json_results_deinit(struct json_results *results);
 MUST_CHECK enum varve_status json_results_add_put(struct json_results *results);
 MUST_CHECK enum varve_status json_results_add_delete(struct json_results *results);
 MUST_CHECK enum varve_status json_results_add_check(struct json_results *results);
-/* For a value that an earlier operation of the batch put, the revision is
- * JSON_REVISION_OF_BATCH. */
+/* If an earlier operation of the same batch wrote the value, pass JSON_REVISION_OF_BATCH as the
+ * revision. */
 MUST_CHECK enum varve_status json_results_add_get(struct json_results *results,
                                                   struct varve_slice value,
                                                   enum value_encoding encoding,

@@ -37,8 +37,9 @@ static enum varve_status read_tags(struct exchange *exchange, enum field field,
     return VARVE_OK;
 }
 
-/* Sets the problem for a condition that failed for a key with this `revision`. Proxies that
- * compress responses make their tags weak, and then even the current tag does not match. */
+/* Sets the problem for a failed precondition. `revision` is the key's current revision. A weak tag
+ * gets its own message: compressing proxies make ETags weak, and a weak tag never satisfies
+ * If-Match. */
 static enum varve_status refuse_condition(struct exchange *exchange, uint64_t revision,
                                           const char *otherwise)
 {
@@ -118,7 +119,7 @@ static bool pins_much_memory(const struct varve_value *value)
     return varve_value_pinned_bytes(value) / 2 > value->data.size;
 }
 
-/* May take ownership of `value`, which is then empty. */
+/* Makes the value the response's body. May take ownership of `value` and leave it empty. */
 static enum varve_status write_value(struct exchange *exchange, struct varve_value *value)
 {
     struct buf *out = &exchange->response.body;

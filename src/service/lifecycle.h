@@ -34,8 +34,8 @@ enum lifecycle_step {
 
 /* A connection starts to use the exchange. */
 void lifecycle_begin(struct lifecycle *life);
-/* Another thread starts to use the exchange. To free an iterator, this also happens after the
- * connection has closed. */
+/* Another thread starts to use the exchange. This may also happen after the connection has closed,
+ * when a scanner has to free the iterator. */
 void lifecycle_offload(struct lifecycle *life);
 /* The connection waits for the delivery without being suspended. The exchange must be offloaded. */
 void lifecycle_linger(struct lifecycle *life);

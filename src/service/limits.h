@@ -5,28 +5,29 @@
 #ifndef SERVICE_LIMITS_H
 #define SERVICE_LIMITS_H
 
-#define LIMIT_TARGET_BYTES (15u << 10) /* path and query of a request; above: 414 */
-#define LIMIT_HEADER_BYTES (16u << 10) /* a request's header without its target; above: 431 */
-#define LIMIT_HEAD_BYTES (19u << 10)   /* target + header + 64 per field; above: 414 or 431 */
-#define LIMIT_QUERY_PARAMS 16u         /* query parameters of a request */
-#define LIMIT_REQUEST_ID_BYTES 128u    /* length of a client's X-Request-Id */
-#define LIMIT_TOKENS 128u              /* in the token file */
+#define LIMIT_TARGET_BYTES (15u << 10) /* a request's path and query; 414 if exceeded */
+#define LIMIT_HEADER_BYTES (16u << 10) /* header without the target; 431 if exceeded */
+/* Limit on the target plus the header plus 64 bytes per field; 414 or 431 if exceeded. */
+#define LIMIT_HEAD_BYTES (19u << 10)
+#define LIMIT_QUERY_PARAMS 16u      /* query parameters of a request */
+#define LIMIT_REQUEST_ID_BYTES 128u /* length of a client's X-Request-Id */
+#define LIMIT_TOKENS 128u           /* tokens in the token file */
 #define LIMIT_TOKEN_FILE_BYTES (64u << 10)
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_JSON_DEPTH 64u                      /* nesting depth of arrays and objects */
 #define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */
-#define LIMIT_JSON_VALUES 200000u                 /* brackets and commas of a body; above: 413 */
-#define LIMIT_BATCH_OPS 10000u                    /* operations of a batch; above: 413 */
-#define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* workers parse and encode larger JSON */
-#define LIMIT_BATCH_ATTEMPTS 20u                  /* attempts if keys keep changing; then 503 */
-#define LIMIT_TTL_S 315360000u                    /* ten years */
-#define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies are charged to their budget */
-#define LIMIT_BODY_STEP_BYTES (64u << 10)         /* bodies are charged in steps of this size */
-#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)     /* larger responses are charged to their budget */
-#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20)    /* response to a batch; above: 413 */
-#define LIMIT_BATCH_READ_BYTES (256u << 20) /* values that a batch gets or checks; above: 413 */
-#define LIMIT_INLINE_READ_BYTES (1u << 20)  /* batches that read more run on a worker */
-#define LIMIT_RANGE_ITEMS_DEFAULT 100u      /* page size without `limit` */
+#define LIMIT_JSON_VALUES 200000u              /* brackets and commas in a body; 413 if exceeded */
+#define LIMIT_BATCH_OPS 10000u                 /* operations in a batch; 413 if exceeded */
+#define LIMIT_INLINE_JSON_BYTES (64u << 10)    /* workers parse and encode larger JSON */
+#define LIMIT_BATCH_ATTEMPTS 20u               /* tries of a conflicting batch before a 503 */
+#define LIMIT_TTL_S 315360000u                 /* ten years */
+#define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies are charged to their budget */
+#define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
+#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger responses are charged to their budget */
+#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
+#define LIMIT_BATCH_READ_BYTES (256u << 20)    /* values a batch gets or checks; 413 if exceeded */
+#define LIMIT_INLINE_READ_BYTES (1u << 20)     /* batches that read more run on a worker */
+#define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
 #define LIMIT_SCAN_STEP_ITEMS 16384u        /* keys per step of a count */

@@ -34,7 +34,8 @@ static enum varve_status socket_error(struct varve_error *ret_error, const char 
                      address, strerror(errno), advice);
 }
 
-/* Resolves the host into `address`, whose `text` is set. `setting` is the name of the setting. */
+/* Resolves the host into `address`. The caller sets address->text first. That text and `setting`,
+ * the setting's name, appear in the error message. */
 static enum varve_status resolve(const char *setting, const char *host, uint16_t port_number,
                                  struct address *address, struct varve_error *ret_error)
 {

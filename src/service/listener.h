@@ -18,7 +18,7 @@
 /* Returns whether other machines can reach a socket: it is neither bound to a loopback address nor
  * a Unix socket. */
 bool listener_is_exposed(int fd);
-bool listener_is_local(int fd); /* a Unix socket */
+bool listener_is_local(int fd); /* true for a Unix socket */
 
 /* Opens `count` non-blocking sockets that share the address of resp_listen. Fails as
  * listener_open. */

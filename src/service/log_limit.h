@@ -14,14 +14,14 @@
 
 struct log_limit {
     uint64_t since_ms; /* when the window began */
-    unsigned lines;    /* written in this window */
-    uint64_t left_out; /* not written and not reported yet */
+    unsigned lines;    /* lines written in this window */
+    uint64_t left_out; /* suppressed lines that have not been reported yet */
 };
 
-/* Returns whether a line may be written now. If not, it is counted. */
+/* Returns whether a line may be written now. If not, counts the line as suppressed. */
 bool log_limit_passes(struct log_limit *limit, uint64_t now_ms);
 
-/* Returns how many lines were not written, once their window has ended, and resets that number. */
+/* Returns the number of suppressed lines and resets it. Returns 0 until the window has ended. */
 uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms);
 
 #endif

@@ -33,10 +33,10 @@ struct log_writer {
     log_writer_lost_fn lost;
     void *context;
     pthread_t thread;
-    atomic_bool stops;                         /* do not wait for the reader any more */
+    atomic_bool stops;                         /* tells the thread to stop waiting for the reader */
     atomic_bool ended;                         /* the thread has ended */
     _Atomic uint64_t queued_bytes, done_bytes; /* totals; equal when the queue has drained */
-    _Atomic uint64_t dropped;                  /* lines so far */
+    _Atomic uint64_t dropped;                  /* lines dropped so far */
 
     struct {
         struct mutex lock;

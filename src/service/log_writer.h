@@ -38,6 +38,6 @@ void log_writer_put(struct log_writer *writer, const char *line, size_t size, bo
  * have. May be called in signal handlers. */
 bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms);
 
-uint64_t log_writer_dropped(const struct log_writer *writer); /* lines so far */
+uint64_t log_writer_dropped(const struct log_writer *writer); /* lines dropped so far */
 
 #endif

@@ -21,7 +21,7 @@
 struct log_writer;
 
 struct logger {
-    int fd;            /* borrowed: each line is one write, unless there is a writer */
+    int fd;            /* borrowed; without `writer`, each line is one write call */
     _Atomic int level; /* enum varve_log_level; may change at any time */
     enum config_log_format format;
     bool for_journald;         /* lines begin with their level for journald (service/journald.h) */

@@ -15,7 +15,7 @@
 #include "base/status.h"
 
 struct mailbox {
-    struct varve_write_receiver receiver; /* for the loop's write requests */
+    struct varve_write_receiver receiver; /* receives the loop's completed write requests */
     _Atomic(struct varve_write_request *) delivered;
     int wake_fd; /* for poll: readable after a delivery or a signal */
     /* writes of this iteration */

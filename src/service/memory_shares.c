@@ -15,13 +15,12 @@
 
 #define LINE_BYTES (PATH_MAX + 256)
 
-/* The store gets half of the memory. A memtable and the block cache get at most that share divided
- * by these numbers, so four memtables use half of the share. */
+/* The store's share is half of the memory. A memtable and the block cache each get at most 1/N of
+ * that share, so four memtables use half of it. */
 #define MEMTABLE_PART 8u
 #define CACHE_PART 4u
 #define BUDGET_MIN ((uint64_t)8 << 20)
-/* Request bodies in flight may use the memory limit divided by this number, and so may
- * responses. */
+/* Request bodies in flight may use 1/N of the memory limit. Responses may use another 1/N. */
 #define IN_FLIGHT_PART 8u
 #define IN_FLIGHT_DEFAULT ((size_t)256 << 20)
 
@@ -41,7 +40,7 @@ static uint64_t limit_of_group(const char *root, const char *group, const char *
     return limit;
 }
 
-/* The lowest limit of a control group and its parents. Shortens the path `group` on the way. */
+/* Returns the lowest limit of a cgroup and its ancestors. Truncates `group` in place. */
 static uint64_t limit_up_to_root(const char *root, char *group, const char *name)
 {
     uint64_t limit = limit_of_group(root, group, name);

@@ -10,9 +10,9 @@
 
 #include <varve/options.h>
 
-/* Returns the lowest limit that the process's control groups set, in bytes, or UINT64_MAX. `list`
- * names these groups (/proc/self/cgroup), and `root` is the directory with their files
- * (/sys/fs/cgroup), of version 1 or 2. */
+/* Returns the lowest memory limit of the process's cgroups in bytes, or UINT64_MAX if there is
+ * none. `list` is the file that names the cgroups (/proc/self/cgroup), and `root` is their mount
+ * point (/sys/fs/cgroup). Supports cgroup v1 and v2. */
 uint64_t memory_limit_read(const char *list, const char *root);
 
 /* Returns the memory of the machine in bytes, or UINT64_MAX if it is unknown. */

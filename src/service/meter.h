@@ -47,7 +47,7 @@ enum meter_op {
     METER_OP_NONE = METER_OP_COUNT
 };
 
-/* Every status of a response; unknown ones are counted in the last entry. */
+/* The HTTP status codes that are counted separately. All others count as METER_STATUS_REST. */
 #define METER_STATUS_MAP(X)                                                                        \
     X(200)                                                                                         \
     X(202)                                                                                         \
@@ -110,11 +110,11 @@ struct meter {
     _Atomic uint64_t connections_accepted, connections_refused, connections_timed_out;
     _Atomic uint64_t denials[METER_DENIAL_COUNT];
     _Atomic uint64_t streams_started, stream_items;
-    _Atomic uint64_t scans_cut[SCAN_CUT_COUNT]; /* by reason */
+    _Atomic uint64_t scans_cut[SCAN_CUT_COUNT]; /* cancelled scans, by reason */
     _Atomic uint64_t deferred[METER_OP_COUNT];  /* reads that ran on a worker */
     struct histogram latency_us[METER_OP_COUNT];
     /* for clients of resp_listen */
-    _Atomic uint64_t commands, commands_failed; /* all commands; those with an error reply */
+    _Atomic uint64_t commands, commands_failed; /* commands served, and error replies sent */
     _Atomic uint64_t commands_deferred;         /* commands that ran on a worker */
     _Atomic uint64_t command_conflicts;         /* commits that failed because of other writes */
     _Atomic uint64_t command_bytes_in, command_bytes_out;
@@ -144,7 +144,7 @@ void meter_merge(struct meter *into, const struct meter *from);
 
 const char *meter_route_path(enum meter_route route);
 const char *meter_method_name(enum request_method method);
-unsigned meter_status_code(enum meter_status status); /* 0: all other codes */
+unsigned meter_status_code(enum meter_status status); /* 0 for METER_STATUS_REST */
 const char *meter_op_name(enum meter_op op);
 const char *meter_denial_name(enum meter_denial denial);
 

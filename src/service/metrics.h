@@ -30,8 +30,8 @@ struct metrics {
 struct metrics_figure {
     const char *group, *member;     /* names in /stats */
     const char *name, *type, *help; /* names in /metrics */
-    size_t offset;                  /* of the uint64_t in struct varve_stats */
-    double unit;                    /* factor that converts the value to the unit of /metrics */
+    size_t offset; /* offset of the uint64_t in struct varve_stats or struct meter */
+    double unit;   /* factor that converts the value to the unit of /metrics */
 };
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;

@@ -13,8 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Returns true also if the file does not exist, or if access fails for a reason other than
- * permissions. */
+/* Returns false only if permission is denied. Other errors, such as a missing file, return true. */
 static bool is_open_to_us(const char *path, int mode)
 {
     return faccessat(AT_FDCWD, path, mode, AT_EACCESS) == 0 || errno != EACCES;

@@ -1,5 +1,5 @@
 /*
- * The table in the header has everything about a problem that never changes. The struct has the
+ * PROBLEM_MAP holds the fixed properties of each kind of problem. struct problem holds the
  * details of one request: text, limits, entries. A problem is set where it is detected, and encoded
  * when the response is sent.
  */
@@ -128,7 +128,8 @@ static enum problem_code code_of(enum varve_status status)
     return PROBLEM_INTERNAL;
 }
 
-/* The log has the file names and what to do; clients must not see file names. */
+/* Clients must not see file names, so the detail refers to the log, which has the names and the
+ * remedy. */
 static const char *detail_of(enum varve_status status)
 {
     if (status == VARVE_CORRUPT)

@@ -77,8 +77,8 @@ struct problem_error {
 };
 
 struct problem_failed_op {
-    size_t index;              /* of the operation in its batch */
-    uint64_t current_revision; /* of its key */
+    size_t index;              /* position of the operation in its batch */
+    uint64_t current_revision; /* current revision of the operation's key */
 };
 
 /* A zeroed struct is empty. */
@@ -96,7 +96,7 @@ struct problem {
     struct buf failed_ops;     /* owned: an array of struct problem_failed_op */
 };
 
-/* Accepts a zeroed one. */
+/* Accepts a zeroed struct. */
 void problem_deinit(struct problem *problem);
 
 /* Sets code and detail, and replaces an earlier problem. Returns the status for the caller to
@@ -126,7 +126,7 @@ MUST_CHECK enum varve_status problem_add_failed_op(struct problem *problem, size
 int problem_http_status(const struct problem *problem);
 bool problem_closes(const struct problem *problem);            /* respond with Connection: close */
 unsigned problem_retry_after_s(const struct problem *problem); /* 0: no Retry-After */
-const char *problem_code_text(enum problem_code code);         /* "value_too_large" */
+const char *problem_code_text(enum problem_code code);         /* for example "value_too_large" */
 
 #define PROBLEM_CONTENT_TYPE "application/problem+json"
 

@@ -13,7 +13,7 @@
 #include "json/base64.h"
 #include "json/digits.h"
 
-#define NAME_SHOWN_BYTES 64 /* length of a parameter's name in error messages */
+#define NAME_SHOWN_BYTES 64 /* error messages quote at most this much of a parameter's name */
 
 static int shown(struct varve_slice name)
 {

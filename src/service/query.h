@@ -29,7 +29,7 @@ struct query {
     size_t count;
     struct buf decoded; /* owned; large enough for all decoded text */
 };
-void query_deinit(struct query *query); /* accepts a zeroed one */
+void query_deinit(struct query *query); /* accepts a zeroed struct */
 
 /* Decodes %XX once, and '+' as a space if `form`. Returns `raw` itself if there is nothing to
  * decode, otherwise a slice of `decoded`, to which the text is appended. Reserve raw.size bytes
@@ -55,7 +55,7 @@ MUST_CHECK enum varve_status query_get_bool(const struct query *query, const cha
 MUST_CHECK enum varve_status query_get_uint(const struct query *query, const char *name,
                                             uint64_t min, uint64_t max, uint64_t *ret_value,
                                             struct problem *ret_problem);
-/* A parameter without a value, such as `raw`. */
+/* Reads a parameter that takes no value, such as `raw`. */
 MUST_CHECK enum varve_status query_get_flag(const struct query *query, const char *name,
                                             bool *ret_set, struct problem *ret_problem);
 MUST_CHECK enum varve_status query_get_encoding(const struct query *query, const char *name,

@@ -105,8 +105,8 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
                            form != RANGE_PAGE ? "\"delimiter\" is only for pages"
                                               : "\"delimiter\" is empty");
     range->delimiter = delimiter->value;
-    /* With a delimiter the bounds must be repeated, because a cursor does not contain the
-     * prefix. */
+    /* With a delimiter, the client must repeat the bounds with every cursor, because a cursor does
+     * not contain the prefix. */
     given->start = given->end = true;
     return VARVE_OK;
 }

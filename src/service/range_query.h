@@ -28,7 +28,7 @@ struct range_query {
     /* The remaining range. With a cursor, it begins after the last key of the previous page. */
     struct varve_slice start; /* inclusive; empty: no bound */
     struct varve_slice end;   /* exclusive; empty: no bound */
-    bool none;                /* the range is always empty, so no key is read */
+    bool none;                /* the bounds exclude every key, so nothing is read */
     bool reverse;
     bool keys_only;
     enum value_encoding encoding;
@@ -44,7 +44,7 @@ struct range_query {
  * until `query` or `ret_range` is deinited. `ret_range` must be zeroed; deinit it in any case. */
 MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, struct query *query,
                                                enum range_form form, struct problem *ret_problem);
-void range_query_deinit(struct range_query *range); /* accepts a zeroed one */
+void range_query_deinit(struct range_query *range); /* accepts a zeroed struct */
 
 /* Returns the part of the key up to and including the first delimiter after the requested prefix.
  * All keys that begin with that part are listed as one item. Returns an empty slice if there is no

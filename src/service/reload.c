@@ -7,7 +7,7 @@
 
 #include "service/settings.h"
 
-#define BACKUP_INTERVAL_SHORT_MS 60000u /* a shorter interval probably lacks its unit */
+#define BACKUP_INTERVAL_SHORT_MS 60000u /* below this, the user probably forgot the unit */
 
 static void report_failure(const struct logger *logger, const struct varve_error *error)
 {

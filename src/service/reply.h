@@ -27,7 +27,7 @@ void reply_ok(struct reply *reply);
 void reply_simple(struct reply *reply, const char *text); /* "+text" */
 /* The text begins with an error code: "ERR no such thing". */
 void reply_error(struct reply *reply, const char *format, ...) PRINTF_LIKE(2, 3);
-void reply_status(struct reply *reply, enum varve_status status); /* a failure of the store */
+void reply_status(struct reply *reply, enum varve_status status); /* error reply for `status` */
 void reply_integer(struct reply *reply, int64_t number);
 void reply_bulk(struct reply *reply, struct varve_slice bytes);
 void reply_text(struct reply *reply, const char *text);

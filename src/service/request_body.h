@@ -15,7 +15,7 @@
 /* Call it before the first part, after the route's `prepare`. Refuses a body that is known to be
  * too large or that does not fit into the memory budget. On failure the problem is set. */
 MUST_CHECK enum varve_status request_body_begin(struct exchange *exchange);
-/* Keeps the next part, or discards it if the problem is set. */
+/* Buffers the next part of the body, or discards it if the request has already been refused. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
 /* Checks the digest when the body is complete. On failure the problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);

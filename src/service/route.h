@@ -29,7 +29,7 @@ struct route {
     bool needs_store; /* respond with 503 until the store is open */
     bool takes_body;  /* if false, a body is read and discarded */
     bool needs_body;  /* respond with 411 if the length is missing */
-    /* allowed query parameters, NULL-terminated; if NULL, the route checks them itself */
+    /* The allowed query parameters, NULL-terminated. If NULL, the route checks them itself. */
     const char *const *params;
 
     /* Called before the body is received, to refuse invalid requests early. May be NULL. On any

@@ -42,12 +42,12 @@ struct scan {
     struct range_query range;        /* owned */
     struct varve_db *db;             /* borrowed */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
-    bool paused;                     /* the iterator has paused on its way to the next item */
+    bool paused;                     /* the iterator is paused; the next step must resume it */
     size_t step_bytes;               /* bytes of values read in this step */
-    size_t slots;                    /* number of slots that the service has for scans */
-    bool is_slotted;                 /* the scan occupies a slot */
-    uint64_t revision;               /* of the snapshot; valid once the iterator was created */
-    uint64_t count;                  /* items of a count or stream so far */
+    size_t slots;                    /* limit on concurrent long scans (max_streams) */
+    bool is_slotted;                 /* this scan counts towards that limit */
+    uint64_t revision;               /* the snapshot's revision; set when the iterator is created */
+    uint64_t count;                  /* items counted or streamed so far */
     struct buf last_key;             /* owned: last key returned, for the next cursor */
     bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
     struct buf target;           /* owned: seek target that skips the keys with that prefix */
@@ -58,7 +58,7 @@ struct scan {
     _Atomic int cut; /* enum scan_cut */
 };
 
-/* VARVE_NO_MEMORY. Caller frees with scan_free. */
+/* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
 MUST_CHECK enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan);
 void scan_free(struct scan *scan); /* accepts NULL */
 /* Frees the iterator before it has reached the end. */

@@ -1,6 +1,7 @@
 /*
- * service/scan_cursors.h: the cursors of SCAN, and the key to which each belongs. The latest 16,384
- * cursors are kept for all connections, and 4,096 older ones that were not used. Thread safe.
+ * service/scan_cursors.h: maps each cursor of SCAN to the key at which the scan continues. All
+ * connections share the cursors. The latest 16,384 are kept, plus up to 4,096 older ones that
+ * clients have not used yet. Thread safe.
  */
 #ifndef SERVICE_SCAN_CURSORS_H
 #define SERVICE_SCAN_CURSORS_H

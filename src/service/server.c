@@ -56,9 +56,9 @@ struct server {
     const struct reload_sources *sources; /* borrowed */
     int signal_fd;
     int opened_fd;        /* signals that the store is open or that opening failed */
-    uint64_t watchdog_ms; /* 0: none */
+    uint64_t watchdog_ms; /* systemd's watchdog timeout; 0: disabled */
     size_t loops_started;
-    size_t connections_peak; /* since the heap was last trimmed */
+    size_t connections_peak; /* most connections seen since the heap was last trimmed */
 
     pthread_t opener;
     bool opener_runs;
@@ -85,7 +85,7 @@ static enum varve_status catch_signals(struct server *server)
     sigaddset(&set, SIGINT);
     sigaddset(&set, SIGHUP);
     signal(SIGPIPE, SIG_IGN);
-    signal(SIGUSR1, SIG_IGN); /* log rotation sends these to programs with log files */
+    signal(SIGUSR1, SIG_IGN); /* log rotation tools may send SIGUSR1 or SIGUSR2 */
     signal(SIGUSR2, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN); /* treat a file size limit like a full disk */
     int error = pthread_sigmask(SIG_BLOCK, &set, NULL);
@@ -288,8 +288,8 @@ static void report_access(const struct server *server, const char *address, bool
     reload_report_files(service->logger, settings);
 }
 
-/* Returns the prefix that makes `path` absolute; empty if it already is. Otherwise the log would
- * not say which store was opened. */
+/* Returns the prefix that makes `path` absolute, or "" if it is absolute already. A relative path
+ * in the log would not identify the store. */
 static const char *working_dir(const char *path, char ret_dir[PATH_MAX])
 {
     if (path[0] == '/' || getcwd(ret_dir, PATH_MAX - 1) == NULL)
@@ -472,8 +472,8 @@ static void drain(struct server *server)
     }
 }
 
-/* Time limit for closing the store after the requests have ended. Only a disk that hangs exceeds
- * it. */
+/* Time limit for closing the store after the requests have ended. It is exceeded only if the disk
+ * hangs. */
 #define CLOSE_MS_MAX 10000u
 
 static enum varve_status stop(struct server *server)

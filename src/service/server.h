@@ -13,7 +13,7 @@
 /* The exit status of varved. */
 enum server_exit {
     SERVER_EXIT_OK = 0,
-    SERVER_EXIT_FAILURE = 1, /* it could not start, or could not close the store cleanly */
+    SERVER_EXIT_FAILURE = 1, /* varved could not start, or could not close the store cleanly */
     SERVER_EXIT_CONFIG = 2,
     SERVER_EXIT_LOCKED = 3,  /* another process uses the directory or the address */
     SERVER_EXIT_DAMAGED = 4, /* the store is damaged and needs an administrator */

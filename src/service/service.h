@@ -36,23 +36,25 @@ struct service {
     const struct logger *logger;         /* borrowed */
     struct event_loop **loops;           /* filled in before any event loop runs */
     size_t loop_count;
-    struct command_loop **command_loops; /* for resp_listen; filled in before any loop runs */
+    /* The event loops that serve resp_listen; set before any loop runs. */
+    struct command_loop **command_loops;
     const struct meter **command_meters; /* the meter of each command loop */
     size_t command_loop_count;
     struct scan_cursors *scan_cursors; /* shared by command_loops */
     struct thread_pool *workers;       /* for requests that would block an event loop */
-    struct thread_pool *scanners;      /* for steps of scans */
-    size_t connection_files; /* descriptors for connections (file_shares.h); 0: unlimited */
-    uint64_t random;         /* identifies this process */
-    bool on_local_socket;    /* the server listens on a Unix socket */
-    time_t started_at;       /* wall clock */
+    struct thread_pool *scanners;      /* runs scans, one step per job */
+    /* File descriptor budget for connections (file_shares.h); 0: unlimited. */
+    size_t connection_files;
+    uint64_t random;      /* identifies this process */
+    bool on_local_socket; /* the server listens on a Unix socket */
+    time_t started_at;    /* wall clock */
 
     struct {
         struct mutex lock;
-        struct settings *settings; /* a reference */
+        struct settings *settings; /* holds a reference */
     } mu;
     _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
-    /* Copies from mu.settings, for code that also runs on workers, which hold no reference. */
+    /* Copies of two settings, for worker threads, which hold no reference to the settings. */
     _Atomic size_t max_body_bytes, request_timeout_ms;
 
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
@@ -69,15 +71,16 @@ struct service {
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
     } backups;                      /* for backup_folder.c */
 
-    uint64_t memory_limit; /* of the process; 0: unknown; set it before service_set_settings */
+    /* The process's memory limit; 0: unknown. Set it before calling service_set_settings. */
+    uint64_t memory_limit;
 
     _Atomic size_t connections;         /* open connections of all event loops */
-    _Atomic size_t scans;               /* running counts, and pages that take long */
+    _Atomic size_t scans;               /* running scans: key counts and slow page requests */
     _Atomic size_t streams;             /* running streams */
     _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
-    _Atomic size_t body_bytes_max;      /* from the current settings */
+    _Atomic size_t body_bytes_max;      /* limit for body_bytes, from the settings */
     _Atomic size_t response_bytes;      /* bytes reserved for large responses */
-    _Atomic size_t response_bytes_max;  /* from the current settings */
+    _Atomic size_t response_bytes_max;  /* limit for response_bytes, from the settings */
     _Atomic uint64_t responses_refused; /* refused because the response budget was used up */
 };
 
@@ -85,7 +88,7 @@ struct service {
 void service_set_settings(struct service *service, struct settings *settings);
 /* Returns a reference to the current settings. Caller releases it with settings_unref. */
 struct settings *service_get_settings(struct service *service);
-/* Replaces a reference to old settings by one to the current settings. */
+/* If `*settings` is outdated, replaces it with a reference to the current settings. */
 void service_follow_settings(struct service *service, struct settings **settings);
 
 static inline enum service_state service_state(struct service *service)
@@ -110,8 +113,9 @@ bool service_has_body_room(struct service *service, size_t size); /* checks with
 bool service_reserve_body(struct service *service, size_t size);
 void service_release_body(struct service *service, size_t size);
 
-/* The memory budget for responses. `size` is reserved in addition to `held`, which the response
- * already has. A response always gets its memory if no other one uses the budget. Thread safe. */
+/* The memory budget for responses. Reserves `size` bytes on top of the `held` bytes that the
+ * response has already reserved. Always succeeds if no other response uses the budget. Thread
+ * safe. */
 bool service_reserve_response(struct service *service, size_t held, size_t size);
 void service_release_response(struct service *service, size_t size);
 

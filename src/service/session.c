@@ -1,6 +1,6 @@
 /*
- * Small inputs and replies are not charged. Larger ones are charged to the same memory budgets as
- * request bodies and responses of HTTP, before their memory is used.
+ * Large inputs and replies are charged to the memory budgets for HTTP request bodies and responses
+ * before their memory is used. Small ones are not charged.
  */
 #include "service/session.h"
 
@@ -261,8 +261,8 @@ static void forget_sent(struct session *session)
     session->out_reserved = 0;
 }
 
-/* Removes sent replies from the buffer, which never becomes empty if new replies keep being
- * added. */
+/* Removes sent replies from the buffer. Otherwise a buffer that never drains fully would keep
+ * growing. */
 static void pack_replies(struct session *session)
 {
     struct buf *out = &session->reply.out;

@@ -38,7 +38,7 @@
 /* The common state of an event loop's sessions. Workers use only `service`. */
 struct session_host {
     struct service *service;   /* borrowed */
-    struct settings *settings; /* a reference, updated in every iteration */
+    struct settings *settings; /* holds a reference; refreshed in every loop iteration */
     uint64_t settings_serial;  /* increased with each change of the settings */
     uint64_t now_ms;
     uint64_t session_serial; /* counts sessions, for their ids */
@@ -46,14 +46,14 @@ struct session_host {
     struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
 };
 
-/* The commands between MULTI and EXEC. `bytes` has for each command its number of arguments, and
- * for each argument its size and bytes. */
+/* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
+ * followed by the size and data of each argument. */
 struct session_queue {
     bool is_open;
     bool has_errors; /* EXEC will be refused */
     bool writes;     /* one of the commands writes */
     size_t count;
-    size_t reserved;         /* bytes of the service's budget for request bodies */
+    size_t reserved;         /* bytes reserved from the request body budget */
     struct buf bytes;        /* owned */
     struct buf watched;      /* owned: an array of struct session_watch */
     struct buf watched_keys; /* owned */
@@ -89,7 +89,7 @@ struct session {
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    size_t in_reserved; /* bytes of the service's budget for request bodies */
+    size_t in_reserved; /* bytes reserved from the request body budget */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
@@ -99,19 +99,19 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    size_t out_reserved; /* bytes of the service's budget for responses */
+    size_t out_reserved; /* bytes reserved from the response budget */
     bool closes;         /* close the connection after its replies have been sent */
-    size_t served;       /* commands that the metrics do not include yet */
+    size_t served;       /* served commands not yet added to the metrics */
 
     /* the current run */
     bool is_joined;                /* a run is open; its writes are in a transaction */
     bool ends_queue;               /* the run is an EXEC */
     size_t run_in, run_out;        /* offsets in `in` and `reply.out` where the run begins */
     size_t run_served, run_errors; /* `served` and `reply.errors` when the run began */
-    /* unless VARVE_OK, writes before offset refused_in fail with this status */
+    /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
     enum varve_status refusal;
     size_t refused_in;
-    uint64_t conflicts_since_ms; /* time of the first consecutive conflict; 0: none */
+    uint64_t conflicts_since_ms; /* when the current series of conflicts began; 0: none */
     unsigned conflicts;          /* consecutive conflicts */
 
     struct session_queue queue;
@@ -130,8 +130,7 @@ struct session {
     bool is_waiting; /* waits for a pending commit before it begins a run */
 };
 
-/* A session can be in two lists at once: in one of ready sessions and in one of waiting
- * sessions. */
+/* A linked list of sessions. A session can be in one ready list and one waiting list at once. */
 struct session_list {
     struct session *first, **end;
 };
@@ -139,7 +138,8 @@ void session_list_init(struct session_list *list);
 /* Does nothing if the session is already in the list. */
 void session_list_add_ready(struct session_list *list, struct session *session);
 void session_list_add_waiting(struct session_list *list, struct session *session);
-struct session *session_list_take(struct session_list *list); /* returns the whole list */
+/* Empties the list and returns its first session. */
+struct session *session_list_take(struct session_list *list);
 
 static inline struct session *session_of_connection(struct connection *connection)
 {
@@ -153,7 +153,7 @@ void session_free(struct session *session);
 /* Resets the session to the state of a new connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
 /* Returns whether the client is authenticated. Checks its token again after the settings have
- * changed. For the loop's thread. */
+ * changed. Call it only on the event loop's thread. */
 bool session_is_known(struct session *session);
 /* Authenticates the client by a token. Returns false if there is no such token, or if `user` is
  * neither the token's name nor "default". */

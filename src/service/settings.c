@@ -28,8 +28,9 @@ enum varve_status settings_load(const struct service_config *config, struct sett
     return VARVE_OK;
 }
 
-/* systemd hides a unit's credentials from the commands of ExecReload, one of which checks the
- * settings. The credentials were copied at the start, so a reload could not change them anyway. */
+/* Clears `path` if it names an unreadable systemd credential. The settings check runs as an
+ * ExecReload command, and systemd hides credentials from those. Skipping the file is safe:
+ * credentials are copied at startup, so a reload cannot change them. */
 static void leave_out_hidden(char *path)
 {
     const char *dir = getenv("CREDENTIALS_DIRECTORY");

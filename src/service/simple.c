@@ -20,7 +20,7 @@ static enum exchange_step respond_set(struct exchange *exchange, enum varve_stat
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
-/* On failure the problem is set. */
+/* Parses the body into a write batch. On failure, sets exchange->problem. */
 static enum varve_status make_set(struct exchange *exchange)
 {
     struct varve_slice key = {0}, value = {0};

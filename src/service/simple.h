@@ -1,7 +1,8 @@
 /*
  * service/simple.h: a minimal interface for clients of simple key-value servers, enabled by the
  * setting simple_paths: POST /set with {"key":…,"value":…}, and GET /get?key=…, which returns
- * {"value":…}. Both are text. This file does not know how a request was received. Thread safe.
+ * {"value":…}. Keys and values are text. This file does not know how a request was received. Thread
+ * safe.
  */
 #ifndef SERVICE_SIMPLE_H
 #define SERVICE_SIMPLE_H
@@ -9,7 +10,7 @@
 #include "service/route.h"
 #include "service/target.h"
 
-/* Returns NULL if the path or the method is not one of these. */
+/* Returns NULL unless the request is POST /set or GET /get. */
 const struct route *simple_find_route(const struct target *target, enum request_method method);
 
 #endif

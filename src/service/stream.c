@@ -1,8 +1,8 @@
 /*
  * A stream has two chunks: one is sent while a scanner fills the other. If the next chunk is not
  * ready in time, the connection is suspended until it is. If both are full, no scanner works for
- * the stream. So a stream needs the memory of two chunks and is as fast as the slower one of
- * scanner and client.
+ * the stream. So a stream needs the memory of two chunks and runs at the speed of the scanner or
+ * the client, whichever is slower.
  *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator

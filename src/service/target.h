@@ -50,7 +50,7 @@ MUST_CHECK enum varve_status target_parse(struct target *target, enum request_me
 void target_deinit(struct target *target); /* accepts a zeroed one */
 
 /* Returns the host[:port] of a raw target in absolute form. The slice is empty, with NULL as data,
- * if it has another form. */
+ * if the target has another form. */
 struct varve_slice target_authority(struct varve_slice raw);
 
 /* Like query_check_known, but also accepts `key` and `key64` if the path is /kv. */

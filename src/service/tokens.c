@@ -1,7 +1,7 @@
 /*
- * A token is found by comparing its digest with those of all tokens, always in constant time. For
- * random tokens any comparison of digests would be safe, because an attacker cannot choose a token
- * by its digest, but tokens may be weaker than they should be.
+ * A lookup compares the token's digest with every stored digest in constant time. Random tokens
+ * would not need that, because an attacker cannot construct a token for a chosen digest. But
+ * configured tokens may be weak.
  */
 #include "service/tokens.h"
 

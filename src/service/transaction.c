@@ -10,8 +10,8 @@
 #include "base/hash.h"
 
 #define WRITES_WITHOUT_INDEX 8u
-/* Short commands such as APPEND copy whole values, so the size of the input does not bound this
- * memory. */
+/* Limits the memory for a transaction's copies. The input size does not bound it, because a short
+ * command such as APPEND copies a whole value. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to value_bytes_max */
 
 struct transaction_condition {

@@ -19,9 +19,9 @@
 struct transaction {
     struct varve_db *db;
     size_t value_bytes_max;
-    bool may_block;                        /* reads may wait for the disk */
-    bool is_own;                           /* reads see pending writes and become conditions */
-    const struct varve_snapshot *snapshot; /* for reads without is_own; NULL: the newest state */
+    bool may_block; /* reads may wait for the disk */
+    bool is_own;    /* if true, reads see pending writes and become commit conditions */
+    const struct varve_snapshot *snapshot; /* for reads unless is_own; NULL: the latest state */
 
     struct buf writes;               /* owned: an array of struct transaction_write, in order */
     struct buf conditions;           /* owned: an array of struct transaction_condition */
@@ -93,9 +93,9 @@ struct transaction_mark {
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
 
-/* Replaces the commit for a read-only transaction: checks that all its reads saw the same state of
- * the store. On VARVE_CONFLICT the transaction must be executed again. Otherwise fails like
- * varve_get. */
+/* A read-only transaction calls this instead of committing. Checks that all its reads saw the same
+ * state of the store. On VARVE_CONFLICT the transaction must be executed again. Otherwise fails
+ * like varve_get. */
 MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
 
 /* Adds the conditions and writes between two savepoints to an empty batch. Fails like

@@ -4,7 +4,7 @@
  * one ends at the end of the header. A folded line, a NUL byte, a bare LF or a line with an empty
  * name (where libmicrohttpd ends the header) leaves a gap. Only addresses are compared here.
  *
- * libmicrohttpd 1.0 arranges the parts differently, but refuses all of these itself in strict mode.
+ * libmicrohttpd 1.0 arranges the parts differently, but refuses such headers itself in strict mode.
  */
 #include "service/wire.h"
 

@@ -23,9 +23,9 @@ const char *wire_library_version(void);
  * refuses such headers instead. */
 bool wire_library_is_strict(void);
 
-/* A parsed request header. All texts are in libmicrohttpd's memory, where their addresses are
- * compared. The library has modified its copy of the target, so only the address of that copy is
- * used. */
+/* A parsed request header. The strings point into libmicrohttpd's buffer, and wire_check compares
+ * their addresses. The library modifies the target in place, so only the address `target_at` is
+ * used, not the text there. */
 struct wire_header {
     const char *method, *target_at, *version;
     struct varve_slice target; /* as sent */
@@ -33,8 +33,8 @@ struct wire_header {
     size_t size; /* of the whole header, including the empty line */
 };
 
-/* Refuses with header_too_large a header above LIMIT_HEADER_BYTES. Refuses with bad_framing: a
- * method that is not a token, a target with a space or CR, a missing Host, Transfer-Encoding in
+/* Fails with header_too_large if the header exceeds LIMIT_HEADER_BYTES. Fails with bad_framing for
+ * a method that is not a token, a target with a space or CR, a missing Host, Transfer-Encoding in
  * HTTP/1.0, and anything unexpected between the parts, such as NUL bytes, folded lines, line ends
  * without CR, and dropped lines. */
 MUST_CHECK enum varve_status wire_check(const struct wire_header *wire,

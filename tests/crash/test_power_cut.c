@@ -8,7 +8,7 @@
  * image with all unsynced data: all finished ones), and at most the commit in progress. For some
  * images the power is cut again, at every operation of the recovery.
  *
- * Every batch also writes its own number to one key, which tells n.
+ * Every batch also writes its own number to one key, from which the test reads n.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -58,10 +58,10 @@ struct script {
     size_t commit_max;
     size_t issued, acknowledged, durable;
     unsigned random_images;
-    unsigned second_cut_stride; /* cut the power during recovery for one image in this many */
-    uint64_t image_stride;      /* make images at one operation in this many */
+    unsigned second_cut_stride; /* every Nth image gets power cuts during its recovery too */
+    uint64_t image_stride;      /* make images at every Nth file operation */
     uint64_t images, second_images, moments;
-    struct model base; /* the state after base_commits commits; no later image has fewer */
+    struct model base; /* state after base_commits commits, all of them durable */
     size_t base_commits;
 };
 

@@ -45,7 +45,7 @@ void copy_expect(struct env *env, const char *path, const struct model *model, u
             break;
         rig_expect_model(db, NULL, model, true);
         varve_stats_read(db, &stats);
-        ck_assert_uint_gt(stats.revision, revision); /* a new copy skips ahead in revisions */
+        ck_assert_uint_gt(stats.revision, revision); /* a new copy skips some revision numbers */
         history = stats.history;
         ck_assert_uint_ne(history, 0);
         rig_put(db, "behind", "it", VARVE_SYNC_ON);

@@ -31,8 +31,8 @@ void copy_fixture_deinit(struct copy_fixture *f); /* closes an open store withou
 void copy_fixture_fill(struct copy_fixture *f, unsigned writes);
 
 /* Checks that the directory contains a store that opens in strict mode and has exactly the content
- * and revisions of the model. `revision` is that of its newest commit. Then writes to the store,
- * closes it, and opens it again. */
+ * and revisions of the model. `revision` is the revision of the copy's newest commit. Then writes
+ * to the store, closes it, and opens it again. */
 void copy_expect(struct env *env, const char *path, const struct model *model, uint64_t revision);
 
 bool copy_exists(struct env *env, const char *path);

@@ -47,7 +47,8 @@ static bool stays(uint64_t number)
     return number % STAYING_ONE_IN == 0;
 }
 
-/* Scatters the numbers over the key space, so that each table has keys with all expiry times. */
+/* Scatters the numbers over the key space, so that each table has both expiring and permanent
+ * keys. */
 static struct varve_slice key_of(uint64_t number, char key[KEY_BYTES + 1])
 {
     snprintf(key, KEY_BYTES + 1, "%016" PRIx64, number * UINT64_C(0x9e3779b97f4a7c15));

@@ -1,7 +1,7 @@
 /*
  * get_cost DIRECTORY KEYS GETS: loads 16-byte keys with 100-byte values in random order, and prints
- * the cost of a get. The cache is scaled down to the bytes per key that much larger stores have by
- * default. Used by tests/show/14-partitions.sh.
+ * the cost of a get. To simulate much larger stores, the default cache size is scaled down in
+ * proportion to the number of keys. Used by tests/show/14-partitions.sh.
  */
 #include <inttypes.h>
 #include <stdio.h>

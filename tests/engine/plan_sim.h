@@ -1,9 +1,9 @@
 /*
  * tests/engine/plan_sim.h: simulates a store that executes the planner's compactions. Entries
- * consist of a sequence and a kind only. The runs are random, in any shape that a store with any
- * options can have. One or several compactions run at a time. Each plan must keep the versions of
- * each key in order, and tables of the output's run must not overlap. Reads may only change for
- * deleted or expired keys. Failures abort the program.
+ * consist of a sequence and a kind only. The runs are random and cover the layouts that any
+ * combination of options can produce. One or several compactions run at a time. Each plan must keep
+ * the versions of each key in order, and tables of the output's run must not overlap. Reads may
+ * only change for deleted or expired keys. Failures abort the program.
  */
 #ifndef TESTS_ENGINE_PLAN_SIM_H
 #define TESTS_ENGINE_PLAN_SIM_H
@@ -42,10 +42,11 @@ void sim_init(struct sim *sim, uint64_t seed);
 void sim_deinit(struct sim *sim);
 struct varve_slice sim_key(unsigned number);
 
-/* Adds a run such as a flush could create, to any level. */
+/* Adds a run of random new entries, like the output of a flush, to `level`. */
 void sim_add_run(struct sim *sim, uint32_t level);
 
-/* Quarantines a table, if there is one: its entries still count, but no compaction reads them. */
+/* Quarantines a random table, if there is one. The read checks still see its entries, but no
+ * compaction reads them. */
 void sim_damage(struct sim *sim);
 
 /* A running compaction: its plan, and the edit that will complete it. */
@@ -54,7 +55,7 @@ struct sim_compaction {
     struct compaction_plan plan;
     struct manifest_edit edit;
 };
-/* False if no further compaction can start while the others run. */
+/* Plans and starts a compaction. Returns false if none can start now. */
 bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge);
 void sim_compaction_end(struct sim *sim, struct sim_compaction *merge);
 

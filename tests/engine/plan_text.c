@@ -41,7 +41,7 @@ static void policy_parse_word(struct compaction_policy *policy, const char *word
         policy->mode = word[0] == 'i' ? COMPACTION_WHEN_IDLE : COMPACTION_ON_REQUEST;
         return;
     }
-    if (strncmp(word, "cursor", 6) == 0) { /* cursor1=c */
+    if (strncmp(word, "cursor", 6) == 0) { /* for example "cursor1=c" */
         policy->cursors[word[6] - '0'] = varve_slice_str(word + 8);
         return;
     }

@@ -39,7 +39,7 @@ void power_cut(struct fixture *f, enum crash_cut cut);
 void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset);
 
 uint64_t active_segment(struct fixture *f);
-/* Returned in static memory, valid until the fourth call after this one. */
+/* Returns the path in a static buffer, which the fourth call after this one overwrites. */
 const char *segment_path(uint64_t id);
 /* The n-th frame of a segment, from 0, without its payload. */
 struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n);

@@ -24,7 +24,7 @@ struct scene_entry {
     uint64_t revision;
     bool deletes; /* a delete, or a put that has expired */
     struct scene_file file;
-    uint64_t offset, end_offset; /* of its block or frame */
+    uint64_t offset, end_offset; /* byte range of the entry's table block or WAL frame */
 };
 
 /* A store that was closed or killed, with obsolete files, and perhaps with orphans. */
@@ -60,7 +60,8 @@ enum harm {
 struct scene_file scene_harm(const struct scene *scene, struct env *env, enum file_kind kind,
                              enum harm harm, struct prng *prng);
 
-/* True if the LIVE file or an intact manifest record on `env` names the table. */
+/* True if the LIVE file on `env` is newer than the table, or an intact manifest record adds the
+ * table. */
 bool scene_is_traced(const struct scene *scene, struct env *env, uint64_t table_id);
 
 /* True if this byte range of the file is the same on `env` as on the scene's undamaged disk. */

@@ -71,8 +71,8 @@ struct script {
     bool accept_data_loss;
 };
 
-/* Makes a call with allocations counted. If it fails, the injected failure must be the reason,
- * and the call is repeated. */
+/* Runs `call` with allocation failure injection enabled. If the call fails, checks that the
+ * injected failure caused it, and retries. */
 #define TRY(call)                                                                                  \
     do {                                                                                           \
         for (int tries_ = 0;; tries_++) {                                                          \
@@ -359,7 +359,7 @@ TEST_LOOP(every_allocation_fails_once, 0, 4)
                                                        script_run_salvaged, script_run_repaired};
     uint64_t calls = run_once(scripts[_i], UINT64_MAX);
     uint64_t runs = budget_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
-    if (_i > 0) /* the scripts have most calls in common */
+    if (_i > 0) /* fewer runs: most calls are the same as in the first script */
         runs = runs / 4 + 1;
     uint64_t stride = calls / runs + 1, done = 0;
     for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride, done++)

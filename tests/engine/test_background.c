@@ -86,7 +86,7 @@ static void expect_rest(struct varve_db *db)
     ck_assert_uint_lt(steps, STEPS_MAX);
 }
 
-/* Creates three runs in level 0, while two are enough for a compaction. */
+/* Creates three runs in level 0, then reopens the store with a compaction trigger of two. */
 static void world_with_work(struct world *world, struct model *ret_model)
 {
     world_init(world);
@@ -101,7 +101,7 @@ static void world_with_work(struct world *world, struct model *ret_model)
 static const struct {
     unsigned operations;
     enum varve_status status;
-    bool is_retried; /* without a long delay */
+    bool is_retried; /* the compaction is retried after only a short delay */
 } failures[] = {
     {FAULT_WRITE, VARVE_NO_SPACE, true},
     {FAULT_OPEN, VARVE_NO_FILES, true},

@@ -40,7 +40,7 @@ static void fill(struct copy_fixture *f, unsigned writes)
     }
 }
 
-/* A store with tables on two levels and a log, and its backup. */
+/* Creates a store with tables on two levels and data in the WAL, and backs it up. */
 static void fixture_init(struct copy_fixture *f)
 {
     *f = (struct copy_fixture){.crash = crash_env_new(1), .prng = prng_make(3)};
@@ -128,7 +128,7 @@ static void expect_refused(struct env *env, const char *path)
     ck_assert(!copy_exists(env, RESTORED) && !copy_exists(env, RESTORED ".partial"));
 }
 
-/* The number of bytes of a file that the backup uses. */
+/* Returns the file's size in the backup's file list, or `bytes` if the file is not listed. */
 static uint64_t bytes_that_count(struct env *env, const char *path, uint64_t bytes)
 {
     struct buf text = {0};
@@ -248,8 +248,8 @@ TEST(test_rejects_other_directories)
     copy_fixture_deinit(&f);
 }
 
-/* The target can be a mount point, which exists already and cannot be replaced. If any call
- * fails, the directory must not open as a store until it is complete, and the next attempt
+/* The target can be a mount point, which exists already and cannot be replaced. After a power cut
+ * at any file operation, an incomplete directory must not open as a store, and the next restore
  * must succeed. */
 TEST(test_restores_into_an_empty_directory)
 {
@@ -527,7 +527,7 @@ TEST(test_rejects_lists_that_are_not_canonical)
     ck_assert_int_eq(backup_list_decode(varve_slice_str(newer), &list), VARVE_CORRUPT);
 }
 
-/* The list is valid, but it belongs to other files. */
+/* The file list is well-formed, but its revision does not match the backup's files. */
 TEST(test_rejects_a_list_of_another_revision)
 {
     struct copy_fixture f;

@@ -11,7 +11,7 @@
 #include "table_files.h"
 
 #define SHARDS 16u
-#define ADMISSION_PERIOD 8 /* the cache admits one in this many blocks to a full shard */
+#define ADMISSION_PERIOD 8 /* a full shard admits only every Nth block */
 #define TABLES 2u
 #define ENTRIES 2000u
 #define BLOCK_BYTES_MAX (2 * TABLE_FILES_BLOCK_BYTES) /* with its overhead */
@@ -188,8 +188,8 @@ TEST(second_chance)
     tear_down(&f);
 }
 
-/* A repeated scan of more blocks than fit still hits many of them, although each block is the least
- * recently used one when it is needed again. */
+/* A repeated scan over more blocks than the cache holds still gets many hits. Plain LRU would evict
+ * each block before its next use. */
 TEST(loop_over_more_than_fits)
 {
     struct fixture f;
@@ -206,7 +206,7 @@ TEST(loop_over_more_than_fits)
     tear_down(&f);
 }
 
-/* Blocks are served even if all memory is pinned, or if there is none for a block. */
+/* Fetches succeed even if all cached blocks are pinned or the budget is too small for one block. */
 TEST(memory_exhausted)
 {
     static const size_t budgets[] = {0, SHARDS * 100, SHARDS * 2 * BLOCK_BYTES_MAX};

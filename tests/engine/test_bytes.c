@@ -34,7 +34,7 @@ struct frame {
 
 struct bytes {
     struct crash_env *crash;
-    struct model at[COMMITS_MAX + 1]; /* the content after each number of commits */
+    struct model at[COMMITS_MAX + 1]; /* at[n]: the content after n commits */
     size_t commits;
     size_t log_from; /* number of commits before the log's first frame */
     char log_path[PATH_BYTES];
@@ -176,8 +176,9 @@ static void check_opened(struct bytes *bytes, struct varve_db *db, const char *p
     model_deinit(&found);
 }
 
-/* If a store does not open because of a damaged log, recovery mode point-in-time must result in an
- * earlier state of the store, and recovery mode salvage must succeed too. */
+/* For a store that fails to open because its WAL is damaged: tries the salvage and point-in-time
+ * recovery modes. Either may refuse to open it. If point-in-time recovery succeeds, the content
+ * must be an earlier state of the store. */
 static void recovery_modes_try(const struct bytes *bytes, struct crash_env *image, const char *path,
                                uint64_t offset, const char *what)
 {

@@ -58,8 +58,8 @@ static void page_cache_set(bool cold)
     fault_env_set_rule(fault, cold ? &rule : NULL);
 }
 
-/* Zeros need few bytes on disk but take long to decompress. The search for a missing key opens the
- * table without reading a block. */
+/* A non-blocking get refuses a large block, even a block of zeros, which is small on disk but slow
+ * to decompress. The get of a missing key opens the table without reading a data block. */
 TEST_LOOP(large_blocks_would_block, 0, 3)
 {
     static uint8_t value[4 * SSTABLE_INLINE_BLOCK_BYTES];
@@ -99,7 +99,7 @@ TEST(cold_blocks_would_block)
     uint64_t reads = fault_env_calls(fault, FAULT_READ);
     ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_READ), reads);
-    rig_expect(db, "k", "v"); /* blocks, and adds the block to the cache */
+    rig_expect(db, "k", "v"); /* a blocking get, which caches the block */
     ck_assert_int_eq(cached("k"), VARVE_OK);
 }
 

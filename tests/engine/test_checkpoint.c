@@ -33,8 +33,7 @@ static void rotate_without_flush(struct copy_fixture *f)
     mutex_unlock(&f->db->wal.lock);
 }
 
-/* Data in tables on two levels, in memtables that wait for their flush, and in the active
- * memtable. */
+/* Puts data in tables on two levels, in two immutable memtables and in the active memtable. */
 static void fill_everywhere(struct copy_fixture *f)
 {
     copy_fixture_fill(f, 600);
@@ -194,7 +193,7 @@ TEST(test_verify_distinguishes_a_crash_from_damage)
     rotate_without_flush(&f);
     rig_put(f.db, "last", "write", VARVE_SYNC_OFF);
     uint64_t segment = f.db->wal.writer.segment_id, end = f.db->wal.writer.offset;
-    db_abandon(f.db); /* the flush that is running can end then */
+    db_abandon(f.db); /* lets the running flush finish */
     f.db = NULL;
     uint64_t first = segment - 2;
     struct env *env = crash_env_env(f.crash);
@@ -352,7 +351,7 @@ static void image_store_expect(struct copy_fixture *f, struct env *env)
     db_abandon(db);
 }
 
-/* The directory may be incomplete, but then it must not open as a store. */
+/* If the .partial directory opens as a store, its content must be complete. */
 static void image_partial_expect(struct cut_check *check, struct env *env)
 {
     struct varve_options options = check->f->options;

@@ -33,7 +33,7 @@ static void pass(struct world *world, uint64_t seconds)
     crash_env_pass_ms(world->crash, seconds * 1000);
 }
 
-/* Runs all background jobs that wait. */
+/* Runs the idle work and all queued background jobs. */
 static void settle(struct world *world)
 {
     db_idle(world->db);
@@ -166,7 +166,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
     world_deinit(&world);
 }
 
-/* The write is the first operation after the clock step. */
+/* Expiry is correct even if the write is the first operation after a clock step. */
 TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
 {
     struct world world;
@@ -275,8 +275,8 @@ TEST(keys_read_as_expired_stay_absent)
     world_deinit(&world);
 }
 
-/* A batch that is written twice, and a batch whose expiry was computed before the clock was
- * corrected. */
+/* Expiry times stay correct across a clock correction, both in a batch that is written again and in
+ * one whose expiry was computed before the correction. */
 TEST(expiries_of_batches_in_flight)
 {
     struct world world;
@@ -353,8 +353,8 @@ TEST_LOOP(store_time_is_monotonic_for_all_threads, 0, 2)
     for (unsigned i = 0; i < READERS; i++)
         must(pthread_join(threads[i], NULL) == 0);
     fault_env_set_wall_offset_ms(fault, 0);
-    /* The store accepts one step of the maximum size. Without steps store time does not run
-     * ahead. */
+    /* Store time may run ahead by the largest accepted clock step (23 hours), but only once.
+     * Without steps it must not run ahead at all. */
     uint64_t passed_ms = env_wall_ms(env) - began_ms;
     uint64_t most_ms = began_ms + passed_ms + (_i == 1 ? 23 * HOUR_S * 1000 + passed_ms : 0);
     ck_assert_uint_le(readers.latest, most_ms);

@@ -1,6 +1,7 @@
 /*
- * Tests group commit without a store. The environment is a memtable and a log that is only text.
- * Each case lists the submitted requests, the written frames, and the result of each request.
+ * Tests group commit without a store. The test provides a memtable and a fake WAL that records
+ * frames as text. Each case lists the submitted requests, the written frames, and the result of
+ * each request.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -37,7 +38,7 @@ struct world {
     struct varve_write_receiver receiver;
     char frames[1024], results[1024];
     bool quiet; /* frames are not recorded */
-    /* Injected results for a group. */
+    /* The statuses that find_room and write_frame return. */
     enum varve_status room, write;
     unsigned flushes; /* number of condition reads that a simulated flush makes stale */
     _Atomic unsigned reads, locked_reads, housekept;
@@ -255,7 +256,7 @@ static const struct {
     {"a!", "[a]!", "OUTCOME_UNKNOWN ", .write = VARVE_OUTCOME_UNKNOWN},
     {"a?a a?a b!", "[ab]!", "OUTCOME_UNKNOWN OUTCOME_UNKNOWN OUTCOME_UNKNOWN ",
      .write = VARVE_OUTCOME_UNKNOWN},
-    /* Without space, deletes continue. */
+    /* On a full disk, puts fail but deletes succeed. */
     {"a -b c -d", "[-b-d]", "NO_SPACE 1 NO_SPACE 2 ", .room = VARVE_NO_SPACE},
     {"a b", "", "NO_SPACE NO_SPACE ", .room = VARVE_NO_SPACE},
     {"a -b", "", "BUSY BUSY ", .room = VARVE_BUSY},
@@ -331,8 +332,9 @@ struct writer {
     unsigned committed;
 };
 
-/* Callers become leaders in turn. Each batch is committed only if no other thread has written the
- * key since the last revision that its writer knows. */
+/* Thread function: updates one key by compare-and-set, taking turns with the other threads as
+ * commit leader. A batch commits only if the key still has the revision that this thread last
+ * saw. */
 static void *write_often(void *context)
 {
     struct writer *writer = context;

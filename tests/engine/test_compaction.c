@@ -1,8 +1,8 @@
 /*
- * Which tables are compacted together. Each script has a version and the expected plan, both as
- * text. Then random runs of twenty keys are flushed into a small simulated tree and every plan is
- * executed, while compaction style, number of levels and mode change. After every step the first
- * entry that a lookup finds must be the newest entry of the key.
+ * Tests which tables the planner compacts together. Each script has a version and the expected
+ * plan, both as text. Then random runs of twenty keys are flushed into a small simulated tree and
+ * every plan is executed, while compaction style, number of levels and mode change. After every
+ * step the first entry that a lookup finds must be the newest entry of the key.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -139,13 +139,13 @@ static const struct {
     {LEVELED, ALL, "2/1/1:f-p!", "2/1:1 -> 2/1 manual"},
     {TIERED, ALL, "1/2/2:a-k 3/1/1:f-p", "1/2:2 3/1:1 -> 3/1 manual"},
     {TIERED, ALL, "3/1/1:f-p", "nothing"},
-    /* a tier with enough overlapping runs is compacted into the next tier, below which older runs
-     * stay */
+    /* a tier with enough overlapping runs is compacted into a new run of the next tier; older runs
+     * there are left alone */
     {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:c-f 2/1/1:a-f 3/9/9:a-p*90",
      "1/4:4 1/3:3 1/2:2 -> 2/0 runs"},
     {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:m-p 2/1/1:a-f 3/9/9:a-p*90", "nothing"},
-    /* the tiers exceed their share: an atomic unit of the deepest tier is merged into the last
-     * level */
+    /* the tiers are too large relative to the last level: one atomic compaction unit of the deepest
+     * tier is compacted into the last level */
     {TIERED, DUE, "1/4/4:a-f*20 2/3/3:b-f*9 2/3/5:m-p*9 3/9/8:a-f*40 3/9/9:m-p*20",
      "2/3:5 3/9:9 -> 3/9 share"},
     /* idle: two runs are enough */

@@ -1,4 +1,5 @@
-/* Compactions without a store, only with the components that they use. */
+/* Tests compactions in isolation, with only the components that they need instead of a whole
+ * store. */
 #include <stdio.h>
 
 #include "array_iterator.h"
@@ -11,7 +12,7 @@
 #include "store_rig.h"
 #include "suite.h"
 
-#define KEYS 6000u /* more than a compaction processes between two checks for cancellation */
+#define KEYS 6000u /* enough for a compaction to reach a cancellation check */
 
 struct parts {
     struct crash_env *crash;

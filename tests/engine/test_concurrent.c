@@ -1,9 +1,9 @@
 /*
  * Blocking and asynchronous writers, readers, iterators, snapshots, flushes, compactions and
  * statistics, all at the same time on one small store. Each writer has its own keys and writes
- * ascending numbers, so readers detect values that go back, partly visible batches, and snapshots
- * that change. At the end everything is verified, before and after reopening. Threads use must(),
- * so a failure aborts the program.
+ * ascending numbers, so readers detect stale values, partly visible batches, and snapshots that
+ * change. At the end everything is verified, before and after reopening. Threads use must(), so a
+ * failure aborts the program.
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -37,7 +37,7 @@ struct storm {
     uint64_t writes; /* per writer */
     uint64_t *revisions[WRITERS];
     uint64_t last[WRITERS][KEYS];           /* the last number written to each key */
-    _Atomic uint64_t acknowledged[WRITERS]; /* for key 0: readers must find at least this number */
+    _Atomic uint64_t acknowledged[WRITERS]; /* per writer: last acknowledged value of key 0 */
     _Atomic unsigned writers_left;
     _Atomic uint64_t reads, scans, snapshots, flushes;
 };
@@ -71,7 +71,7 @@ static uint64_t value_count(struct varve_slice data, unsigned writer)
     return value.count;
 }
 
-/* Write number `count` of a writer: to keys 0 and 1 together, or to one other key. */
+/* Builds the writer's batch number `count`. It writes keys 0 and 1 together, or one other key. */
 static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned writer,
                        uint64_t count)
 {
@@ -226,7 +226,7 @@ static uint64_t count_get(struct storm *storm, unsigned writer, unsigned number,
     return count;
 }
 
-/* The value of a key never goes back, and acknowledged writes are visible. */
+/* Checks that a key's value never decreases and that acknowledged writes are visible. */
 static void *reader(void *context)
 {
     struct task *task = context;
@@ -247,8 +247,8 @@ static void *reader(void *context)
     return NULL;
 }
 
-/* Keys must ascend (backwards: descend), the two keys that are written together must be of the same
- * batch, and nothing may be newer than the iterator. Returns the number of keys. */
+/* Scans the store and returns the number of keys. The keys must be in order, each writer's keys 0
+ * and 1 must come from the same batch, and no entry may be newer than the iterator. */
 static unsigned scan_once(struct varve_iterator *it, bool backwards)
 {
     uint64_t pair[WRITERS][2] = {{0}};
@@ -297,7 +297,7 @@ static void *scanner(void *context)
     return NULL;
 }
 
-/* Repeated reads of a snapshot return the same, however long it is kept. */
+/* Repeated reads of a snapshot return the same values, however long it is kept. */
 static void *snapshotter(void *context)
 {
     struct task *task = context;

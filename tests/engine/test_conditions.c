@@ -247,7 +247,8 @@ TEST(increments_by_compare_and_set_are_exact)
     real_close();
 }
 
-/* Counts the calls of a batch's check callback, which lets the first `given` calls continue. */
+/* State of the check callback may_go_on. `asked` counts its calls; the first `given` calls return
+ * true. */
 struct leave {
     unsigned asked, given;
     size_t bytes;

@@ -1,8 +1,8 @@
 /*
- * Threads increment counters by compare-and-set, in different ways of writing. Meanwhile some reads
- * of tables fail or return damaged bytes, and the memtables are so small that most reads of
- * conditions become outdated. Another thread flushes, compacts and creates checkpoints. At the end
- * each counter must equal the number of acknowledged increments.
+ * Threads increment counters by compare-and-set, using blocking, asynchronous and list writes.
+ * Meanwhile some reads of tables fail or return damaged bytes, and the memtables are so small that
+ * most condition reads are stale by commit time. Another thread flushes, compacts and creates
+ * checkpoints. At the end each counter must equal the number of acknowledged increments.
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -119,7 +119,8 @@ static void write_async(struct adder *adder, struct slot *slot)
     deliver(&adder->receiver, &slot->request);
 }
 
-/* A write that would block is submitted again with the call that may block. */
+/* Submits the list without blocking. Writes that return VARVE_WOULD_BLOCK are resubmitted with
+ * varve_write_async, which may block. */
 static void write_list(struct adder *adder, struct varve_write_request *list, size_t count)
 {
     out_add(adder, count);
@@ -184,7 +185,7 @@ static void *adder_run(void *context)
 static const struct form {
     enum varve_compaction compaction;
     size_t level0_trigger, level0_stop;
-    uint64_t failing_every;    /* one in this many reads of tables fails */
+    uint64_t failing_every;    /* every Nth table read fails */
     enum varve_status failure; /* VARVE_OK: the read returns damaged bytes */
 } forms[] = {
     {VARVE_COMPACTION_TIERED, 64, 1024, 9, VARVE_OK},
@@ -193,7 +194,7 @@ static const struct form {
     {VARVE_COMPACTION_LEVELED, 2, 4, 300, VARVE_IO},
 };
 
-/* Failed jobs are retried after half a second, which this clock shortens. */
+/* A clock that runs 50 times faster, to shorten the half-second retry delay of failed jobs. */
 static uint64_t clock_read(struct env *env)
 {
     (void)env;
@@ -220,7 +221,7 @@ struct keeper {
     atomic_bool stop;
 };
 
-/* Does everything that operators may do while threads write. */
+/* Runs random manual compactions, checkpoints and flushes while the other threads write. */
 static void *keeper_run(void *context)
 {
     struct keeper *keeper = context;

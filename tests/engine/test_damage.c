@@ -1,6 +1,6 @@
 /*
- * Tables that are partly or completely unreadable. Writes continue without limit, the rest of the
- * store is compacted, and each read returns the correct value or reports the damage.
+ * Tables that are partly or completely unreadable. Writes are never refused, the rest of the store
+ * is compacted, and each read returns the correct value or reports the damage.
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -27,10 +27,10 @@ struct fixture {
     struct varve_db *db;
     struct prng prng;
     struct model model, then;
-    const struct varve_snapshot *snapshot; /* taken when `then` was the content */
+    const struct varve_snapshot *snapshot; /* its expected content is `then` */
     bool fresh[KEYS];                      /* keys written since the damage */
     unsigned logged;                       /* number of log lines that report found damage */
-    unsigned unreadable;                   /* temporary read failures */
+    unsigned unreadable; /* number of log lines that report a temporary read failure */
 };
 
 static void log_count(void *context, enum varve_log_level level, const char *line)
@@ -198,7 +198,7 @@ static void fill(struct fixture *f)
     memset(f->fresh, 0, sizeof f->fresh);
 }
 
-/* Flushes far more often than level 0 allows without a compaction. */
+/* Flushes far more runs than level 0 can hold, and checks that compactions keep up. */
 static void flush_many_times(struct fixture *f)
 {
     for (unsigned i = 0; i < FLUSHES; i++)
@@ -423,7 +423,7 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 
 /*
  * Fails each open of an input or output table during a compaction, one at a time. The inputs are
- * kept, and the next compaction finds no entry twice.
+ * kept, and the next compaction succeeds without duplicate entries.
  */
 TEST_LOOP(test_opens_that_fail, 0, 2)
 {

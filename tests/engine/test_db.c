@@ -50,7 +50,7 @@ struct walk {
     struct held_snapshot snapshots[SNAPSHOTS];
     struct cursor cursors[CURSORS];
     uint8_t *value;
-    struct varve_stats stats; /* sum over all stores of the run */
+    struct varve_stats stats; /* totals across all reopenings */
 };
 
 #define WALK_ASSERT(walk, condition)                                                               \
@@ -331,7 +331,7 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
 }
 
-/* Resumes the iterator, or leaves it without a position. */
+/* Usually resumes the paused iterator. Otherwise it has no position until the next seek. */
 static void cursor_resume(struct walk *walk, struct cursor *cursor)
 {
     cursor->is_paused = false;

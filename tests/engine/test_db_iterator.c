@@ -44,7 +44,7 @@ struct fixture {
     struct array parts[CHILDREN_MAX];
     struct array all;
     uint64_t moves, fail_after;
-    bool is_disturbed; /* see disturb */
+    bool is_disturbed; /* call disturb after each move */
     bool unsteady;     /* the first child is a memtable that changes between moves */
     struct memtable_pool *pool;
     struct buf start, end;
@@ -286,8 +286,8 @@ static size_t rank(const struct fixture *f, struct varve_slice key, bool or_equa
     return count;
 }
 
-/* Makes one random move. `*at` is the index of the key where the iterator must be then; an index
- * beyond the array is the end. */
+/* Makes one random move and updates `*at` to the expected position, an index into `shown`. An index
+ * out of range means that the iterator is at the end. */
 static enum varve_status move(struct fixture *f, size_t *at)
 {
     uint64_t which = prng_below(&f->prng, 24);
@@ -332,8 +332,8 @@ static void assert_position(const struct fixture *f, enum varve_status status, s
     ck_assert_uint_eq(varve_iterator_revision(f->it), f->shown[at].revision);
 }
 
-/* Continues a paused move until it is done. A paused iterator is not valid. There is only one
- * assertion, because assertions of Check are slow. */
+/* Continues a paused move until it is done. A paused iterator is not valid. Errors are collected
+ * for a single assertion, because the Check library's assertions are slow. */
 static enum varve_status resume(struct fixture *f, enum varve_status status)
 {
     bool astray = false;
@@ -395,7 +395,8 @@ TEST(random_moves)
     }
 }
 
-/* Moves that pause have the same result in the end, also if other threads free the entries. */
+/* Pausing does not change the result of a move, even if another thread frees the entries
+ * meanwhile. */
 TEST(random_moves_with_pauses)
 {
     uint64_t pauses = 0, renewed = 0;
@@ -503,7 +504,7 @@ TEST(short_expiring_value)
 
 enum { VERSIONS = 20000 };
 
-/* "a", then a key with very many versions around the iterator's sequence, then "z". */
+/* Adds "a", many versions of "m", and "z", and creates an iterator at `sequence`. */
 static void set_up_versions(struct fixture *f, uint64_t sequence)
 {
     set_up(f, 5);
@@ -538,8 +539,8 @@ TEST(many_versions_are_skipped_by_seeks)
     }
 }
 
-/* Each deleted key is skipped once. A bound also ends a scan among keys that are newer than the
- * snapshot. */
+/* A scan passes each deleted key only once. It stops at the upper bound even while it is skipping
+ * keys that are newer than the snapshot. */
 TEST(hidden_keys_are_skipped_once)
 {
     enum { KEYS = 3000 };

@@ -170,7 +170,7 @@ TEST_LOOP(versions_newest_first, 0, EXPECTATIONS)
     tear_down(&f);
 }
 
-/* Ascending keys, which use the remembered leaf, with some jumps. */
+/* Inserts ascending keys, which reuse the leaf of the previous insert, with occasional jumps. */
 TEST_LOOP(ascending_with_jumps, 0, EXPECTATIONS)
 {
     struct fixture f;
@@ -235,9 +235,9 @@ TEST_LOOP(reserved_memory_suffices, 0, EXPECTATIONS)
     }
 }
 
-/* If no memory is available for nodes, the tree omits entries. They stay in the list, so searches
- * still find all of them, also once memory is available again. Tested with random keys, and with
- * ascending ones from the first leaf on. */
+/* If a tree node cannot be allocated, the entry is not indexed but stays in the linked list.
+ * Searches must find all entries, even after allocations succeed again. Tested with random keys,
+ * and with ascending keys where allocations fail from the first leaf on. */
 TEST_LOOP(nodes_without_memory, 0, EXPECTATIONS)
 {
     enum { ENTRIES = 3000 };

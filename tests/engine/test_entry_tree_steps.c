@@ -39,8 +39,9 @@ static size_t store_count, stores_made;
 static bool noting;
 
 /*
- * Controls when stores are redone during a search. The first `switch_to` stores are redone before
- * load number `switch_at`. With `is_mixed`, some stores are redone before each load.
+ * Controls when the recorded memory stores are redone during a search. The first `switch_to` stores
+ * are redone before load number `switch_at`. With `is_mixed`, some stores are redone before each
+ * load.
  */
 static struct schedule {
     bool runs, is_mixed;
@@ -148,7 +149,7 @@ static uint64_t next_number(struct fixture *f, int order)
         return f->highest += 2;
     case 2:
         return f->lowest -= 2;
-    default: /* many neighbours in the middle of the others */
+    default: /* a dense cluster amid random keys */
         return f->count < 200 ? prng_next(&f->prng) >> 1
                               : f->keys[100] + 1 + (prng_next(&f->prng) >> 30);
     }
@@ -265,7 +266,7 @@ TEST_LOOP(searches_during_inserts, 0, 8)
     }
     ck_assert_uint_ge(f->tree.levels, 3);
     const bool learns = f->key_bytes > sizeof(uint64_t) && f->keys[ENTRIES - 1] >> 56 == 0;
-    /* The tree learned the zero prefix. */
+    /* The tree must have learned the zero prefix exactly if all keys share it. */
     ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns);
     arena_deinit(&f->arena, NULL, 0);
     free(f);

@@ -144,7 +144,8 @@ static const struct version *version_now(const struct world *world)
     return world->db->versions.read_state.rw.read_state->version;
 }
 
-/* The sum of the statistics of all tables, from the manifest and from the tables themselves. */
+/* Statistics summed over all tables. counts_read checks that the manifest and the tables agree on
+ * them. */
 struct counts {
     uint64_t tables, entries, tombstones, expiring, expiry_min_s, expiry_max_s;
 };

@@ -45,7 +45,7 @@ struct fault_run {
     struct varve_db *db;
     struct prng prng;
     struct key_history keys[KEYS]; /* possible states now */
-    struct key_history cut[KEYS];  /* possible after a power cut: last durable state or later */
+    struct key_history cut[KEYS];  /* states a power cut may leave: last durable or later */
     uint64_t unknown, refused, acknowledged, last_revision;
     char name[128];
 };
@@ -94,14 +94,14 @@ static void options_make(struct varve_options *options)
     options->open_tables_max = 16;
 }
 
-/* Statuses after which nothing was written. */
+/* True if the status guarantees that nothing was written. */
 static bool is_refusal(enum varve_status status)
 {
     return status == VARVE_NO_SPACE || status == VARVE_READ_ONLY || status == VARVE_BUSY ||
            status == VARVE_NO_FILES;
 }
 
-/* Everything that is visible is now durable as well. */
+/* Records that the current state of every key is durable. */
 static void states_durable(struct fault_run *run)
 {
     memcpy(run->cut, run->keys, sizeof run->cut);
@@ -352,7 +352,7 @@ static void power_cut_check(struct fault_run *run)
     }
 }
 
-/* Without the fault a store that ran out of space accepts writes again. */
+/* Checks that a store that ran out of space accepts writes again once the fault is removed. */
 static void recovers_check(struct fault_run *run)
 {
     struct varve_stats stats = rig_stats(run->db);
@@ -468,7 +468,8 @@ TEST_LOOP(every_file_system_call_fails_once, 0, COUNT_OF(ways))
     runs_of_way(ways[_i].status, ways[_i].short_write);
 }
 
-/* Few calls preallocate the log, so the runs above rarely choose one of them. */
+/* WAL preallocation needs its own test: it makes so few calls that the runs above rarely hit
+ * one. */
 TEST(failed_preallocation_refuses_the_write)
 {
     static const uint8_t value[40000];

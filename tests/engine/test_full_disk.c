@@ -104,8 +104,8 @@ TEST_LOOP(open_on_a_full_disk_after_a_clean_close, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* The log ends with an incomplete frame. The torn tail is removed, but not before there is space to
- * save it. */
+/* The log ends with an incomplete frame. Recovery removes the torn tail only once there is space to
+ * save a copy in lost/. */
 TEST(torn_tail_is_saved_once_there_is_space)
 {
     struct fixture f;
@@ -140,7 +140,8 @@ TEST(torn_tail_is_saved_once_there_is_space)
     fixture_deinit(&f);
 }
 
-/* The active segment was in use while the previous one was not sealed yet. */
+/* A crash after a WAL rotation, before the old segment is sealed, is followed by an open on a full
+ * disk. */
 TEST_LOOP(two_unsealed_segments, 0, 2)
 {
     struct fixture f;
@@ -256,14 +257,14 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
         struct varve_slice key = model.entries[0]->key;
         ck_assert_int_eq(varve_delete(f.db, key, VARVE_SYNC_ON, NULL), VARVE_OK);
         ck_assert(model_delete(&model, key));
-        /* Puts cannot use the space reserved for deletes, however small they are. */
+        /* Even a tiny put cannot use the space reserved for deletes. */
         if (varve_put(f.db, varve_slice_str("x"), varve_slice_str("x"), VARVE_SYNC_ON, NULL) ==
             VARVE_OK) {
             ck_assert(!atomic_load(&f.db->reserve.released));
             ck_assert_int_eq(varve_delete(f.db, varve_slice_str("x"), VARVE_SYNC_ON, NULL),
                              VARVE_OK);
         }
-        if (model.count == left + 20) { /* also after a restart */
+        if (model.count == left + 20) { /* deletes must succeed after a restart too */
             die(&f);
             reopen(&f);
         }
@@ -309,7 +310,8 @@ TEST_LOOP(deletes_succeed_without_a_reserve, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* Tables are rewritten without entries whose deletes are only in the log. Then the power fails. */
+/* To free space, the store drops deleted entries from tables while their tombstones are only in the
+ * WAL. The test cuts the power during this work. */
 TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
 {
     struct fixture f;
@@ -343,7 +345,7 @@ TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
         struct varve_db *db = rig_open(crash_env_env(image), &f.options);
         struct model found = {0};
         ck_assert_int_eq(rig_try_read(db, NULL, &found), VARVE_OK);
-        size_t gone = all.count - found.count; /* the first keys in order are deleted */
+        size_t gone = all.count - found.count; /* keys were deleted in ascending order */
         ck_assert_msg(gone + 2 >= deleted && gone <= deleted + 1,
                       "a power cut after %" PRIu64 " operations: %zu deletes, %zu keys are missing",
                       k, deleted, gone);
@@ -364,7 +366,7 @@ TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
     model_deinit(&all);
 }
 
-/* States in which the last record of the manifest is written but not synced. */
+/* Disk images taken after a manifest record is written but before it is synced. */
 struct moments {
     struct crash_env *crash, *at[16];
     size_t count;

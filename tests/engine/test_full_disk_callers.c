@@ -80,7 +80,7 @@ static void caller_check(struct varve_db *db, const struct caller *caller)
     }
 }
 
-/* Waits for progress without a time limit; a hang ends by the timeout of the test. */
+/* Waits until `count` has grown by `more`. If the store hangs, the test times out. */
 static void count_wait(atomic_uint *count, unsigned more)
 {
     unsigned until = atomic_load(count) + more;
@@ -117,7 +117,7 @@ TEST_LOOP(concurrent_callers_on_a_full_disk, 0, 2)
         must(pthread_join(threads[i], NULL) == 0);
         caller_check(db, &callers[i]);
     }
-    do { /* waits without a time limit while nothing is written */
+    do { /* the store must recover without further writes, or the test times out */
         sleep_us(1000);
         varve_stats_read(db, &stats);
     } while (stats.state != VARVE_STATE_OK);

@@ -24,7 +24,7 @@ static unsigned memtables_fill(struct fixture *f, struct model *model, enum varv
     return fill(f, 0, VARVE_SYNC_ON, model);
 }
 
-/* The flush of memtables whose keys were deleted later writes nothing. */
+/* A flush needs no disk space if all keys of its memtable have been deleted since. */
 TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
 {
     struct fixture f;
@@ -48,8 +48,8 @@ TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* A flush omits entries that a later batch deletes. If this unsynced batch is lost in a power cut,
- * the omitted entries must not be missing. */
+/* A flush omits entries that a later, unsynced batch deletes. After a power cut, that batch must
+ * still be atomic: either all of its keys are deleted or none. */
 TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
 {
     struct fixture f;

@@ -102,8 +102,8 @@ static uint64_t compactions_of(struct world *world)
     return count;
 }
 
-/* Checks that the tables are at most 1.3 times as large as `keys` keys need, and that no further
- * compaction starts. */
+/* Checks that the tables take at most 1.3 times the space of `keys` live entries, and that no
+ * further compaction starts. */
 static void expect_live(struct world *world, unsigned keys)
 {
     uint64_t live = (uint64_t)keys * (VALUE_BYTES + 20), bytes = stats_of(world).table_bytes;
@@ -114,7 +114,7 @@ static void expect_live(struct world *world, unsigned keys)
     ck_assert_uint_eq(compactions_of(world), compactions);
 }
 
-/* The deletes are flushed to tables, or stay in the memtable. */
+/* The tombstones are flushed to tables if `_i` / 2 is 0, and otherwise stay in the memtable. */
 TEST_LOOP(deleted_keys_are_compacted, 0, 4)
 {
     struct world world;
@@ -293,8 +293,8 @@ TEST_LOOP(scans_have_deletes_flushed, 0, 2)
     world_deinit(&world);
 }
 
-/* A queue whose consumers keep up. The log contains no more than a few seconds of writes, and an
- * idle store keeps no spare segments. */
+/* Simulates a queue: each key is deleted right after its put. The WAL must hold only a few seconds
+ * of writes, and an idle store must keep no spare segments. */
 TEST_LOOP(log_size_follows_the_load, 0, 2)
 {
     struct world world;
@@ -381,7 +381,8 @@ TEST_LOOP(large_values_among_small_ones, 0, 8)
     world_deinit(&world);
 }
 
-/* Turns half of the bytes in tables into garbage that only a sample finds. */
+/* Turns half of the bytes in tables into garbage that only housekeeping's sampling of entries can
+ * detect. */
 static void overwrite_large_values(struct world *world)
 {
     static uint8_t large[200000];
@@ -398,7 +399,8 @@ static void overwrite_large_values(struct world *world)
     must_ok(varve_flush(world->db, true));
 }
 
-/* The sample has already found enough garbage when one of its reads fails. */
+/* A read fails after sampling has already found enough garbage. The aborted sample must not start a
+ * compaction. */
 TEST_LOOP(aborted_sample_starts_no_compaction, 0, 2)
 {
     const struct fault_rule rule = {

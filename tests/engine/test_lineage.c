@@ -71,7 +71,7 @@ TEST_LOOP(copies_share_no_revision, 0, 2)
     struct varve_db *origin = rig_open(env, NULL), *copies[COPIES];
     uint64_t revisions[COPIES + 1][WRITES], histories[COPIES + 1];
 
-    put(origin, "in all of them"); /* it is in the log, which each copy replays */
+    put(origin, "in all of them"); /* stays in the WAL, which each copy replays */
     if (_i % 2 == 0)
         ck_assert_int_eq(varve_backup_create(origin, BACKUP, NULL, NULL), VARVE_OK);
     for (unsigned c = 0; c < COPIES; c++) {
@@ -97,7 +97,7 @@ TEST_LOOP(copies_share_no_revision, 0, 2)
             expect_conflict(b < COPIES ? copies[b] : origin, revisions[a][WRITES - 1]);
         }
     for (unsigned c = 0; c < COPIES; c++) {
-        /* After a second open the copy continues its own revisions. */
+        /* A reopened copy continues its revisions without another gap. */
         ck_assert_int_eq(varve_close(copies[c]), VARVE_OK);
         copies[c] = store_open(env, paths[c]);
         ck_assert_uint_eq(history_of(copies[c]), histories[c]);
@@ -234,7 +234,7 @@ TEST(revisions_of_lost_commits_are_not_reused)
     crash_env_free(crash);
 }
 
-/* Removes the history id, which stores of older versions do not have. */
+/* Simulates a store from an older version by removing its history id. The next open assigns one. */
 TEST(old_store_gets_a_history_id)
 {
     struct crash_env *crash = crash_env_new(1);

@@ -135,7 +135,8 @@ TEST(queue_of_manual_compactions_is_limited)
                          VARVE_OK);
     }
     ck_assert_int_eq(varve_compact(db, false), VARVE_BUSY);
-    /* A second identical request joins the waiting one. */
+    /* An identical request shares the queued compaction, so it succeeds although the queue is
+     * full. */
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str(key), varve_slice_str("x"), false),
                      VARVE_OK);
     rig_run_jobs(db);
@@ -193,7 +194,8 @@ static void hold_for_second(void *context, enum varve_log_level level, const cha
 }
 
 /*
- * Waits until all compaction slots are idle, such as after the check for work that follows an open.
+ * Waits until all compaction slots are idle. After an open, a slot is briefly busy checking for
+ * work.
  */
 static void wait_for_rest(struct varve_db *db)
 {
@@ -281,7 +283,8 @@ TEST_LOOP(many_by_several_workers, 0, 2)
     crash_env_free(crash);
 }
 
-/* Two callers wait for the compaction of a store. `ret_model` receives its content. */
+/* Opens a store and starts two threads that wait for a blocked manual compaction. `ret_model`
+ * receives the store's content. */
 static void merge_begin(struct closing_store *store, struct crash_env *crash,
                         struct model *ret_model, pthread_t threads[2])
 {

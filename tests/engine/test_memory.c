@@ -33,7 +33,8 @@ TEST(budget_accounting)
     atomic_store(&queued, 70);
     ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_QUEUE), (10 << MEMORY_QUEUE) + 70);
     ck_assert_uint_eq(memory_budget_used(&memory), 700);
-    /* 90 % of the limit is 900; the cache and the tables can free 20 + 40 of the 700 */
+    /* The near-limit threshold is 900 (90 %). Of the 700 bytes used, the cache's 20 and the tables'
+     * 40 are reclaimable, which leaves 640. */
     ck_assert(!memory_budget_is_near(&memory, 200));
     ck_assert(memory_budget_is_near(&memory, 201));
     ck_assert(!memory_budget_is_over(&memory, 300));
@@ -52,8 +53,8 @@ TEST(budget_accounting)
     memory_budget_deinit(&memory);
 }
 
-/* 1 MiB of cache, memtables of 256 KiB in chunks of 32 KiB, and a budget of which 90 % is 3.6
- * MiB. */
+/* Sets a 1 MiB cache, 256 KiB memtables with 32 KiB chunks, and a 4 MiB budget (90 % is 3.6
+ * MiB). */
 static void options_make(struct varve_options *options)
 {
     rig_options(options);
@@ -278,7 +279,7 @@ TEST(writes_wait_for_flushes)
         put_many(db, number++, 1);
     struct varve_stats stats = rig_stats(db);
     ck_assert_uint_ge(stats.memory_stalls, 1);
-    ck_assert_uint_le(stats.memory_stalls, 2); /* a job of the log may run before the flush */
+    ck_assert_uint_le(stats.memory_stalls, 2); /* a WAL job may run before the flush */
     ck_assert_uint_gt(stats.memory_used_bytes, options.memory_budget_bytes / 2);
     ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
     ck_assert_uint_ge(number * VALUE_BYTES, options.memory_budget_bytes / 2);
@@ -329,7 +330,8 @@ TEST(cache_shrinks_first)
 #define LONG_KEY_BYTES 400u
 #define LONG_KEYS_ALIKE 16u
 
-/* Keys that differ only at the end, so the index contains them almost completely. */
+/* Makes keys that differ from their neighbours only in the last byte, so the index can hardly
+ * shorten them. */
 static struct varve_slice long_key(uint64_t number, uint8_t key[LONG_KEY_BYTES])
 {
     const uint64_t alike = __builtin_bswap64(number / LONG_KEYS_ALIKE);
@@ -376,8 +378,8 @@ static void get_all_long(struct varve_db *db)
 }
 
 /* The indexes and filters of all tables need more memory than the cache has. If the budget has
- * memory for them, no get has to open a table. If not, tables are partitioned, and stay open
- * too. */
+ * memory for them, no get has to open a table. Otherwise the tables still stay open, but load their
+ * indexes and filters one partition at a time. */
 TEST(indexes_larger_than_the_cache)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -416,7 +418,8 @@ TEST(indexes_larger_than_the_cache)
     crash_env_free(crash);
 }
 
-/* If other parts use the remaining memory, writes close tables instead of flushing early. */
+/* If other components use up the memory budget, the store makes room for writes by closing tables,
+ * not by flushing early. */
 TEST(tables_are_closed_when_memory_is_short)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -469,7 +472,8 @@ TEST(limit_of_blocks_and_tables)
     ck_assert_uint_eq(together_bytes(&options), MIB(256 + 64));
     options.memory_budget_bytes = MIB(1024);
     ck_assert_uint_eq(together_bytes(&options), MIB(256 + 64));
-    options.memory_budget_bytes = MIB(800); /* 90 %: 720 MiB; memtables 256, queue 200 */
+    /* 90 % is 720 MiB. Memtables take 256 and the write queue 200, which leaves 264. */
+    options.memory_budget_bytes = MIB(800);
     ck_assert_uint_eq(together_bytes(&options), MIB(264));
     options.memory_budget_bytes = MIB(700);
     ck_assert_uint_eq(together_bytes(&options), MIB(256));

@@ -133,8 +133,8 @@ TEST(recycled_chunks_start_empty)
     memory_budget_deinit(&memory);
 }
 
-/* While the second chunk of a memtable is filled, the third one is allocated, but no more. This
- * does not happen for a small memtable, or if memory is short. */
+/* The pool preallocates one chunk once a memtable uses its second chunk. It preallocates nothing
+ * for a smaller memtable, or if memory is short. */
 TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
 {
     const bool short_of_memory = _i == 1;
@@ -163,7 +163,7 @@ TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
     ck_assert(!thread_pool_step(workers));
     const size_t ahead = short_of_memory ? 0 : CHUNK_BYTES;
     ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_MEMTABLES), held + ahead);
-    size_t had = 0; /* the loop ends when the third chunk is in use and the fourth is due */
+    size_t had = 0; /* the loop ends when the third chunk is in use and the fourth is requested */
     do {
         ck_assert_uint_lt(memtable_bytes(memtable), 3 * CHUNK_BYTES);
         had = memory_budget_used_by(&memory, MEMORY_MEMTABLES);
@@ -253,8 +253,8 @@ TEST(reserve_for_many)
     memory_budget_deinit(&memory);
 }
 
-/* The filter has no false negatives, also in reused memory. With two bytes per entry, at most one
- * in fifty is a false positive. */
+/* The filter has no false negatives, even in reused memory. With two bytes per entry, its false
+ * positive rate is at most 2 %. */
 TEST(filter_has_no_false_negatives)
 {
     enum { KEYS_THERE = FILTER_BYTES / 2, KEYS_ABSENT = 10 * KEYS_THERE };
@@ -286,8 +286,8 @@ TEST(filter_has_no_false_negatives)
 
 enum { ENTRIES = 20000, READERS = 3, KEY_BYTES = 24 };
 
-/* Kinds of keys: many versions of few keys; one version of many keys, random or ascending; and keys
- * with a common prefix, which the memtable learns. */
+/* The workloads: many versions of few keys, and one version each of many keys in random or
+ * ascending order. All keys have a common prefix, which the memtable learns. */
 static const struct workload {
     uint64_t keys;
     bool is_ordered;

@@ -1,5 +1,5 @@
 /*
- * Every order of a few steps on two keys.
+ * Exhaustively tests short sequences of steps on two keys.
  *
  * A step is a write, a flush, a snapshot, its release, a compaction, a reopen, the death of the
  * process, or the passing of time. Every sequence of up to N steps is executed on a store in
@@ -7,12 +7,12 @@
  * snapshot, and compared with a model.
  *
  * Two sequences that leave the store in the same structure behave the same from then on, so only
- * one of them is extended. The structure is the same if the same entries are in the same places,
- * the same of them are visible to each snapshot, and all time differences are equal.
+ * one of them is extended. Two structures are equal if their memtables and tables hold the same
+ * entries, each snapshot sees the same entries, and all time differences are equal.
  *
  * With VARVE_BUDGET=long all sequences of seven steps are tested with this shortcut and all of five
- * steps without it, which takes about four minutes. VARVE_STEPS replaces the seven. Shorter runs
- * test a random sample of the longest sequences, selected by VARVE_SEED.
+ * steps without it, which takes about four minutes. VARVE_STEPS sets the length for the run with
+ * the shortcut. Shorter runs test a random sample of the longest sequences, selected by VARVE_SEED.
  *
  * A failure prints its sequence. Set VARVE_ORDER to repeat only this one: "tiered pa f pa f m".
  */
@@ -47,7 +47,7 @@ enum step_kind {
     STEP_RELEASE,  /* releases the oldest snapshot */
     STEP_MERGE,    /* runs one compaction that is due */
     STEP_COMPACT,  /* compacts the whole store */
-    STEP_REOPEN,   /* releases all snapshots */
+    STEP_REOPEN,   /* also releases all snapshots */
     STEP_DIE,
     STEP_ADVANCE,
 };
@@ -460,7 +460,7 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
     struct order_list from = {0};
     struct buf shape = {0};
     struct varve_stats stats = {0};
-    uint64_t ran = 0, sampled = budget_choose(5, 3, 1); /* one in this many sequences is tested */
+    uint64_t ran = 0, sampled = budget_choose(5, 3, 1); /* tests 1/N of the longest sequences */
 
     order_list_add(&from, &(struct order){0});
     for (size_t n = 1; n <= length; n++) {

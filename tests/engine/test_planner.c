@@ -146,7 +146,9 @@ struct walk {
     struct sim sim;
     struct sim_compaction merges[SIM_COMPACTIONS];
     const struct compaction_plan *running[SIM_COMPACTIONS];
-    uint64_t beside, over_one_another; /* counts of concurrent starts: all; with overlapping keys */
+    /* Numbers of compactions that started while another was running: in total, and with overlapping
+     * key ranges. */
+    uint64_t beside, over_one_another;
 };
 
 static void walk_begin(struct walk *walk)
@@ -235,7 +237,7 @@ TEST(concurrent_compactions_with_damage)
     walks(true);
 }
 
-/* Which compactions may run together with the first one. */
+/* Each script expects two plans: the first compaction, and the one chosen while the first runs. */
 static const struct script beside[] = {
     {"level 0 beside a unit below it", "L0 r9 a-f:64 | r8 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100",
      "trigger=2",

@@ -59,7 +59,7 @@ static void rig_deinit(struct rig *rig)
     tmpdir_remove(&rig->dir);
 }
 
-/* Makes one write like an event loop does. */
+/* Submits one put asynchronously, as an event loop does, and waits for its result. */
 static enum varve_status put(struct rig *rig)
 {
     static const char value[1000];

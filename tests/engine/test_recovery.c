@@ -1,6 +1,6 @@
 /*
- * Which logs an open accepts, which it rejects, and what it leaves behind: one case for each rule
- * of "Recovery" in DESIGN.md about segments, revisions and time.
+ * Tests which WALs recovery accepts or rejects, and which files it leaves. There is one case for
+ * each rule on segments, revisions and time under "Recovery" in DESIGN.md.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -88,7 +88,8 @@ TEST(damage_of_synced_frames_is_rejected)
     fixture_deinit(&f);
 }
 
-/* The last frame is synced, which only a sync marker after it can prove. */
+/* Damage to the last frame looks like a torn tail, unless a sync marker after it proves that the
+ * frame was synced. */
 TEST(sync_marker_proves_damage_at_the_end)
 {
     for (int marked = 0; marked < 2; marked++) {
@@ -162,7 +163,8 @@ TEST(values_of_all_sizes_are_recovered)
     fixture_deinit(&f);
 }
 
-/* A store that died with three live segments: two sealed, one active. */
+/* Creates an open store with three live segments: two sealed, one active. Returns the id of the
+ * first. */
 static uint64_t three_segments(struct fixture *f)
 {
     fixture_init(f);
@@ -212,7 +214,8 @@ TEST(sealed_segment_must_be_complete)
 
 enum damage { FRAME_DAMAGED, HEADER_DAMAGED, SEGMENT_MISSING, LAST_SEGMENT_DAMAGED, DAMAGES };
 
-/* A store that died after the writes a, b and c. The frame of b is damaged. */
+/* Creates the files of a store that crashed after writing a, b and c. Then damages b's frame or
+ * segment, as `damage` selects. */
 static void second_write_damage(struct fixture *f, enum damage damage)
 {
     struct fixture live;

@@ -1,4 +1,4 @@
-/* Recovery without a store, only with the components that it uses. */
+/* Tests recovery in isolation, with only the components that it needs instead of a whole store. */
 #include "base/coding.h"
 #include "crash_env.h"
 #include "engine/limits.h"

@@ -1,6 +1,7 @@
 /*
- * Which states of manifest, CURRENT and tables an open accepts, and which it rejects: one case for
- * each rule of "Recovery" in DESIGN.md about them; and interrupted creations of stores.
+ * Tests which states of the manifest, CURRENT and tables recovery accepts or rejects. There is one
+ * case for each rule on these files under "Recovery" in DESIGN.md. Also tests interrupted store
+ * creation.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -12,8 +13,8 @@
 #include "recovery_rig.h"
 #include "suite.h"
 
-/* The last record of the manifest is a compaction. Without it the manifest names tables that were
- * removed. */
+/* Truncation loses the manifest's last record, a compaction. The manifest then names tables that
+ * were removed. */
 TEST(truncated_manifest_with_missing_files_is_rejected)
 {
     struct fixture f;
@@ -32,8 +33,8 @@ TEST(truncated_manifest_with_missing_files_is_rejected)
     fixture_deinit(&f);
 }
 
-/* The last record is a flush. Without it the segment is still there, and the flushed table is an
- * orphan. */
+/* Truncation loses the manifest's last record, a flush. The WAL segment still has the data, and the
+ * flushed table becomes an orphan. */
 TEST(truncated_manifest_leaves_orphans)
 {
     struct fixture f;
@@ -63,8 +64,8 @@ TEST(truncated_manifest_leaves_orphans)
     fixture_deinit(&f);
 }
 
-/* The second record is a WAL rotation. If the manifest ended there, it would only name existing
- * files. Only the record after it distinguishes damage from a torn tail. */
+/* Damages the manifest's second record, a WAL rotation. All files named before that record still
+ * exist, so only the intact record after it distinguishes the damage from a torn tail. */
 TEST(manifest_damaged_in_the_middle_is_rejected)
 {
     struct fixture f;
@@ -145,7 +146,7 @@ static void two_tables(struct fixture *f, struct search tables[2])
     rig_put(f->db, "a", "2", VARVE_SYNC_ON);
     shut(f);
     ck_assert_uint_eq(files_find(f, RIG_STORE "/", ".sst", NULL), 2);
-    /* The newer table has another name. */
+    /* Finds the newer table by trying file ids. */
     for (int id = 1; id < 20; id++) {
         char name[16];
         struct search found = {0};

@@ -55,7 +55,8 @@ TEST(both_segments_are_replayed)
     fixture_deinit(&f);
 }
 
-/* With n = 1 the full segment keeps its first frame, with n = 0 none. */
+/* The old segment loses all but its first `_i` frames, so recovery must drop the next segment
+ * too. */
 TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
 {
     struct fixture f;
@@ -118,8 +119,8 @@ TEST(torn_tail_of_the_next_segment_is_removed)
     fixture_deinit(&f);
 }
 
-/* The frames of the next segment do not continue the log. They are saved, so no data is lost
- * silently. */
+/* The next segment's first frame is torn, so its later frames cannot be replayed. Recovery saves
+ * them in lost/. */
 TEST(next_segment_with_a_torn_start_is_removed)
 {
     struct fixture f;
@@ -147,8 +148,8 @@ TEST(next_segment_with_a_torn_start_is_removed)
 }
 
 /*
- * The manifest lost the record that seals a segment. The next segment shows that it was itself
- * synced, which happens only after that seal, so the open reports damage.
+ * The manifest lost the record that seals a segment. The next segment has a sync marker, which can
+ * only be written after that seal. So the open reports damage.
  */
 TEST(synced_next_segment_without_a_seal_is_rejected)
 {
@@ -193,7 +194,7 @@ TEST(frames_after_the_sealed_end_are_rejected)
     fixture_deinit(&f);
 }
 
-/* Synced writes survive, whichever segment they are in and whatever was not synced before them. */
+/* A synced write after a WAL rotation also makes the unsynced writes in the old segment durable. */
 TEST(synced_write_seals_the_full_segment_first)
 {
     struct fixture f;
@@ -323,8 +324,8 @@ static void fill_segment_meanwhile(void *context)
     must_ok(try_put(db, "c"));
 }
 
-/* While a flush waits until its edit is durable, writers continue with another memtable and
- * segment. The flush publishes its table concurrently. */
+/* While a flush syncs its manifest edit, writers can rotate the memtable and the WAL. Both the
+ * flushed table and the new writes must be visible afterwards. */
 TEST(rotation_does_not_wait_for_an_edit)
 {
     struct crash_env *crash = crash_env_new(1);

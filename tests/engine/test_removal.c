@@ -22,7 +22,7 @@ struct fixture {
     struct fault_env *fault;
     struct varve_db *db;
     pthread_t main_thread;
-    _Atomic size_t removed, removed_here; /* by any thread; by the test's own thread */
+    _Atomic size_t removed, removed_here; /* files removed: in total, and by the main thread */
     _Atomic size_t warnings;
 };
 

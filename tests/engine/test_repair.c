@@ -37,7 +37,7 @@ struct trial {
     struct scene_file harmed[3];
     size_t harmed_count;
     bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain;
-    bool is_lost[SCENE_WRITES]; /* for each entry */
+    bool is_lost[SCENE_WRITES]; /* indexed like scene->entries */
     struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
     size_t loss_count, doubt_count;
 };
@@ -149,7 +149,7 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
             return false;
     if (file.kind == FILE_TABLE)
         return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
-    if (t->lacks_manifest) /* losing the manifest's last records too looks like an earlier crash */
+    if (t->lacks_manifest) /* if the manifest's tail is lost too, it looks like an earlier crash */
         return !t->is_uncertain;
     return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
            env_info(t->env, scene_path(file), &info) == VARVE_OK &&

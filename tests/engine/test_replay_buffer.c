@@ -1,4 +1,4 @@
-/* The buffer returns the entries of a replay in key order, with their values. */
+/* The replay buffer returns the replayed WAL entries in key order, with their values. */
 #include <stdlib.h>
 
 #include "crash_env.h"
@@ -48,8 +48,8 @@ static void add(struct fixture *f, struct varve_slice key, enum entry_kind kind,
     ck_assert_int_eq(replay_buffer_add(&f->buffer, f->count, &op, offset), VARVE_OK);
 }
 
-/* Creates keys from few different bytes, including zeros, with few lengths. So keys share prefixes,
- * are prefixes of each other, and repeat. */
+/* Adds random entries. Keys use a small alphabet that includes 0, and many are short, so they share
+ * prefixes, are prefixes of each other, and repeat. */
 static void fill(struct fixture *f, struct prng *prng)
 {
     static const uint8_t bytes[] = {0, 0, 'a', 0xff};

@@ -1,9 +1,9 @@
 /*
- * Conditional writes while flushes make the reads of their keys outdated, and reads fail.
+ * Tests conditional writes when a flush invalidates the read of the checked key, and reads fail.
  *
- * Memtables have space for a few writes, so most requests must read their keys again when they are
- * committed. Every read of a table fails in turn, once, repeatedly or from then on: with an I/O
- * error, too few bytes or a changed byte. In each case:
+ * A memtable holds only a few writes, so most requests must read their keys again at commit. Each
+ * table read fails in turn, with an I/O error, a short read or a changed byte. The fault occurs
+ * once, periodically or permanently. In each case:
  * - Each request is delivered exactly once.
  * - The writes of acknowledged requests are visible, and their conditions were true in the order of
  *   revisions.
@@ -34,17 +34,17 @@
 
 enum submission { SUBMIT_BLOCKING, SUBMIT_ASYNC, SUBMIT_LIST };
 
-/* One write: puts a key if some key, maybe the same one, has a certain revision. */
+/* A put of one key, optionally conditional on the revision of the same or another key. */
 struct slot {
     struct varve_write_request request; /* must be the first member */
-    unsigned key, checked;              /* indices of keys; `checked` == KEYS: no condition */
+    unsigned key, checked;              /* keys to put and check; checked == KEYS: no condition */
     uint64_t expected;                  /* expected revision of the checked key */
-    uint64_t number;                    /* the number in the value */
-    unsigned returned;                  /* number of deliveries */
+    uint64_t number;                    /* the number stored in the value */
+    unsigned returned;                  /* how often the result was delivered */
 };
 
 struct key_model {
-    uint64_t revision, number; /* 0: absent */
+    uint64_t revision, number; /* both 0 if the key is absent */
 };
 
 struct world {
@@ -129,7 +129,8 @@ static void slot_submit_async(struct world *world, struct slot *slot)
     slot->returned++;
 }
 
-/* A write that would block is submitted again with the call that may block. */
+/* Submits the writes as one non-blocking list. Each write that gets VARVE_WOULD_BLOCK is then
+ * resubmitted on its own, and may block. */
 static void slots_submit_list(struct world *world, size_t count)
 {
     for (size_t i = 0; i + 1 < count; i++)
@@ -270,11 +271,11 @@ static void round_run(struct world *world)
         (void)db_step(world->db);
 }
 
-/* An offset to the seed, because not every seed makes requests read their keys again. */
+/* Added to the seed. The test increases it until the workload causes rereads and conflicts. */
 static uint64_t script;
 #define SCRIPTS_MAX 20u
 
-/* Executes the script once and returns the number of table reads. */
+/* Executes the random workload once and returns the number of table reads. */
 static uint64_t run_once(const struct fault_rule *rule, const char *name, struct world *ret_sum)
 {
     struct world *world = must_calloc(1, sizeof *world);

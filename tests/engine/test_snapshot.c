@@ -1,6 +1,7 @@
 /*
- * Snapshots and iterators do not change, whatever is written, flushed, compacted or moved. What no
- * snapshot needs is removed from disk, and a compaction drops a tombstone only if it hides nothing.
+ * Writes, flushes, compactions and table moves do not change what snapshots and iterators see.
+ * Entries that no snapshot needs are removed from disk. A compaction drops a tombstone only if the
+ * tombstone hides no older entry.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -67,7 +68,7 @@ static uint64_t entries_of(struct fixture *f)
     return entries;
 }
 
-/* Several times: overwrites all keys, deletes some, flushes and compacts. */
+/* Each round overwrites or deletes every key, then flushes. Every second round also compacts. */
 static void turn_over(struct fixture *f, unsigned rounds)
 {
     char key[32], value[32];
@@ -162,8 +163,8 @@ TEST(versions_between_snapshots_are_dropped)
     fixture_deinit(&f);
 }
 
-/* An older iterator returns the old content, although all its tables were compacted or moved. Their
- * files are removed before the iterator is freed. */
+/* An iterator still returns its original content after all its tables were compacted or moved.
+ * Freeing the iterator removes no file. */
 TEST(iterators_outlive_compactions)
 {
     struct fixture f;
@@ -245,8 +246,8 @@ TEST(values_stay_valid_after_a_delete)
     fixture_deinit(&f);
 }
 
-/* A tombstone is kept while an older table may contain its key. It is dropped together with that
- * entry. */
+/* A tombstone is kept while an older table may contain its key. The tombstone and the older entry
+ * are dropped together. */
 TEST(tombstones_are_dropped_when_nothing_is_below)
 {
     struct fixture f;

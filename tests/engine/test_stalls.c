@@ -27,7 +27,7 @@
 #include "suite.h"
 
 #define STEPS_MAX 8u
-#define WRITES_AFTER 8u /* each fills a memtable: far more than fit into level 0 */
+#define WRITES_AFTER 8u /* each write fills a memtable; level 0 holds far fewer */
 #define JOBS_MAX 200u   /* far more than the possible number of jobs */
 #define TRIGGER 2u
 #define PAUSE_US 60000000u
@@ -224,7 +224,7 @@ TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
     for (size_t length = 1; length < 4; length++)
         orders_run(style, length, 1);
     orders_run(style, 4, budget_choose(37, 7, 1));
-    orders_run(style, 7, budget_choose(100003, 10007, 11)); /* prime strides reach every step */
+    orders_run(style, 7, budget_choose(100003, 10007, 11)); /* prime strides vary all steps */
 }
 
 /* Reads of tables block until the test releases them. */

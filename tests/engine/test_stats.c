@@ -154,7 +154,7 @@ TEST(no_compaction_includes_the_whole_store)
         }
     }
     struct varve_stats stats = rig_stats(f.db);
-    ck_assert_uint_gt(stats.compactions, writes / 222); /* 900 for 200,000 writes */
+    ck_assert_uint_gt(stats.compactions, writes / 222); /* 900 if writes == 200,000 */
     ck_assert_uint_gt(stats.levels[VARVE_LEVELS_MAX - 1].tables, 10);
     ck_assert_msg(largest < stats.table_bytes / 4 * 3,
                   "a compaction of %" PRIu64 " of %" PRIu64 " bytes", largest, stats.table_bytes);
@@ -352,7 +352,7 @@ TEST(level_0_slows_writes)
     stall_fixture_deinit(&f);
 }
 
-/* While a stalled writer waits for a job, the statistics show that it waits. */
+/* The fixture whose statistics note_waiting checks while a stalled writer waits for a job. */
 static struct stall_fixture *waiting;
 
 static void note_waiting(void *context, enum varve_log_level level, const char *text)

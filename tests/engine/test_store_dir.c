@@ -1,7 +1,7 @@
 /*
  * External interference with an open store: its directory is renamed, its lock file is removed, the
  * program forks, closes its standard streams or changes its working directory, and directories of
- * other engines are opened as stores. All but the last tests use the real file system.
+ * other engines are opened as stores. All but the last few tests use the real file system.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -205,7 +205,8 @@ TEST(removed_and_moved_files_are_reported)
     rig_put(db, "a", "1", VARVE_SYNC_ON);
     close_store(db);
 
-    /* Unless the store repairs these losses, the next open finds no store or an older state. */
+    /* Each command damages CURRENT or the manifest. Unless the open store rewrites them, the next
+     * open finds no store or an older state. */
     const char *const losses[] = {"rm lost/CURRENT", "rm lost/manifest-*",
                                   "for f in lost/manifest-*; do head -c 60 $f > x; cp x $f; done"};
     for (size_t i = 0; i < sizeof losses / sizeof losses[0]; i++) {
@@ -317,7 +318,7 @@ TEST(forked_child_holds_no_lock)
         if (fork() == 0) {
             close(hold[1]);
             must(write(ready[1], "r", 1) == 1);
-            _exit(read(hold[0], &byte, 1) == 0 ? 0 : 1); /* until the test ends */
+            _exit(read(hold[0], &byte, 1) == 0 ? 0 : 1); /* blocks until the test ends */
         }
         must(read(ready[0], &byte, 1) == 1);
         _exit(0); /* exits without closing the store, as if it was killed */
@@ -411,7 +412,7 @@ TEST(files_of_other_engines_are_not_changed)
     ck_assert(strstr(error.text, "LevelDB or RocksDB") != NULL);
     ck_assert(exists("other/CURRENT") && exists("other/000004.sst") && !exists("other/LOCK"));
 
-    must(unlink(in_dir("other/CURRENT")) == 0); /* now nothing shows which engine wrote the table */
+    must(unlink(in_dir("other/CURRENT")) == 0); /* only the foreign table is left */
     ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_NOT_FOUND);
     ck_assert(exists("other/000004.sst") && !exists("other/LOCK"));
     must(unlink(in_dir("other/000004.sst")) == 0);
@@ -419,7 +420,7 @@ TEST(files_of_other_engines_are_not_changed)
     ck_assert(!exists("other"));
 }
 
-/* Others may write to the backup directory. Links that they create there are not followed. */
+/* Other users may write to the backup directory. Links that they create there are not followed. */
 TEST(backup_follows_no_symbolic_links)
 {
     struct varve_error error = {0};
@@ -447,7 +448,7 @@ TEST(backup_follows_no_symbolic_links)
     close_store(other);
 }
 
-/* If only CURRENT is lost, the error message gives the line to restore it with. */
+/* If only CURRENT is lost, the error message includes the line that CURRENT must contain. */
 TEST(lost_current_can_be_restored)
 {
     static const char *const losses[] = {"rm store/CURRENT", "truncate -s 0 store/CURRENT"};
@@ -495,7 +496,7 @@ TEST(recovery_follows_no_symbolic_links)
     must(mkdir(in_dir("elsewhere"), 0755) == 0);
     must(symlink(in_dir("elsewhere"), in_dir("store/lost")) == 0);
     ck_assert_int_eq(try_open(in_dir("store"), &db, &error), VARVE_IO);
-    must(rmdir(in_dir("elsewhere")) == 0); /* it is still empty */
+    must(rmdir(in_dir("elsewhere")) == 0); /* succeeds only if nothing was written there */
     must(unlink(in_dir("store/lost")) == 0);
     db = open_store(in_dir("store"));
     rig_expect(db, "a", "kept");
@@ -531,7 +532,8 @@ TEST(errors_name_the_reason)
     ck_assert(!exists("store/elsewhere"));
 }
 
-/* For every form of the path, the entry of the new directory is durable before the first write. */
+/* A new store's directory entry is durable before the first write, with or without trailing slashes
+ * in the path. */
 TEST(name_of_a_new_store_is_durable)
 {
     static const char *const paths[] = {"/store", "/store/", "/store//"};

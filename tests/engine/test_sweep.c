@@ -1,5 +1,5 @@
 /*
- * A sweep removes only entries that no snapshot can see, also with power cuts.
+ * A sweep removes only entries that no snapshot can see, and is safe against power cuts.
  */
 #include <stdio.h>
 
@@ -10,8 +10,8 @@
 
 static const enum varve_compaction policies[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
 
-/* Entries that a snapshot sees are kept. Older versions within one table follow the rules of
- * compaction. */
+/* A sweep keeps the entries that a snapshot sees. Within one table it drops older versions by the
+ * same rules as a compaction. */
 TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
 {
     struct fixture f;

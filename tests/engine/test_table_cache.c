@@ -1,5 +1,5 @@
-/* The table cache: which tables are open, missing files, concurrent use; and iterators over the
- * tables of a run, compared with the array that they were written from. */
+/* Tests the table cache: eviction, missing files and concurrent use. Also compares iterators over a
+ * sorted run with the array from which its tables were written. */
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -107,7 +107,7 @@ TEST(limit)
     tear_down(&f);
 }
 
-/* The cache closes tables that exceed its memory, but always keeps a minimum number open. */
+/* The cache closes tables to stay within its memory limit, but keeps a minimum number open. */
 TEST(memory)
 {
     struct fixture f;
@@ -136,8 +136,8 @@ TEST(memory)
     tear_down(&f);
 }
 
-/* Open tables may exceed the cache size if the total memory budget allows it. An eighth of the
- * cache size remains reserved for blocks. */
+/* The memory of open tables may exceed the cache size if the total memory budget allows it. An
+ * eighth of the cache size remains reserved for blocks. */
 TEST(memory_beyond_the_cache)
 {
     struct fixture f;
@@ -196,7 +196,7 @@ static struct block_ref fetch_first(struct fixture *f, struct table_handle *hand
     return ref;
 }
 
-/* Blocks of a dropped table leave the cache, except for one in use. Blocks of other tables stay. */
+/* Dropping a table evicts its cached blocks, except a pinned one. Blocks of other tables stay. */
 TEST(dropped_table)
 {
     struct fixture f;
@@ -225,7 +225,7 @@ TEST(dropped_table)
     table_cache_release(f.cache, handle);
     ck_assert_uint_eq(table_cache_open_count(f.cache), 0);
     ck_assert_uint_eq(stats_of(&f).charged_bytes, 0);
-    table_cache_drop(f.cache, 3); /* a table that is not open */
+    table_cache_drop(f.cache, 3); /* dropping a closed table is harmless */
     tear_down(&f);
 }
 
@@ -437,8 +437,8 @@ TEST(run_within_bounds)
     tear_down(&f);
 }
 
-/* An iterator that reaches a missing table must fail instead of ending. It can still read the other
- * tables. */
+/* An iterator that reaches a missing table must fail instead of reporting the end of the run. It
+ * can still read the other tables. */
 TEST(run_with_a_missing_table)
 {
     struct fixture f;

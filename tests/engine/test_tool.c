@@ -25,7 +25,7 @@ struct fixture {
     struct varve_options options;
     struct model model;
     uint64_t revision;
-    struct buf output; /* both output streams of the last run, terminated by NUL */
+    struct buf output; /* stdout and stderr of the last run, NUL-terminated */
 };
 
 static const char *path_of(struct fixture *f, const char *name)
@@ -98,7 +98,7 @@ static void expect_output(struct fixture *f, const char *text)
                   (const char *)f->output.data);
 }
 
-/* Finds the file to corrupt: the last one listed whose name has this ending. */
+/* State of the search for a file to corrupt: the last listed file whose name ends in `ending`. */
 struct flip {
     const char *ending;
     char name[64];

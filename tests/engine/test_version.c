@@ -245,7 +245,7 @@ TEST(tables_that_can_contain_a_key)
     const struct run *run = &version->levels[1].runs[0]; /* tables b-d, f-k, m-p */
     static const struct {
         const char *key;
-        uint64_t file_id; /* 0: no table */
+        uint64_t file_id; /* the expected table; 0: none */
     } cases[] = {{"a", 0},  {"b", 11}, {"c", 11}, {"d", 11}, {"da", 0}, {"e", 0},
                  {"f", 12}, {"k", 12}, {"l", 0},  {"m", 13}, {"p", 13}, {"q", 0}};
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {

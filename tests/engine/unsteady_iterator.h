@@ -1,6 +1,6 @@
 /*
- * tests/engine/unsteady_iterator.h: an iterator over a memtable to which a newer entry is added
- * before each of its moves. Failures abort the program.
+ * tests/engine/unsteady_iterator.h: a memtable iterator that inserts a newer entry into the
+ * memtable before each move. Failures abort the program.
  */
 #ifndef TESTS_ENGINE_UNSTEADY_ITERATOR_H
 #define TESTS_ENGINE_UNSTEADY_ITERATOR_H

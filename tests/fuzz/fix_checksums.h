@@ -1,7 +1,7 @@
 /*
- * tests/fuzz/fix_checksums.h: corrects the checksums of a changed file, as far as the parts that
- * they cover can still be found. Without this the checksums would reject nearly every mutation.
- * Files that are too short for their header or footer stay unchanged.
+ * tests/fuzz/fix_checksums.h: recomputes the checksums of a mutated file, as far as its structure
+ * can still be parsed. Without this the checksums would reject nearly every mutation. Files that
+ * are too short for their header or footer stay unchanged.
  */
 #ifndef TESTS_FUZZ_FIX_CHECKSUMS_H
 #define TESTS_FUZZ_FIX_CHECKSUMS_H

@@ -1,6 +1,6 @@
 /*
- * Fuzz target: the input of resp_listen in both protocols. It must be parsed as the same commands
- * however it is split.
+ * Fuzz target: client input to the resp_listen port, in RESP or the line protocol. The parser must
+ * return the same commands however the input is split into reads.
  */
 #include <string.h>
 

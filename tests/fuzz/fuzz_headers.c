@@ -1,5 +1,4 @@
-/* Fuzz target: the header fields of a request, one per line, passed to everything that reads
- * them. */
+/* Fuzz target: request header fields, one per line, passed to every header parser. */
 #include <string.h>
 
 #include "fuzz.h"
@@ -105,7 +104,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum varve_status status = fields_read(headers, count, &fields, &problem);
     response_check(status, &problem);
     if (status != VARVE_OK)
-        return 0; /* as the service does */
+        return 0; /* the service also stops at this error */
     for (unsigned use = FIELD_USE_GET; use <= FIELD_USE_POST; use <<= 1)
         response_check(fields_check(&fields, (enum field_use)use, "GET", &problem), &problem);
     status = framing_check(&fields, &framing, &problem);

@@ -44,7 +44,7 @@ static enum varve_status load(struct varve_slice text, struct service_config *re
     return status;
 }
 
-/* A line that is too long is an error in a file, but not as a flag. */
+/* True if a line is too long for a configuration file. Command-line flags have no such limit. */
 static bool has_long_line(struct varve_slice text)
 {
     const uint8_t *at = text.data, *end = at + text.size;

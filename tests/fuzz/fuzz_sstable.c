@@ -55,7 +55,7 @@ static void walk(struct sstable_reader *reader, size_t size)
     struct block_fetcher fetcher = {.fetch = fetch, .release = release};
     struct entry_iterator *it = NULL;
     must_ok(sstable_iterator_new(reader, &fetcher, false, &it));
-    /* The reader does not compare the block handles of partitions, so a block may repeat. */
+    /* The reader does not check block handles across partitions, so a block may appear twice. */
     const size_t steps_max = sstable_reader_partitions(reader) != NULL ? size * size : size;
     size_t steps = 0;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it), steps++)

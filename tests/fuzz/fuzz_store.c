@@ -2,11 +2,10 @@
  * Fuzz target: opens, reads, compacts, writes and closes a store whose process has died and whose
  * files have some changed bytes.
  *
- * The first byte of the input tells whether to correct the checksums. Then follow the changes: the
- * number of a file, an offset in it (3 bytes), the number of bytes, and the bytes. Without
- * corrected checksums, everything that can be read must be the same before and after a compaction.
- * The store is in memory and does its background work in this thread, so every input is
- * reproducible.
+ * The first byte of the input tells whether to correct the checksums. A list of changes follows.
+ * Each has a file index, an offset (3 bytes), a length and the new bytes. Without corrected
+ * checksums, everything that can be read must be the same before and after a compaction. The store
+ * is in memory and does its background work in this thread, so every input is reproducible.
  */
 #include <check.h>
 #include <stdio.h>
@@ -40,7 +39,7 @@ static size_t file_count;
 
 static void file_add(void *context, const char *path, struct varve_slice content)
 {
-    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* corpus file numbers omit LIVE */
+    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* the corpus does not count LIVE */
         return;
     must(file_count < FILES_MAX && strlen(path) < sizeof files[0].path);
     strcpy(files[file_count].path, path);

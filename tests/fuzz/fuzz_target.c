@@ -1,6 +1,6 @@
 /*
- * Fuzz target: the target of a request, including the query of a range and its cursor. The first
- * byte selects the method and the form of the range.
+ * Fuzz target: an HTTP request target (path and query), including range parameters and cursors. The
+ * first byte selects the method and the form of the range.
  */
 #include <string.h>
 

@@ -6,7 +6,7 @@
 
 #include "must.h"
 
-/* jansson's integers are signed, but the lengths in responses are unsigned. */
+/* Parses integers as doubles: an unsigned length in a response may overflow jansson's integers. */
 #define LOAD_FLAGS (JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL)
 
 void response_check(enum varve_status status, struct problem *problem)

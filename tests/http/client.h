@@ -43,7 +43,7 @@ enum http_parse { HTTP_WHOLE, HTTP_MORE, HTTP_MALFORMED };
 enum http_parse http_response_parse(const char *data, size_t bytes,
                                     struct http_response *ret_response, size_t *ret_bytes);
 
-/* The revision in the JSON of a response, or in its header; 0 if there is neither. */
+/* Returns the revision from the response's JSON body or header, or 0 if neither has one. */
 uint64_t http_response_revision(const struct http_response *response);
 
 /* A socket connected to "address:port", with TCP_NODELAY; -1 with errno on failure. */

@@ -26,17 +26,17 @@
 #include <unistd.h>
 
 enum kind {
-    READ_FAILS,   /* with EIO */
+    READ_FAILS,   /* fails with EIO */
     READ_DAMAGED, /* flips one bit of the data */
     READ_SLOW,    /* takes 20 ms longer */
     READ_HANGS,   /* blocks until the switch is cleared */
-    WRITE_FAILS,  /* with EIO, before anything is written */
-    SYNC_FAILS,   /* with EIO, after the sync */
+    WRITE_FAILS,  /* fails with EIO, before anything is written */
+    SYNC_FAILS,   /* syncs, then fails with EIO */
     SYNC_SLOW,    /* takes 100 ms longer */
     SYNC_HANGS,   /* blocks until the switch is cleared */
-    DISK_FULL,    /* ENOSPC for every pwrite, and no free blocks */
+    DISK_FULL,    /* every pwrite fails with ENOSPC; statvfs shows no free blocks */
     SPACE_HANGS,  /* statvfs blocks until the switch is cleared */
-    OPEN_FAILS,   /* with EMFILE, for any file */
+    OPEN_FAILS,   /* opening any file fails with EMFILE */
     KINDS,
 };
 

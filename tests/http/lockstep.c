@@ -97,8 +97,9 @@ static void send_request(struct run *run, struct client *client)
     }
 }
 
-/* Each client sends at once. Connecting the others may take longer than the server's header
- * timeout, because the kernel retries only after seconds when the listener's backlog is full. */
+/* Connects all clients. Each sends its first request immediately. Connecting the others may take
+ * longer than the server's header timeout, because the kernel retries only after seconds when the
+ * listener's backlog is full. */
 static int connect_all(struct run *run)
 {
     for (unsigned i = 0; i < run->clients_count; i++) {
@@ -150,7 +151,7 @@ static void receive_response(struct run *run, struct client *client)
     run->waiting--;
 }
 
-/* False if no client is left. */
+/* Sends a request on each connection and waits for the responses. False if no client is left. */
 static bool run_round(struct run *run)
 {
     struct epoll_event events[EVENTS_MAX];

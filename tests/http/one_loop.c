@@ -57,7 +57,7 @@ void put(const char *key, const char *value)
                      VARVE_OK);
 }
 
-/* "cold" and "cool" are in a table, "hot" in the memtable. */
+/* Opens a store with the keys "cold" and "cool" in a table, and "hot" in the memtable. */
 static void store_open(void)
 {
     struct varve_db *db = NULL;
@@ -73,8 +73,8 @@ static void store_open(void)
     put("hot", "steam");
 }
 
-/* Stores the data in memory if there is such a file system. No test here depends on real syncs, and
- * each one creates a store. */
+/* Puts the store in /dev/shm if possible, for speed: every test creates a store, and none depends
+ * on real syncs. */
 static void use_memory_as_disk(void)
 {
     if (access("/dev/shm", W_OK) == 0)
@@ -139,7 +139,7 @@ void service_stop(void)
     tmpdir_remove(&dir);
 }
 
-/* The other client requests a key that is in memory. If this function ran on the event loop's
+/* Gets an in-memory key through the client `other`. If this function ran on the event loop's
  * thread, it would wait forever. */
 void ask_for_other(void *context)
 {
@@ -174,7 +174,7 @@ void run_job(void)
     run_job_of(service.workers);
 }
 
-/* Reads the first client's response and checks its status and that the body contains `part`. */
+/* Reads the response for the client `asker`. It must have `status`, and `part` in its body. */
 void expect_response(int status, const char *part)
 {
     struct http_response response = {0};

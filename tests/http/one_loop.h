@@ -24,8 +24,8 @@
 #define RAW_FIELD "Content-Type: application/octet-stream\r\n"
 
 extern struct tmpdir dir;
-extern struct fault_env *disk;  /* calls the hook for each read */
-extern struct fault_env *cache; /* simulates the page cache on top of `disk`; may be cold */
+extern struct fault_env *disk;  /* injects disk faults and delays */
+extern struct fault_env *cache; /* wraps `disk` to simulate page cache misses */
 extern struct service service;
 extern struct event_loop *loop;
 extern struct http_client asker, other;
@@ -34,7 +34,7 @@ extern unsigned others_answered;
 extern bool loop_runs;
 extern atomic_bool disk_is_blocked, disk_was_accessed;
 
-/* "cold" and "cool" are in a table, "hot" in the memtable. */
+/* Starts the service with the keys "cold" and "cool" in a table, and "hot" in the memtable. */
 void service_start(void);
 void service_stop(void);
 void loop_drain(void);
@@ -46,13 +46,13 @@ void client_open(struct http_client *client, const char *address);
 void put(const char *key, const char *value);
 bool is_stored(const char *key, const char *value);
 
-/* The other client requests a key that is in memory. If this function ran on the event loop's
+/* Gets an in-memory key through the client `other`. If this function ran on the event loop's
  * thread, it would wait forever. */
 void ask_for_other(void *context);
 
-/* Sends a request of the first client. */
+/* Sends a request through the client `asker`. */
 void send_request(const char *method, const char *target, const char *fields, const char *body);
-/* Reads the first client's response and checks its status and that the body contains `part`. */
+/* Reads the response for the client `asker`. It must have `status`, and `part` in its body. */
 void expect_response(int status, const char *part);
 
 /* Waits until a job is queued in `pool`, and runs it. */

@@ -1,7 +1,7 @@
 /*
- * Clients reset their connection at each stage of a request, before and after the end of its job
- * and the start of a shutdown. No resource of the request may remain in use: scan slot, iterator,
- * memory budget, connection or exchange.
+ * A client resets its connection at each stage of a request. The reset, the completion of the
+ * request's job and the start of a shutdown happen in varying order. No resource of the request may
+ * remain in use: scan slot, iterator, memory budget, connection or exchange.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -81,7 +81,7 @@ static void happen(enum event event)
 
 static atomic_bool loop_ended;
 
-/* Runs jobs until the event loop ends, because its iterators are also closed by jobs. */
+/* Runs jobs until the event loop ends. The loop needs jobs to close its iterators. */
 static void *run_jobs(void *context)
 {
     while (!atomic_load(&loop_ended)) {
@@ -129,7 +129,7 @@ static void fill_store(void)
     fault_env_set_rule(cache, &cold);
 }
 
-/* After a failed test the event loop still waits for jobs. */
+/* Teardown. After a failed test the event loop may still be waiting for jobs, so end it first. */
 static void stop_all(void)
 {
     if (loop_runs)

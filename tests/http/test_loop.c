@@ -62,7 +62,7 @@ void *__wrap_realloc(void *memory, size_t size)
     return allocation_fails() ? NULL : __real_realloc(memory, size);
 }
 
-/* State of the tests. */
+/* The tests and their helpers. */
 
 /* Empties the simulated page cache, and makes the first read of a table so slow that the other
  * client is served meanwhile. */
@@ -94,7 +94,7 @@ static const struct cold_request {
     const char *method, *target, *fields, *body;
     enum meter_op op;
     int status;
-    const char *part; /* expected in the response */
+    const char *part; /* text expected in the response body */
 } cold_requests[] = {
     {"GET", "/kv/cold?raw", "", NULL, METER_OP_GET, 200, "ice"},
     {"GET", "/kv/cold", "If-None-Match: W/\"9\"\r\n", NULL, METER_OP_GET, 200, "aWNl"},
@@ -210,7 +210,7 @@ TEST_LOOP(slow_page_needs_memory_budget, 0, 2)
     delete_many();
     atomic_store(&service.response_bytes_max, 1);
     atomic_store(_i == 0 ? &service.response_bytes : &service.scans,
-                 64); /* used by other requests */
+                 64); /* as if used by other requests */
     send_request("GET", "/kv/range?start=d", "", NULL);
     run_job_of(service.scanners);
     ck_assert(!thread_pool_step(service.scanners));
@@ -370,8 +370,8 @@ TEST(small_json_runs_on_the_loop)
     ck_assert(!thread_pool_step(service.workers));
 }
 
-/* A request waits for a compaction on a separate thread, while the compaction is blocked on
- * disk. */
+/* Runs a job on a separate thread. In the next test that job waits for a compaction that is blocked
+ * on disk. */
 
 static void *run_job_elsewhere(void *context)
 {

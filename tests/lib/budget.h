@@ -1,7 +1,7 @@
 /*
  * tests/lib/budget.h: how much work an open-ended test does. The environment variable VARVE_BUDGET
- * is `small` where each step is slow (under the sanitizers), `long` for runs of hours. Any other
- * value selects the standard budget. VARVE_SEED selects the cases of a shorter run, so that many
+ * is set to `small` for slow builds (sanitizers) and to `long` for runs of hours. Any other value
+ * selects the standard budget. VARVE_SEED selects which cases a shorter run samples, so that many
  * runs together cover all cases.
  */
 #ifndef TESTS_LIB_BUDGET_H

@@ -1,9 +1,10 @@
 /*
  * Copies a crash_fs: either exactly, or as a power cut would leave it.
  *
- * A cut first decides which unsynced changes of names survive. Then it walks the resulting tree
- * from the root and decides for each file which content survives. So it copies only files that can
- * be reached, and its random choices depend only on the history of changes and the seed.
+ * A simulated power cut first decides which unsynced directory changes survive. Then it walks the
+ * resulting tree from the root and decides for each file which content survives. So it copies only
+ * files that can be reached, and its random choices depend only on the history of changes and the
+ * seed.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -20,7 +21,7 @@ struct copier {
     const struct crash_fs *fs;
     struct prng *prng;
     enum crash_cut mode;
-    bool *kept; /* whether each pending change of a name survives */
+    bool *kept; /* for each pending directory change, whether it survives */
     struct inode_pair *pairs;
     size_t pair_count, pair_capacity;
 };
@@ -55,7 +56,8 @@ static void copier_deinit(struct copier *copier)
     free(copier->kept);
 }
 
-/* A change survives only if every earlier change of the same names does. */
+/* Chooses which pending directory changes survive. A change survives only if all earlier changes to
+ * the same names survive. */
 static void choose_names(struct copier *copier)
 {
     static const unsigned percents[] = {20, 50, 80};
@@ -151,7 +153,7 @@ static void apply_choice(const struct crash_inode *inode, struct data_choice *ch
                          struct buf *content)
 {
     uint64_t size = content->size;
-    uint64_t size_then = content->size; /* the file's size when each change was made */
+    uint64_t size_then = content->size; /* the file size at the time of the current change */
     uint64_t lost_from = UINT64_MAX;
     for (size_t i = 0; i < inode->pending_count; i++) {
         const struct crash_data_op *op = &inode->pending[i];
@@ -197,7 +199,7 @@ static void cut_file(struct copier *copier, const struct crash_inode *old, struc
 
 static struct crash_inode *cut_inode(struct copier *copier, const struct crash_inode *old);
 
-/* Copies a directory: its durable names with the surviving changes. */
+/* Copies a directory: takes its durable entries and applies the surviving changes. */
 static void cut_dir(struct copier *copier, const struct crash_inode *old, struct crash_inode *copy)
 {
     struct crash_entries names = {0};

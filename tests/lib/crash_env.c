@@ -1,7 +1,7 @@
 /*
  * Implements struct env on top of a crash_fs: file handles, the lock, the operation counter and the
- * time of the power cut. An operation is validated, then done, then counted. The operation that
- * exceeds the limit is still done (unless it is a sync), but reports a failure.
+ * time of the power cut. An operation is validated, then done, then counted. The operation that the
+ * power cut interrupts still takes effect (unless it is a sync), but reports a failure.
  */
 #include "crash_env.h"
 
@@ -53,7 +53,7 @@ static struct crash_file *file_of(struct env_file *file)
     return (struct crash_file *)file;
 }
 
-/* Takes the lock. After the power cut returns VARVE_IO without the lock. */
+/* Takes the lock and returns VARVE_OK. After the power cut, returns VARVE_IO and holds no lock. */
 static enum varve_status crash_begin(struct crash_env *crash)
 {
     mutex_lock(&crash->mu.lock);
@@ -92,7 +92,7 @@ static void file_account(void *context, const char *path, struct varve_slice con
     *bytes += blocks_bytes(content.size);
 }
 
-/* Files with two names count twice. */
+/* Returns the free disk space. A file with two hard links is counted twice. */
 static uint64_t free_bytes_locked(struct crash_env *crash)
 {
     uint64_t used = 0;
@@ -327,7 +327,8 @@ static enum varve_status crash_sync_dir(struct env *env, const char *path)
     return crash_end(crash, status);
 }
 
-/* Both names of a rename or link. `target` is the file of `from`, `there` that of `to` or NULL. */
+/* The resolved paths of a rename or link. `target` is the inode at `from`. `there` is the inode at
+ * `to`, or NULL. */
 struct two_names {
     struct crash_inode *from_dir, *to_dir, *target, *there;
     char from[CRASH_NAME_BYTES_MAX], to[CRASH_NAME_BYTES_MAX];
@@ -354,7 +355,7 @@ static enum varve_status crash_rename(struct env *env, const char *from, const c
     enum varve_status status = resolve_two_locked(crash, from, to, &names);
     if (status != VARVE_OK)
         return crash_end(crash, status);
-    if (names.there == names.target) /* as in POSIX, both names stay */
+    if (names.there == names.target) /* same file: as in POSIX, both names stay */
         return crash_end(crash, VARVE_OK);
     if (names.there != NULL && names.there->is_directory)
         return crash_end(crash, VARVE_EXISTS);

@@ -35,13 +35,13 @@ enum crash_cut {
     CRASH_CUT_RANDOM, /* a random part of the unsynced data survives, chosen by the seed */
 };
 
-/* Creates an environment with an empty root directory "/". Relative paths start there too. The seed
- * is for its random source. The caller frees it with crash_env_free after closing all files and
- * locks. */
+/* Creates an environment with an empty root directory "/". Relative paths start there too. `seed`
+ * initializes its random source. The caller frees the environment with crash_env_free after closing
+ * all files and locks. */
 struct crash_env *crash_env_new(uint64_t seed);
 void crash_env_free(struct crash_env *crash); /* accepts NULL */
 
-/* Valid until crash_env_free. */
+/* Returns the struct env interface, which is valid until crash_env_free. */
 struct env *crash_env_env(struct crash_env *crash);
 
 /* The number of operations so far that change something or make it durable: open that creates or
@@ -66,18 +66,19 @@ struct crash_env *crash_env_cut(struct crash_env *crash, uint64_t seed, enum cra
 struct crash_env *crash_env_clone(struct crash_env *crash);
 
 /* Limits the disk to `bytes`. Operations that would exceed it fail with VARVE_NO_SPACE and change
- * nothing. Names need no space. 0: no limit (the default, also for images). */
+ * nothing. Directory entries need no space. 0: no limit (the default, also for images). */
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes);
 uint64_t crash_env_free_bytes(struct crash_env *crash);
 
-/* The wall clock and the uptime only change by these two functions; the monotonic clock is real.
- * Setting the wall clock imitates an administrator or a time server: no time passes. */
+/* Only the next two functions change the wall clock and the uptime; the monotonic clock is real.
+ * Setting the wall clock imitates an administrator or a time server: the uptime does not
+ * advance. */
 void crash_env_set_wall_ms(struct crash_env *crash, uint64_t wall_ms);
 /* Advances both the wall clock and the uptime. */
 void crash_env_pass_ms(struct crash_env *crash, uint64_t ms);
 
-/* Damages the medium: changes the current and the durable content. False if there is no such file
- * or byte. */
+/* Simulates media corruption: XORs a byte with `mask` in both the current and the durable content.
+ * False if there is no such file or byte. */
 bool crash_env_flip_byte(struct crash_env *crash, const char *path, uint64_t offset, uint8_t mask);
 /* Truncates a file; its current content becomes durable. */
 bool crash_env_cut_file(struct crash_env *crash, const char *path, uint64_t bytes);

@@ -1,7 +1,7 @@
 /*
  * Every change is applied to the current state at once and recorded as pending. Syncing applies the
- * pending changes, in order, to the durable state. Inodes are reference-counted by names (current
- * and durable), by pending changes of names and by open files. Directories have no reference to
+ * pending changes, in order, to the durable state. Directory entries (current and durable), pending
+ * directory changes and open files hold references to inodes. Directories have no reference to
  * their parent, so there are no cycles.
  */
 #include "crash_fs.h"
@@ -71,7 +71,7 @@ void crash_entries_deinit(struct crash_entries *entries)
 
 struct crash_inode *crash_inode_new(bool is_directory)
 {
-    static _Atomic uint64_t born_ns = (uint64_t)1 << 60; /* so that its varint length is fixed */
+    static _Atomic uint64_t born_ns = (uint64_t)1 << 60; /* large, for a fixed varint length */
     struct crash_inode *inode = must_calloc(1, sizeof *inode);
     inode->refs = 1;
     inode->born_ns = ++born_ns;

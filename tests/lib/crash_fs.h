@@ -17,7 +17,7 @@
 
 struct crash_inode;
 
-/* The names in a directory. Each has a reference to its target. */
+/* A directory entry. It holds a reference to its target inode. */
 struct crash_entry {
     char *name;
     struct crash_inode *target;
@@ -48,8 +48,8 @@ struct crash_inode {
     size_t refs;
     bool is_directory;
     bool is_locked;
-    uint64_t link_count; /* number of current names */
-    uint64_t born_ns;    /* the same in images and clones */
+    uint64_t link_count; /* hard links in the current state */
+    uint64_t born_ns;    /* creation time; images and clones preserve it */
 
     struct buf now, synced;
     bool synced_apart;
@@ -60,11 +60,12 @@ struct crash_inode {
     struct crash_entries names_now, names_durable;
 };
 
-/* An unsynced change of names. It survives as a whole or not at all; a rename changes two names. */
+/* An unsynced change to one directory entry. A crash_name_op holds one, or two for a rename, and
+ * survives as a whole or not at all. */
 struct crash_name_change {
     struct crash_inode *dir;
     char *name;
-    struct crash_inode *target; /* NULL: removed */
+    struct crash_inode *target; /* NULL if the name is removed */
 };
 #define CRASH_NAME_CHANGES_MAX 2
 struct crash_name_op {
@@ -74,7 +75,7 @@ struct crash_name_op {
 
 struct crash_fs {
     struct crash_inode *root;
-    struct crash_name_op *pending; /* in order */
+    struct crash_name_op *pending; /* unsynced directory changes, oldest first */
     size_t pending_count, pending_capacity;
 };
 
@@ -90,8 +91,9 @@ void crash_inode_write(struct crash_inode *inode, uint64_t offset, struct varve_
 void crash_inode_resize(struct crash_inode *inode, uint64_t bytes);
 void crash_inode_sync(struct crash_inode *inode);
 
-/* Resolves a path. `ret_dir` is the parent directory and `ret_name` (of CRASH_NAME_BYTES_MAX) the
- * last component. False if a directory on the way is missing, or for "/". */
+/* Resolves a path. `ret_dir` is the parent directory and `ret_name` (a buffer of
+ * CRASH_NAME_BYTES_MAX bytes) the last component. False if a directory on the way is missing, or
+ * for "/". */
 #define CRASH_NAME_BYTES_MAX 256
 bool crash_fs_resolve(const struct crash_fs *fs, const char *path, struct crash_inode **ret_dir,
                       char *ret_name);
@@ -104,7 +106,7 @@ void crash_fs_set_name(struct crash_fs *fs, struct crash_inode *dir, const char 
 void crash_fs_rename(struct crash_fs *fs, struct crash_inode *from_dir, const char *from,
                      struct crash_inode *to_dir, const char *to);
 
-/* Makes all pending changes of names in `dir` durable, and those that they depend on. */
+/* Makes the pending changes to `dir` durable, along with the earlier changes they depend on. */
 void crash_fs_sync_dir(struct crash_fs *fs, struct crash_inode *dir);
 
 /* Visits all current files and directories with their full paths, in alphabetical order within a

@@ -1,7 +1,7 @@
 /*
  * Each call first passes fault_check, which counts it and returns the status that it must report.
- * Only a call that may succeed reaches the base environment. Files remember their path, because
- * rules match paths.
+ * Only calls without an injected error reach the base environment. Files remember their path,
+ * because rules match paths.
  */
 #include "fault_env.h"
 
@@ -74,7 +74,8 @@ static bool rule_chooses(struct fault_env *fault, enum fault_operation operation
 }
 
 /* Returns the error to inject instead of making the call, or VARVE_OK. If the rule selects the
- * call, it is copied to `ret_rule` (may be NULL), because it can also alter a read or write. */
+ * call, the rule is copied to `ret_rule` (may be NULL), because a rule can also alter a read or
+ * write. */
 static enum varve_status fault_check_two(struct fault_env *fault, enum fault_operation operation,
                                          const char *path, const char *other_path,
                                          struct fault_rule *ret_rule)
@@ -230,7 +231,7 @@ static enum varve_status fault_open(struct env *env, const char *path, unsigned 
         status = env_open(fault->base, path, flags, &base);
     if (status != VARVE_OK)
         return status;
-    /* Some tests also let allocations fail. */
+    /* Handle allocation failure here, because some tests inject it. */
     struct fault_file *file = calloc(1, sizeof *file);
     char *own_path = strdup(path);
     if (file == NULL || own_path == NULL) {

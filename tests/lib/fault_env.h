@@ -22,7 +22,7 @@ enum fault_operation {
     FAULT_SYNC = 1 << 3,
     FAULT_SIZE = 1 << 4,
     FAULT_TRUNCATE = 1 << 5,
-    FAULT_CLOSE = 1 << 6, /* the file is closed anyway */
+    FAULT_CLOSE = 1 << 6, /* a failed close still closes the file */
     FAULT_LIST = 1 << 7,
     FAULT_MAKE_DIR = 1 << 8,
     FAULT_REMOVE_DIR = 1 << 9,
@@ -33,10 +33,10 @@ enum fault_operation {
     FAULT_INFO = 1 << 14,
     FAULT_SPACE = 1 << 15,
     FAULT_LOCK = 1 << 16,
-    FAULT_RANDOM = 1 << 17, /* without a path */
+    FAULT_RANDOM = 1 << 17, /* the random source; these calls have no path */
 };
 #define FAULT_KINDS 18
-/* Reads from the page cache only. Not part of FAULT_ANY, because these reads may always fail. */
+/* A read that uses only the page cache. Not in FAULT_ANY, because such a read may fail anyway. */
 #define FAULT_READ_CACHED (1u << FAULT_KINDS)
 #define FAULT_ANY ((1u << FAULT_KINDS) - 1)
 
@@ -48,13 +48,13 @@ struct fault_rule {
     /* A shell pattern for the last component of the path, such as "*.wal"; NULL: any. For rename
      * and link either path may match. Must stay valid while the rule is set. */
     const char *pattern;
-    uint64_t at;                 /* the first matching call to fail, from 1 */
+    uint64_t at;                 /* the first matching call that fails, counted from 1 */
     bool for_good;               /* all later matching calls fail too */
     uint64_t every;              /* if not 0 and not for_good: every n-th later call fails */
     enum varve_status status;    /* the error to inject; with VARVE_OK the call proceeds */
     bool short_write;            /* a failing write still writes the first half of its data */
     enum fault_read read;        /* whether a selected read is short or has a changed byte */
-    uint64_t offset, end_offset; /* if end_offset is not 0, only reads in this range fail */
+    uint64_t offset, end_offset; /* if end_offset > 0, reads outside this range do not fail */
     /* Called before each selected call, without a lock; may be NULL. */
     void (*hook)(void *context);
     void *context;
@@ -67,7 +67,7 @@ struct fault_env;
 struct fault_env *fault_env_new(struct env *base);
 void fault_env_free(struct fault_env *fault); /* accepts NULL */
 
-/* Valid until fault_env_free. */
+/* Returns the struct env interface, which is valid until fault_env_free. */
 struct env *fault_env_env(struct fault_env *fault);
 
 /* Replaces the rule and resets its counters. NULL: no rule. */

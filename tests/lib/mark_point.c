@@ -1,7 +1,7 @@
 /*
  * libcheck writes the location of every passed assertion to a file, in case the test process dies
  * before the next one. With CK_FORK=no, which the suite sets, nobody reads that file, but loops of
- * assertions spend most of their time on it. This wrapper skips the write then.
+ * assertions spend most of their time on it. This wrapper skips the write in that mode.
  */
 #include <stdbool.h>
 #include <stdlib.h>

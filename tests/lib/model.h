@@ -36,7 +36,7 @@ const struct model_entry *model_get(const struct model *model, struct varve_slic
 /* The index of the first key >= `key`; `count` if there is none. */
 size_t model_seek(const struct model *model, struct varve_slice key);
 
-/* `ret` must be empty. */
+/* Copies the model into `ret`, which must be empty. */
 void model_clone(const struct model *model, struct model *ret);
 
 /* True if keys and values are equal. Also compares revisions if `revisions` is set. */

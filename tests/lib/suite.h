@@ -35,7 +35,7 @@ struct suite_entry {
     struct suite_entry *next;
 };
 
-/* For TEST_LOOP. Keeps a pointer to `entry`. */
+/* Registers a test; used by TEST_LOOP. Keeps a pointer to `entry`. */
 void suite_register(struct suite_entry *entry);
 
 /* Runs the tests, with `setup` before and `teardown` after each; both may be NULL. Returns the

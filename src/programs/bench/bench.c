@@ -136,8 +136,8 @@ static uint64_t ops_of(const struct bench *bench, const struct workload *workloa
     return workload->extent != WORKLOAD_ONE ? workload_ops(workload, &counts) : 0;
 }
 
-/* Runs a workload. Meanwhile observes the store if requested, and shows the progress on a
- * terminal. */
+/* Runs a workload. During the run, samples the size of the tables (--watch) and shows the progress
+ * if stderr is a terminal. */
 static enum varve_status run_watched(struct bench *bench, const struct run_config *config,
                                      uint64_t *ret_table_space_most_bytes)
 {

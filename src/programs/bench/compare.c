@@ -100,7 +100,8 @@ static void print_cell(FILE *out, const struct compare_figures *figures, size_t 
     fprintf(out, " |");
 }
 
-/* The index of varve among the engines, or their count if varve is missing or alone. */
+/* The index of varve among the compared engines. Returns the number of engines if varve is not
+ * among them or is the only one. */
 static size_t own_engine(const struct bench_options *options)
 {
     size_t own = 0;
@@ -125,7 +126,7 @@ static void print_ratio(FILE *out, const struct compare_figures *figures, size_t
         fprintf(out, " |");
 }
 
-/* Repeated workloads are numbered. */
+/* Prints the workload's name, followed by a number from its second occurrence on. */
 static void print_name(FILE *out, const struct bench_options *options, size_t workload)
 {
     size_t turn = 1;
@@ -161,8 +162,8 @@ void compare_print(FILE *out, const struct compare_figures *figures)
     }
 }
 
-/* The arguments of a child process. NULL when out of memory. The caller frees the array, but not
- * `engine_argument`. */
+/* Builds the argument array of a child process; NULL when out of memory. The caller frees the
+ * array. The strings in it are borrowed. */
 static char **child_arguments(size_t count, char *const *arguments, char *engine_argument)
 {
     static char name[] = "varve-bench", json[] = "--json=true";

@@ -99,7 +99,7 @@ struct engine {
                                        struct varve_error *ret_error);
     enum varve_status (*iterator_next)(void *iterator, struct engine_entry *ret_entry,
                                        struct varve_error *ret_error);
-    /* Backwards: the last entry, and the previous one. */
+    /* For reverse scans: move to the last entry, or to the previous entry. */
     enum varve_status (*iterator_last)(void *iterator, struct engine_entry *ret_entry,
                                        struct varve_error *ret_error);
     enum varve_status (*iterator_prev)(void *iterator, struct engine_entry *ret_entry,

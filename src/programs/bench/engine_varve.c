@@ -7,7 +7,7 @@
 #include <varve/varve.h>
 
 #define BUSY_WAIT_NS 200000
-#define BUSY_WAITS_MAX 300000 /* a minute */
+#define BUSY_WAITS_MAX 300000 /* a minute of waiting in total */
 
 static enum varve_status fail(enum varve_status status, const char *what,
                               struct varve_error *ret_error)
@@ -38,7 +38,7 @@ static enum varve_status varve_engine_open(const struct engine_settings *setting
     options.bloom_bits_per_key = ENGINE_BLOOM_BITS_PER_KEY;
     options.block_cache_bytes = settings->cache_bytes;
     options.memory_budget_bytes = settings->memory_budget_bytes;
-    options.compaction_workers = ENGINE_BACKGROUND_THREADS - 1; /* one thread flushes */
+    options.compaction_workers = ENGINE_BACKGROUND_THREADS - 1; /* the other thread flushes */
     options.compression = options.compression_bottom = compression_of(settings);
     if (settings->compaction == ENGINE_COMPACTION_LEVELED)
         options.compaction = VARVE_COMPACTION_LEVELED;

@@ -26,7 +26,7 @@ struct flow {
     struct {
         atomic_uint_fast64_t ops;
         uint8_t padding[FLOW_LINE_BYTES - sizeof(atomic_uint_fast64_t)];
-    } lanes[FLOW_LANES]; /* one per thread, which is its only writer */
+    } lanes[FLOW_LANES]; /* one lane per thread; only that thread writes to it */
 };
 
 /* Resets the figures at the start of a run, before its threads start. */

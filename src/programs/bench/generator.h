@@ -61,12 +61,12 @@ uint64_t permutation_at(const struct permutation *permutation, uint64_t place);
 struct key_set {
     uint64_t *words;
     uint64_t num, count;
-    uint64_t num_at_first; /* before key_set_grow */
+    uint64_t num_at_first; /* the value of `num` before any key_set_grow */
 };
 /* Creates an empty set. The caller frees it with key_set_deinit. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status key_set_init(struct key_set *set, uint64_t num);
 void key_set_deinit(struct key_set *set); /* accepts a zeroed struct */
-/* Back to the state after init. */
+/* Empties the set and restores its initial range. */
 void key_set_clear(struct key_set *set);
 /* Extends the range to `num` numbers; the new ones are not members. VARVE_NO_MEMORY leaves the set
  * unchanged.
@@ -115,7 +115,7 @@ bool generator_key_number(const struct generator *generator, struct varve_slice 
 /* A key that is never written and sorts directly after the key of `number`. Valid until the next
  * key. */
 struct varve_slice generator_missing_key(struct generator *generator, uint64_t number);
-/* Valid until the next value. */
+/* Generates a value for the key of `number`. It is valid until the next call. */
 struct varve_slice generator_value(struct generator *generator, uint64_t number);
 /* True if the value has the right size and begins with the number of this key. */
 bool generator_owns_value(const struct generator *generator, uint64_t number,

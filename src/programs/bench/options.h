@@ -28,7 +28,7 @@ struct bench_options {
     bool sync, json, use_existing_db, software_crc, verify, watch, histogram;
     const struct engine *compared[ENGINE_COUNT]; /* engines to compare, in this order */
     size_t compared_count;                       /* 0: no comparison */
-    uint64_t rounds;                             /* of a comparison */
+    uint64_t rounds;                             /* number of rounds in a comparison */
     enum engine_compaction compaction;
     enum engine_compression compression;
     const char *db; /* borrowed from the arguments; NULL: a temporary directory */

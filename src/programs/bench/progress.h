@@ -17,7 +17,7 @@ struct progress {
     uint64_t ops;         /* total number of operations; 0: unknown */
     uint64_t duration_ns; /* time limit of the run; 0: none */
 
-    uint64_t begin_ns, last_ns, last_ops; /* the start and the last update; see progress_begin */
+    uint64_t begin_ns, last_ns, last_ops; /* start time; time and count at the last update */
 };
 
 void progress_begin(struct progress *progress, uint64_t now_ns);

@@ -19,14 +19,14 @@ struct report {
     const struct histogram *times_ns;
     bool with_histogram;       /* print the latency distribution */
     uint64_t rate;             /* operations per second as requested; 0: unlimited */
-    bool has_pauses;           /* whether the next two are valid */
+    bool has_pauses;           /* whether the next two fields are valid */
     uint64_t longest_pause_ns; /* see flow.h */
     uint64_t silent_seconds;
     uint64_t puts, put_bytes;
     uint64_t table_bytes, all_bytes, device_bytes; /* bytes written during the workload */
     uint64_t space_bytes, rss_bytes;
-    uint64_t rss_most_bytes;                            /* since the process started */
-    uint64_t table_space_bytes, table_space_most_bytes; /* at the end; peak, 0 if not observed */
+    uint64_t rss_most_bytes;                            /* peak RSS since the process started */
+    uint64_t table_space_bytes, table_space_most_bytes; /* final size; peak size (--watch only) */
 };
 
 void report_print_head(FILE *out, bool json);

@@ -140,8 +140,8 @@ static enum varve_status member_init(struct member *member, struct runner *runne
                           values);
 }
 
-/* Records the keys that a fill workload has written. Draws the same random numbers again, to keep
- * this bookkeeping out of the measured time. */
+/* Records the keys that a fill workload has written. Replays the random sequence after the run, to
+ * keep this bookkeeping out of the measured time. */
 static void keys_note(const struct run_config *config, struct task *task, size_t index)
 {
     if (config->workload->choose == NULL)
@@ -171,8 +171,8 @@ static enum varve_status keys_insert(const struct run_config *config, const stru
     return status;
 }
 
-/* Records the keys that a delete workload has removed, by drawing the same numbers again. All are
- * drawn before the first one is removed from the set. */
+/* Records the keys that a delete workload has removed, by replaying its random sequence. The draws
+ * depend on the key set, so the set is changed only after the last draw. */
 static enum varve_status keys_forget(const struct run_config *config, const struct runner *runner)
 {
     struct key_set removed = {0};

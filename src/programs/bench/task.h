@@ -17,7 +17,8 @@ enum varve_status task_wrong(struct task *task, const char *what, struct varve_s
 bool task_next(struct task *task);
 /* Counts and records a successful operation. */
 void task_done(struct task *task);
-/* For operations with their own timing: records the time since `last_ns` and sets it to now. */
+/* For operations that are timed without `pace`: records the latency since *last_ns, then sets
+ * *last_ns to the current time. */
 void task_tick(struct task *task, uint64_t *last_ns);
 
 MUST_CHECK enum varve_status task_put(struct task *task, uint64_t number);

@@ -1,7 +1,7 @@
 /*
  * Without a rate an operation is timed from the end of the previous one. Its time therefore
  * includes generating the key and the value, which is the same for all stores, and each operation
- * reads the clock only once. Steps of a scan are too short even for that: only one in
+ * reads the clock only once. Even one clock read is too costly for a step of a scan, so only one in
  * SCAN_TIMED_STEP is timed.
  */
 #include "programs/bench/workload.h"
@@ -13,13 +13,13 @@
 #include "programs/bench/task.h"
 #include "programs/bench/ycsb.h"
 
-#define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many others */
+#define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many unsynced ones */
 #define FILLSYNC_OPS_MIN 1000
 #define QUIET_NS ((uint64_t)10000000000)
 #define QUIET_LOOK_NS 200000000
 #define QUIET_WAIT_MAX_NS ((uint64_t)1800000000000)
 #define HOT_SHARE 100      /* 1 / HOT_SHARE of the keys are hot */
-#define SCAN_TIMED_STEP 17 /* a prime, so that it does not coincide with block boundaries */
+#define SCAN_TIMED_STEP 17 /* prime, so that timed steps do not align with block boundaries */
 
 static uint64_t choose_in_order(struct task *task, uint64_t i)
 {

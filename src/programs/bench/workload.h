@@ -41,14 +41,14 @@ struct task {
     /* results */
     struct histogram times_ns;
     uint64_t ops, user_bytes; /* finished operations; bytes of their keys and values */
-    uint64_t puts, put_bytes; /* number and bytes of writes; deletes count the key */
+    uint64_t puts, put_bytes; /* number of puts; bytes of puts and of deleted keys */
     uint64_t inserted;        /* number of inserted keys; see ycsb_inserted_number */
     struct varve_error error; /* why the task stopped */
 };
 
 typedef enum varve_status (*task_fn)(struct task *task);
 
-/* The number of operations of a workload. */
+/* Selects what determines a workload's number of operations. */
 enum workload_extent {
     WORKLOAD_KEYS,   /* one per key */
     WORKLOAD_WRITES, /* --writes */

@@ -47,7 +47,8 @@ static enum varve_status insert(struct task *task)
     return status;
 }
 
-/* Other threads may insert meanwhile, so only the entry's own key and value can be checked. */
+/* Checks the key order and that the value belongs to the key. Missing keys cannot be detected,
+ * because other threads may be inserting. */
 static enum varve_status scan_check(struct task *task, const struct engine_entry *entry,
                                     uint64_t *next_number)
 {

@@ -1,5 +1,6 @@
-/* Adds up only the first terms of a long sum. The rest is approximated by its integral with
- * corrections at both ends (Euler-Maclaurin), which is more exact than the addition would be. */
+/* zipfian_zeta adds up only the first ZETA_ADDED terms of its sum. The rest is approximated by its
+ * integral with corrections at both ends (Euler-Maclaurin), which is more exact than the addition
+ * would be. */
 #include "programs/bench/zipfian.h"
 
 #include <math.h>

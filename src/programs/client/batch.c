@@ -12,8 +12,8 @@
 
 struct batch {
     struct varve_client_op ops[OPS_MAX];
-    json_t *lines[OPS_MAX];      /* memory that `ops` points to */
-    struct buf decoded[OPS_MAX]; /* memory that `ops` points to */
+    json_t *lines[OPS_MAX];      /* parsed lines, which `ops` points into */
+    struct buf decoded[OPS_MAX]; /* decoded keys and values, which `ops` points into */
     size_t count;
 };
 

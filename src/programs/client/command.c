@@ -76,7 +76,7 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
     }
 }
 
-/* Keys may contain any bytes, also NUL. */
+/* Reports a failure about a key. The key is escaped, because it may contain any byte, even NUL. */
 static enum cli_exit fail_key(enum cli_exit result, struct varve_slice key, const char *text)
 {
     char name[ESCAPE_SHORT_BYTES];
@@ -128,7 +128,7 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
         options.timeout_ms =
             NUMBER_OF(cli, timeout) < UINT32_MAX ? (uint32_t)NUMBER_OF(cli, timeout) : UINT32_MAX;
     bool is_server = strstr(options.url, "://") != NULL;
-    bool may_be_host = strchr(options.url, ':') != NULL; /* never create a directory host:port */
+    bool may_be_host = strchr(options.url, ':') != NULL; /* never mkdir "host:port" */
     engine.create_if_missing = needs == NEEDS_WRITER && !may_be_host;
     enum varve_status status =
         is_server ? store_open_server(&options, &cli->store, &error)

@@ -1,5 +1,5 @@
-/* An open store locks its directory with flock. /proc/locks has the process with the lock,
- * /proc/PID/fd its sockets, and /proc/net/tcp their addresses. */
+/* An open store locks its directory with flock. /proc/locks names the process that holds the lock,
+ * /proc/PID/fd lists its sockets, and /proc/net/tcp gives their addresses. */
 #include "programs/client/holder.h"
 
 #include <arpa/inet.h>

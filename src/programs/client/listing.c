@@ -6,7 +6,7 @@
 #include "programs/client/key_range.h"
 #include "programs/client/output.h"
 
-#define SKIP_KEYS 200u /* keys of a folder that are read before the rest is skipped */
+#define SKIP_KEYS 200u /* after this many keys of one folder, --dirs seeks past the rest */
 
 struct listing {
     const struct cli *cli;

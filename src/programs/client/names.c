@@ -68,8 +68,8 @@ static enum cli_exit run_db(int count, char **arguments)
                                                      : log_fail(status, arguments[2]);
 }
 
-/* Returns the value of the option `name`: the text after '=', or the next argument. NULL: it is
- * another option. */
+/* If the argument at *at is the option `name`, returns its value: the text after '=', or the next
+ * argument. Otherwise returns NULL. */
 static const char *option_text(const char *name, int *at, int count, char **arguments)
 {
     size_t size = strlen(name);

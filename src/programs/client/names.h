@@ -1,5 +1,5 @@
 /*
- * programs/client/names.h: other names of varve. If it is started through a link called lsm, db,
+ * programs/client/names.h: aliases of varve. If varve is started through a link called lsm, db,
  * lsm-cli or olive-cli, it accepts the commands of the small store with that name.
  */
 #ifndef PROGRAMS_CLIENT_NAMES_H

@@ -12,8 +12,9 @@
 
 #include "programs/client/command.h"
 
-/* Prints the bytes. On a terminal they are escaped as \xNN, unless `raw`; in keys that includes
- * line feeds. VARVE_IO: writing failed; see output_end. */
+/* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
+ * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see
+ * output_end. */
 MUST_CHECK enum varve_status output_value(struct varve_slice value, bool raw);
 MUST_CHECK enum varve_status output_key(struct varve_slice key);
 /* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */

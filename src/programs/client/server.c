@@ -13,7 +13,7 @@
 
 #define NAME_BYTES 256u
 #define WATCH_US 100000u
-#define QUARANTINE_POLLS 300u /* WATCH_US apart */
+#define QUARANTINE_POLLS 300u /* maximum number of polls, one every WATCH_US */
 
 static enum varve_status print_json(struct varve_slice json)
 {

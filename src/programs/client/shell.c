@@ -23,7 +23,7 @@
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
-    enum cli_exit result; /* of the last command */
+    enum cli_exit result; /* exit code of the last command */
     bool has_ended;
 };
 
@@ -41,7 +41,8 @@ static bool is_end(const char *word)
     return strcasecmp(word, "quit") == 0 || strcasecmp(word, "exit") == 0;
 }
 
-/* Options apply only to one command, except for those of the shell itself. */
+/* Runs a command on a copy of the options, so that its options do not affect later commands. It
+ * inherits only the shell's connection options. */
 static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
                                  char **words, bool is_capital)
 {

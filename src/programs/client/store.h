@@ -14,7 +14,8 @@
 struct store;
 
 struct store_ops {
-    /* Returns the same store for use by another thread. Caller frees with close. */
+    /* Returns a new handle to the same store, for another thread. The caller frees it with
+     * close. */
     enum varve_status (*share)(struct store *store, struct store **ret_store);
     enum varve_status (*get)(struct store *store, struct varve_slice key,
                              struct varve_slice *ret_value, uint64_t *ret_revision);
@@ -50,7 +51,8 @@ struct store {
 MUST_CHECK enum varve_status store_open_server(const struct varve_client_options *options,
                                                struct store **ret_store,
                                                struct varve_error *ret_error);
-/* For a backup, `name` is the path of a new directory. */
+/* Opens a store in this process. Its `backup` function takes `name` as the path of a new
+ * directory. */
 MUST_CHECK enum varve_status store_open_directory(const char *path,
                                                   const struct varve_options *options,
                                                   struct store **ret_store,

@@ -6,7 +6,7 @@
 struct server {
     struct store store;
     struct varve_client *client;
-    struct varve_client_options options; /* for connections of other threads */
+    struct varve_client_options options; /* kept for opening further connections in `share` */
 };
 
 static struct varve_client *client_of(const struct store *store)

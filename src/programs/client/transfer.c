@@ -12,7 +12,7 @@
 #include "programs/client/item_text.h"
 #include "programs/client/output.h"
 
-#define BATCH_OPS 5000u /* keys per batch; with a check for each, 10,000 operations */
+#define BATCH_OPS 5000u /* keys per batch; with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
 #define OUTPUT_BYTES ((size_t)1 << 18)
 
@@ -89,7 +89,7 @@ struct import {
     struct buf bytes;   /* keys and values of `ops`, in the same order */
     struct varve_client_op *ops;
     size_t count;
-    uint64_t items, written, kept; /* kept: existing keys, with --if-absent */
+    uint64_t items, written, kept; /* kept: keys that --if-absent skipped because they exist */
     bool has_end;
     struct progress progress;
 };

@@ -234,7 +234,8 @@ static enum varve_status dump_found(struct dump *dump, uint64_t file_id, struct 
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* `why` is the error that prevents reading the index. */
+/* Dumps a table by searching for its data blocks. `why` is the error that prevents reading the
+ * index. */
 static enum varve_status dump_without_index(struct dump *dump, const struct sstable_footer *footer,
                                             const struct varve_error *why,
                                             struct varve_error *ret_error)
@@ -520,7 +521,7 @@ static int run(int count, char **arguments)
         else if (found == 'e')
             dump.end = varve_slice_str(optarg);
         else
-            count = 0; /* makes the command fail with its usage */
+            count = 0; /* leads to the usage error below */
     }
     for (size_t i = 0; optind + 2 == count && i < sizeof kinds / sizeof kinds[0]; i++) {
         if (strcmp(arguments[optind], kinds[i].kind) != 0)

@@ -31,7 +31,7 @@
 #define MEMTABLE_BYTES ((size_t)256 << 10) /* small, so that all levels are used soon */
 #define TICK_US 100000u
 #define KILL_SPREAD_US 50000u
-#define SCAN_WRITES 8u /* writes before an interrupted scan, and again during it */
+#define SCAN_WRITES 8u /* writes before an interrupted scan, and as many during it */
 
 struct stress {
     const char *target;
@@ -48,7 +48,7 @@ struct worker {
     struct store *store;
     struct store *scanner; /* a second handle, so that the worker can write during a scan */
     uint32_t index;
-    uint32_t from, to; /* the slots that the current operation draws from */
+    uint32_t from, to; /* range of slots from which the current operation picks its keys */
     uint64_t random;
     struct buf values[STRESS_BATCH_MAX];
 };
@@ -254,7 +254,7 @@ static enum varve_status open_store(const struct stress *stress, struct store **
 #endif
 }
 
-/* Runs all workers until the model tells them to stop. */
+/* Runs all workers until model->stops is set. */
 static void run_workers(const struct stress *stress, struct store *store)
 {
     const struct thread_pool_options options = {.name = "stress",

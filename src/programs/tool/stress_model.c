@@ -100,7 +100,7 @@ static void advance(struct range_check *check)
     check->at += check->scan.reverse ? -1u : 1u;
 }
 
-/* Checks that the slots that the scan skipped to reach `slot` are absent in the model. */
+/* The scan skipped the slots before `slot`. Checks that the model also has them as absent. */
 static void check_gap(struct range_check *check, uint32_t slot)
 {
     struct stress_model *model = check->model;
@@ -226,7 +226,7 @@ void stress_settle(struct stress_model *model, struct store *store)
         for (uint32_t i = 0; i < count; i++) {
             uint32_t slot = model->pending[w].slots[i];
             struct stress_slot *at = &model->slots[slot];
-            if (at->next == at->current) /* an absent key was deleted, which cannot be observed */
+            if (at->next == at->current) /* deleting an absent key has no visible effect */
                 continue;
             int one = find_outcome(model, store, slot, &scratch);
             if (one < 0 || (outcome >= 0 && one != outcome))

@@ -1,8 +1,8 @@
 /*
  * programs/tool/stress_model.h: the expected content of a store. The model is in shared memory that
  * survives the process under test, and every write is recorded there first. So after a kill it is
- * known what the store may contain. Each worker writes its own keys, and only it accesses their
- * slots. The key after the last slot is a counter, which all workers increment by conditional
+ * known what the store may contain. Each worker writes its own keys, and no other worker accesses
+ * their slots. The key after the last slot is a counter, which all workers increment by conditional
  * writes.
  */
 #ifndef PROGRAMS_TOOL_STRESS_MODEL_H
@@ -61,7 +61,7 @@ void stress_fail(struct stress_model *model, const char *format, ...) PRINTF_LIK
 
 #define STRESS_ALL UINT32_MAX
 struct stress_scan {
-    uint32_t from, to; /* slots; `to` is exclusive */
+    uint32_t from, to; /* range of slots; `to` is exclusive */
     uint32_t worker;   /* checks this worker's slots; use STRESS_ALL only if no worker writes */
     bool reverse;
     void (*interrupt)(void *context); /* called at the first item, and may write; may be NULL */

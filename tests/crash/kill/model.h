@@ -31,11 +31,11 @@ struct touch {
 enum op_kind { OP_PUT, OP_DELETE, OP_BATCH };
 
 struct op {
-    uint64_t counter; /* counts the writer's operations, from 1 */
+    uint64_t counter; /* per-writer operation number, starting at 1 */
     enum op_kind kind;
     bool sync;
     unsigned touches_count;
-    struct touch touches[TOUCHES_MAX]; /* in order; the last touch of a key wins */
+    struct touch touches[TOUCHES_MAX]; /* in order; the last write to a key wins */
 };
 
 /* The last known write of a shared key. */
@@ -50,7 +50,7 @@ struct writer_model {
     unsigned writer;
     uint64_t counter;             /* of the newest operation */
     uint64_t revision;            /* of the newest acknowledged operation */
-    uint64_t state[PRIVATE_KEYS]; /* counter of the value that each key has; 0: absent */
+    uint64_t state[PRIVATE_KEYS]; /* per key: counter of the last put; 0: absent */
     struct op flight[FLIGHT_MAX]; /* sent but not acknowledged, oldest first */
     unsigned flight_count;
     struct shared_write shared[SHARED_KEYS]; /* acknowledged writes of this writer */

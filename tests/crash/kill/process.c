@@ -1,5 +1,5 @@
 /*
- * process.c: fork, exec, and /health/ready.
+ * process.c: starts the daemon with fork and exec, and polls /health/ready.
  */
 #include "process.h"
 

@@ -6,8 +6,8 @@
 
 #include "model.h"
 
-/* Reads everything over HTTP. If it matches, returns true, and the models contain what was
- * found, without unanswered operations. Otherwise prints the differences to stderr. */
+/* Reads the whole store over HTTP. If it matches the models, updates them to its content, clears
+ * their unanswered operations and returns true. Otherwise prints the differences to stderr. */
 bool verify_store(const char *address, struct writer_model *const models[WRITERS]);
 
 #endif

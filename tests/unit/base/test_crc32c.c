@@ -85,7 +85,7 @@ TEST(mask_is_undone)
     ck_assert_uint_eq(crc32c_unmask(crc32c_mask(0)), 0);
 }
 
-/* Runs last, because it cannot be undone. */
+/* This test must run last, because crc32c_use_software cannot be undone. */
 TEST(software_can_be_forced)
 {
     fill_sample();

@@ -1,4 +1,4 @@
-/* Escaped text never ends a line, controls a terminal or looks like other text. */
+/* Escaped text contains no line breaks or terminal controls, and cannot pass for other text. */
 #include "base/escape.h"
 
 #include <stdio.h>
@@ -73,7 +73,7 @@ TEST(hidden_characters)
     ck_assert_uint_eq(escape_plain_size(varve_slice_of(NULL, 0)), 0);
 }
 
-/* Characters that do not fit are omitted as a whole. */
+/* A character whose escaped form does not fit into the buffer is omitted entirely. */
 TEST(room)
 {
     static const char text[] = "a\xe2\x80\xae\xc3\xa9";

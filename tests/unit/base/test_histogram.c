@@ -1,4 +1,4 @@
-/* Percentiles are exact to a bucket's width at every magnitude, also with many threads. */
+/* Percentiles are accurate to one bucket at every magnitude, even with concurrent recording. */
 #include <pthread.h>
 #include <string.h>
 

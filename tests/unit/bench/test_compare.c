@@ -1,4 +1,4 @@
-/* The comparison table printed for given results, and parsing of a benchmark run's output. */
+/* Tests the comparison table for given results, and the parsing of benchmark output. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -147,8 +147,8 @@ TEST(values_depend_on_their_number)
     }
 }
 
-/* Two generators with the same seed give the same values. The bytes after the number differ between
- * values. */
+/* Two generators with the same seed give the same values. Successive values for one key differ
+ * after the leading key number. */
 TEST(values_follow_from_the_seed)
 {
     make_generator(16, 100);

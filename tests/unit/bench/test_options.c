@@ -1,4 +1,4 @@
-/* Valid options are applied, and invalid ones are rejected by name. */
+/* Valid options are applied. Invalid ones are rejected with an error that names the option. */
 #include <string.h>
 
 #include "programs/bench/options.h"

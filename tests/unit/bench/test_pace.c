@@ -1,5 +1,5 @@
-/* The schedule of operations, their timing, pauses and the progress line, mostly with given times
- * instead of the clock. */
+/* Tests the scheduling and timing of operations, pause detection and the progress line. Most tests
+ * pass in timestamps instead of reading the clock. */
 #include <string.h>
 
 #include "programs/bench/flow.h"
@@ -110,7 +110,7 @@ TEST(pauses_are_measured_over_all_threads)
     static struct flow flow;
     flow_begin(&flow, BEGIN);
     ck_assert_uint_eq(flow.longest_pause_ns, 0);
-    flow_note(&flow, 0, 1, BEGIN + 30 * MS); /* the first pause starts with the run */
+    flow_note(&flow, 0, 1, BEGIN + 30 * MS); /* the first pause is measured from BEGIN */
     ck_assert_uint_eq(flow.longest_pause_ns, 30 * MS);
     /* Each thread pauses for 80 ms, but they alternate, so the longest pause is 40 ms. */
     for (uint64_t i = 1; i <= 10; i++)
@@ -143,12 +143,12 @@ TEST(seconds_without_completions_are_counted)
     static struct flow flow;
     flow_begin(&flow, BEGIN);
     flow_note(&flow, 0, 1, BEGIN + 900 * MS);
-    flow_note(&flow, 0, 2, BEGIN + 1900 * MS); /* the 1 s pause covers no aligned second */
+    flow_note(&flow, 0, 2, BEGIN + 1900 * MS); /* seconds 0 and 1 both have an operation */
     ck_assert_uint_eq(flow.silent_seconds, 0);
     flow_note(&flow, 0, 3, BEGIN + 4100 * MS);
     ck_assert_uint_eq(flow.silent_seconds, 2);
     flow_note(&flow, 0, 4, BEGIN + (uint64_t)5 * S - 1);
-    flow_note(&flow, 0, 5, BEGIN + (uint64_t)5 * S); /* soon after, but in the next second */
+    flow_note(&flow, 0, 5, BEGIN + (uint64_t)5 * S); /* 1 ns later, in the next second */
     flow_note(&flow, 0, 6, BEGIN + (uint64_t)6 * S);
     ck_assert_uint_eq(flow.silent_seconds, 2);
     flow_note(&flow, 0, 7, BEGIN + (uint64_t)9 * S);

@@ -1,6 +1,6 @@
 /*
- * Runs each workload on an in-memory store that can return wrong results. With a correct store it
- * passes with the expected counts; each kind of wrong result is detected.
+ * Runs each workload on an in-memory store that can return wrong results. On a correct store the
+ * workload must pass with the expected counts. It must detect each kind of wrong result.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -11,7 +11,7 @@
 #include "suite.h"
 
 #define NUM 2000
-#define NUM_GROWN (2 * NUM) /* including inserted keys */
+#define NUM_GROWN (2 * NUM) /* capacity, including keys that workloads insert */
 #define KEY_BYTES 16
 #define VALUE_BYTES 20
 
@@ -46,7 +46,7 @@ struct memory_iterator {
     uint8_t key[KEY_BYTES + 1];
 };
 
-#define WRONG_NUMBER 1234 /* the key number with the wrong result */
+#define WRONG_NUMBER 1234 /* the key for which the store returns a wrong result */
 
 static uint64_t number_of(struct varve_slice key)
 {
@@ -280,7 +280,7 @@ static enum varve_status run(const char *name, uint64_t threads)
     return runner_run(&config, &result, &error);
 }
 
-/* Checks the counted operations; a full scan counts one entry in 17. */
+/* Checks the operation count and the longest pause recorded in `flow`. */
 static void check_flow(uint64_t ops)
 {
     ck_assert_uint_eq(flow_ops(&flow), ops);
@@ -320,8 +320,8 @@ TEST(fills_write_each_key_once)
     }
 }
 
-/* After the run the key set is reconstructed from the random numbers. It must match what was
- * written. */
+/* After the run the key set is reconstructed by replaying the random sequence. It must match what
+ * was written. */
 TEST(random_fills_are_remembered)
 {
     ck_assert_int_eq(run("fillrandom", 3), VARVE_OK);
@@ -557,7 +557,7 @@ TEST(scans_are_checked_against_the_model)
     ck_assert_int_ne(run("readseq", 1), VARVE_OK);
     ck_assert_msg(strstr(error.text, "written last") != NULL, "%s", error.text);
     value_sums_clear(&sums);
-    ck_assert_int_ne(run("readseq", 1), VARVE_OK); /* no key was written */
+    ck_assert_int_ne(run("readseq", 1), VARVE_OK); /* the cleared sums expect no key */
 }
 
 TEST(workloads_have_the_requested_number_of_operations)

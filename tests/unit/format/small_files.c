@@ -97,7 +97,7 @@ struct sstable_footer small_table_footer(const struct buf *table)
     return footer;
 }
 
-/* Returns the offset of the map's tag. */
+/* Finds the partition map in the properties block. Returns the file offset of its tag. */
 static size_t map_find(const struct buf *table, struct varve_slice *ret_map)
 {
     const struct block_handle block = small_table_footer(table).properties;

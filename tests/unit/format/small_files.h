@@ -1,6 +1,7 @@
 /*
- * tests/unit/format/small_files.h: creates a small file of each kind that uses every feature of the
- * format. For tests that change every byte, and as seeds of mutations. Failures abort the program.
+ * tests/unit/format/small_files.h: creates one small file of each kind, using every feature of its
+ * format. The files serve as fuzz seeds and for tests that corrupt every byte. Failures abort the
+ * program.
  */
 #ifndef TESTS_UNIT_FORMAT_SMALL_FILES_H
 #define TESTS_UNIT_FORMAT_SMALL_FILES_H
@@ -35,7 +36,7 @@ void small_wal_make(const char *path, struct small_wal *ret_wal);
  * filter, tombstones and several versions of some keys. */
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes);
 
-/* Writes such a table with just enough data blocks to have a partition map. */
+/* Like small_table_make, but with just enough data blocks to get a partition map. */
 void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes);
 
 /* Given the bytes of a valid table, these return its footer and its partition map's location. */
@@ -43,7 +44,7 @@ struct sstable_footer small_table_footer(const struct buf *table);
 struct block_handle small_table_map(const struct buf *table);
 /* Recomputes the checksum of the table's properties block. */
 void small_table_seal_properties(struct buf *table);
-/* Gives the map an unknown tag, so that readers find none. */
+/* Gives the partition map an unknown tag, so that readers see a table without a map. */
 void small_table_hide_map(struct buf *table);
 
 /* Writes a manifest with every kind of field. `ret_offsets` receives the offset of each record,

@@ -1,6 +1,6 @@
 /*
- * Runs out of memory everywhere: each allocation of a round of writes and reads fails in turn. The
- * result must be VARVE_NO_MEMORY, without a crash and without leaked memory or files.
+ * Out-of-memory tests: each allocation in a round of writes and reads fails in turn. The result
+ * must be VARVE_NO_MEMORY, without a crash and without leaked memory or files.
  *
  * The linker replaces the allocator (--wrap) for our own libraries. zstd allocates internally, so
  * its functions are replaced to report a lack of memory.
@@ -21,7 +21,7 @@
 
 static bool counting;
 static uint64_t asked;   /* number of requested allocations so far */
-static uint64_t fail_at; /* the allocation that fails; 0: none */
+static uint64_t fail_at; /* number of the allocation that fails; 0: none */
 static int64_t blocks;   /* counted allocations that were not freed */
 
 void *__real_malloc(size_t size);

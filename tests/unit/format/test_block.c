@@ -249,13 +249,13 @@ TEST(invalid_blocks_are_rejected)
     static const uint8_t reaches[] = {0, 9, 2, 1, 1, 1, 1, 1, 1, 1, 1,
                                       1, 1, 0, 0, 0, 0, 1, 0, 0, 0};
     ck_ok(block_iterator_init(&it, varve_slice_of(reaches, sizeof reaches)));
-    block_iterator_seek_first(&it); /* its value would overlap the restart offsets */
+    block_iterator_seek_first(&it); /* the entry's value would overlap the restart offsets */
     ck_assert(!it.base.valid);
     ck_status(it.base.status, VARVE_CORRUPT);
     block_iterator_deinit(&it);
 }
 
-/* user_key_compare compares whole words without memcmp, so test all lengths around word ends. */
+/* user_key_compare works on machine words, so test all lengths around word boundaries. */
 TEST(user_keys_are_in_memcmp_order)
 {
     struct prng prng = prng_make(1);

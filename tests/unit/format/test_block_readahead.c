@@ -76,12 +76,12 @@ TEST_LOOP(scan_of_a_whole_table, 0, 2)
     it->ops->seek_first(it);
     ck_goes_on(it, 0);
     ck_assert_uint_eq(f.fetcher.fetched + accounted_blocks, blocks);
-    if (_i == 0) { /* only uncompressed: LZ4 shrinks the table to a tenth of its size */
+    if (_i == 0) { /* skipped for LZ4, which shrinks the table to a tenth of its size */
         ck_assert_uint_le(f.fetcher.fetched, blocks / 5);
         ck_assert_int_gt(held_bytes_most, 64 << 10);
     }
     ck_assert_uint_gt(accounted_bytes, 0);
-    /* Buffered reads are prefetched like fetched blocks. */
+    /* Reads into the readahead buffer issue prefetch hints, as block fetches do. */
     uint64_t advices = 0, advised = 0;
     fault_env_advices(f.fault, &advices, &advised);
     ck_assert_uint_ge(advised, accounted_bytes);
@@ -127,7 +127,7 @@ TEST(cached_blocks_are_fetched)
     teardown();
 }
 
-/* A damaged byte ends the scan at its block, after all entries before it. */
+/* A scan returns all entries before a corrupt block, then fails. */
 TEST(scan_reports_damage)
 {
     setup(COMPRESSION_NONE);
@@ -151,8 +151,8 @@ TEST(scan_reports_damage)
     teardown();
 }
 
-/* If filling the readahead buffer fails, the block is fetched. The fetch reports the failure if it
- * persists. */
+/* If filling the readahead buffer fails, the block is read through the block fetcher. The fetch
+ * reports the failure if it persists. */
 TEST(failed_readahead_falls_back_to_fetch)
 {
     setup(COMPRESSION_NONE);

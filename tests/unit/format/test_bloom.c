@@ -13,7 +13,7 @@ static uint64_t key_hash(uint64_t i)
     return hash_bytes(&i, sizeof i);
 }
 
-/* The false positive rate of a filter over `count` keys, measured with as many other keys. */
+/* The false positive rate of a filter over `count` keys, measured with KEYS absent keys. */
 static double false_rate(size_t count, size_t bits_per_key)
 {
     uint64_t *hashes = malloc(count * sizeof *hashes);

@@ -1,8 +1,8 @@
 /*
- * Changes any byte of any file or truncates it anywhere. Then either the damage is detected, or the
- * content is exactly the same, or the tail of an unsealed log is lost and classified correctly. A
- * read never returns a wrong value. The long budget tests every byte and length; the others test a
- * sample that depends on the seed.
+ * Corrupts each kind of file at every byte, and truncates it at every length. Then either the
+ * damage is detected, or the content is exactly the same, or the tail of an unsealed log is lost
+ * and classified correctly. A read never returns a wrong value. Only VARVE_BUDGET=long tests all of
+ * these; other budgets test a sample that depends on the seed.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -100,7 +100,7 @@ static void replay_deinit(struct replay *r)
         buf_deinit(&r->content[i]);
 }
 
-/* Checks that the frames are the first `frames` of the original ones. */
+/* Checks that `got` contains exactly the first `frames` frames of `right`. */
 static void ck_prefix(const struct replay *right, const struct replay *got, size_t frames)
 {
     ck_ok(got->opened);
@@ -259,7 +259,7 @@ static enum varve_status table_content(const char *path, uint64_t file_bytes, st
     return status;
 }
 
-/* Returns the size of the table. */
+/* Checks that changed bytes and truncations of a table are detected. Returns the table's size. */
 static uint64_t table_bytes_and_cuts(enum compression compression)
 {
     struct file f;
@@ -282,7 +282,7 @@ static uint64_t table_bytes_and_cuts(enum compression compression)
          length -= stride()) {
         ck_ok(env_file_truncate(f.file, length));
         ck_status(table_content(f.path, file_bytes, &got), VARVE_CORRUPT);
-        /* even if the manifest has the same wrong size */
+        /* The truncation is detected even if the manifest records the truncated size. */
         ck_status(table_content(f.path, length, &got), VARVE_CORRUPT);
     }
     buf_deinit(&right);

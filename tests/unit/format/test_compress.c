@@ -1,5 +1,4 @@
-/* Compressed blocks: round trips, only those that save space are kept, and invalid ones are
- * rejected. */
+/* Tests block compression: round trips, the minimum saving, and rejection of invalid blocks. */
 #include "format/compress.h"
 
 #include <stdlib.h>

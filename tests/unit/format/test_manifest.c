@@ -145,7 +145,7 @@ TEST(truncated_edits)
         enum varve_status status = manifest_edit_decode(varve_slice_of(cut, size), &got);
         ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
         if (status == VARVE_OK) {
-            whole_prefixes++; /* the record's crc detects such a truncation */
+            whole_prefixes++; /* truncated between fields: only the record's CRC detects that */
             manifest_edit_deinit(&got);
         }
         free(cut);
@@ -163,7 +163,7 @@ TEST(invalid_edits_are_rejected)
         enum varve_status status;
     } cases[] = {
         {"\x7f", 1, VARVE_UNSUPPORTED},
-        {"\x0c\x00", 2, VARVE_CORRUPT},         /* history 0 */
+        {"\x0c\x00", 2, VARVE_CORRUPT},         /* history id 0 */
         {"\x0c\x01\x0c\x01", 4, VARVE_CORRUPT}, /* duplicate tag */
         {"\x0d\x02", 2, VARVE_CORRUPT},         /* not a boolean */
         {"\x0b\x01\x01", 3, VARVE_CORRUPT},     /* compression of a table not in the edit */
@@ -171,9 +171,9 @@ TEST(invalid_edits_are_rejected)
         {"\x01\x05\x01\x05", 4, VARVE_CORRUPT}, /* duplicate tag */
         {"\x02\x05\x01\x05", 4, VARVE_CORRUPT}, /* tags out of order */
         {"\x07\x02", 2, VARVE_CORRUPT},         /* not a boolean */
-        {"\x08\x00\x08", 3, VARVE_CORRUPT},     /* id 0 */
-        {"\x09\x07\x01", 3, VARVE_CORRUPT},     /* level 7 */
-        {"\x09\x06\x00", 3, VARVE_CORRUPT},     /* id 0 */
+        {"\x08\x00\x08", 3, VARVE_CORRUPT},     /* sealed segment with id 0 */
+        {"\x09\x07\x01", 3, VARVE_CORRUPT},     /* removal from level 7 */
+        {"\x09\x06\x00", 3, VARVE_CORRUPT},     /* removal of table 0 */
         {"\x01", 1, VARVE_CORRUPT},
         {"\x09\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 12, VARVE_CORRUPT}, /* id too big */
         {"\x09\x06\x01", 3, VARVE_OK},

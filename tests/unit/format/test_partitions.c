@@ -12,7 +12,7 @@ struct table {
     struct sstable_footer footer;
 };
 
-/* Writes one data block per entry. Without `has_map` the table looks like one written before
+/* Writes one data block per entry. If `has_map` is false, the table looks like one written before
  * partition maps existed. */
 static void table_make(struct table *t, bool has_map)
 {
@@ -61,7 +61,8 @@ static enum varve_status probe(struct fixture *f, size_t i)
                                 hash_slice(entry_user_key(buf_slice(&f->keys[i]))));
 }
 
-/* The number of entries for which `read` reports damage. It must find all others. */
+/* Returns the number of entries for which `read` reports corruption. All other reads must
+ * succeed. */
 static size_t damaged(struct fixture *f, enum varve_status (*read)(struct fixture *, size_t))
 {
     size_t count = 0;
@@ -152,8 +153,8 @@ TEST(damaged_index)
     table_deinit(&t);
 }
 
-/* Each byte of the map is changed under a valid checksum. Verification notices it, and reads stay
- * within bounds and return no wrong value. */
+/* Changes each byte of the partition map and recomputes the checksum. Verification detects the
+ * change, and reads stay within bounds and return no wrong value. */
 TEST(forged_map)
 {
     struct table t;

@@ -413,7 +413,7 @@ TEST(unsupported_compression)
     buffer_free(block);
     compression_set(&f, data, COMPRESSION_ZSTD + 1);
     ck_status(sstable_reader_read_block(f.reader, data, &block, &size), VARVE_UNSUPPORTED);
-    compression_set(&f, data, COMPRESSION_LZ4); /* the block is not compressed */
+    compression_set(&f, data, COMPRESSION_LZ4); /* marks an uncompressed block as LZ4 */
     ck_status(sstable_reader_read_block(f.reader, data, &block, &size), VARVE_CORRUPT);
     const struct block_handle parts[] = {footer.index, footer.properties};
     struct sstable_reader *reader = NULL;
@@ -486,7 +486,7 @@ TEST(invalid_properties_are_rejected)
     sstable_properties_deinit(&p);
 }
 
-/* Each call of the writer fails in turn. The failure is reported and no file stays open. */
+/* Each I/O call of the writer fails in turn. The failure is reported and no file stays open. */
 TEST(writer_failures_are_reported)
 {
     struct fixture f;

@@ -1,5 +1,4 @@
-/* The in-memory index: finds the same as a linear search, and rejects blocks that are not an
- * index. */
+/* The in-memory index gives the same results as a linear search, and rejects malformed blocks. */
 #include "format/sstable_index.h"
 
 #include <stdlib.h>
@@ -17,7 +16,7 @@ struct fixture {
     struct block_builder builder;
     struct varve_slice block;
     struct sstable_properties properties;
-    uint64_t block_bytes; /* size of the first block; each next one is a byte larger */
+    uint64_t block_bytes; /* data block i has block_bytes + i bytes */
     uint64_t data_end;
     struct sstable_index index;
 };
@@ -28,8 +27,8 @@ static int key_order(const void *a, const void *b)
     return entry_key_compare(buf_slice(left), buf_slice(right));
 }
 
-/* Creates keys from few different bytes, so that some begin alike, are prefixes of each other,
- * contain zeros or end in 0xff. All of them begin with `common`. */
+/* Creates a key that begins with `common`. The rest uses a small alphabet, so that keys often share
+ * prefixes, are prefixes of each other, contain zeros or end in 0xff. */
 static void key_make(struct prng *prng, const char *common, struct buf *ret)
 {
     static const uint8_t alphabet[] = {0x00, 0x01, 'a', 'b', 0xfe, 0xff};
@@ -68,7 +67,7 @@ static void fixture_deinit(struct fixture *f)
         buf_deinit(&f->keys[i]);
 }
 
-/* Builds the index block. The handle of block `odd` is wrong by `gap` bytes. */
+/* Builds the index block. The offset of data block number `odd` is wrong by `gap` bytes. */
 static void block_make(struct fixture *f, size_t odd, int64_t gap)
 {
     block_builder_clear(&f->builder);

@@ -187,7 +187,7 @@ TEST(recycled_segment)
         ck_ok(frame_put(&f.writer, i, 1, 100));
     ck_ok(wal_writer_sync(&f.writer));
     wal_writer_close(&f.writer);
-    /* old frames are invalid, even with the same id and ascending sequences */
+    /* Old frames in a reused file are invalid, even with the same id and ascending sequences. */
     ck_ok(wal_writer_open(&f.writer, f.env, f.path, SEGMENT, 3000, STEP_BYTES / 2));
     ck_assert_uint_eq(f.writer.written_until, STEP_BYTES);
     ck_ok(frame_put(&f.writer, 1, 1, 100));
@@ -196,7 +196,7 @@ TEST(recycled_segment)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     ck_status(end, VARVE_END);
     ck_assert_uint_eq(tail.frames_dropped, 0);
-    ck_assert_int_eq(tail.kind, WAL_TAIL_TORN); /* a valid header with the segment's id follows */
+    ck_assert_int_eq(tail.kind, WAL_TAIL_TORN); /* an old frame header with this id follows */
     fixture_close(&f);
 }
 
@@ -210,7 +210,7 @@ TEST(sealed)
     enum varve_status end = VARVE_OK;
     ck_assert_uint_eq(replay(&f, f.writer.offset, NULL, &end), 2);
     ck_status(end, VARVE_END);
-    ck_assert_uint_eq(replay(&f, middle, NULL, &end), 1); /* the rest is ignored */
+    ck_assert_uint_eq(replay(&f, middle, NULL, &end), 1); /* frames after `middle` are ignored */
     ck_status(end, VARVE_END);
     ck_assert_uint_eq(replay(&f, middle + 8, NULL, &end), 1);
     ck_status(end, VARVE_CORRUPT);
@@ -416,9 +416,9 @@ TEST(writer_refuses_writes_after_a_failure)
         enum varve_status status;
         size_t batch_bytes;
     } cases[] = {
-        {FAULT_WRITE, VARVE_NO_SPACE, 100},  /* writing the frame */
-        {FAULT_WRITE, VARVE_IO, 100},        /* writing the frame */
-        {FAULT_WRITE, VARVE_IO, STEP_BYTES}, /* preallocating */
+        {FAULT_WRITE, VARVE_NO_SPACE, 100},  /* the frame write fails */
+        {FAULT_WRITE, VARVE_IO, 100},        /* the frame write fails */
+        {FAULT_WRITE, VARVE_IO, STEP_BYTES}, /* preallocation fails */
         {FAULT_SYNC, VARVE_IO, 100},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
@@ -437,7 +437,8 @@ TEST(writer_refuses_writes_after_a_failure)
     }
 }
 
-/* Each call of wal_writer_open fails in turn. The failure is reported and no file stays open. */
+/* Each I/O call in wal_writer_open fails in turn. The failure is reported and no file stays
+ * open. */
 TEST(open_fails_cleanly)
 {
     struct fixture f;

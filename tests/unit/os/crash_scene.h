@@ -1,6 +1,6 @@
 /*
  * tests/unit/os/crash_scene.h: shared by the tests of crash_env: an environment with a durable
- * directory "/d", and helpers to fill it and to read images.
+ * directory "/d", and helpers to fill it and to read crash images.
  */
 #ifndef TESTS_UNIT_OS_CRASH_SCENE_H
 #define TESTS_UNIT_OS_CRASH_SCENE_H
@@ -81,7 +81,7 @@ static inline bool is_filled(const uint8_t *bytes, char fill, size_t size)
     return true;
 }
 
-/* The number of random images that have the file. */
+/* Simulates IMAGES random power cuts. Returns how many of them the file survives. */
 static inline unsigned images_with(const char *path)
 {
     unsigned with = 0;

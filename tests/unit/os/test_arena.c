@@ -1,5 +1,5 @@
-/* Allocations are aligned and do not overlap, reservations hold, and chunks can be reused by
- * another arena. */
+/* Allocations are aligned and do not overlap, reserved memory is available, and chunks can be
+ * reused by another arena. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -42,7 +42,7 @@ TEST(allocations_are_aligned_and_do_not_overlap)
     arena_deinit(NULL, NULL, 0);
 }
 
-/* After a reservation no more memory is requested from the system, whatever the sizes are. */
+/* Allocations within a reservation request no memory from the system, whatever their sizes. */
 TEST(reservations_suffice)
 {
     struct prng prng = prng_make(6);
@@ -66,7 +66,7 @@ TEST(reservations_suffice)
     arena_deinit(&arena, NULL, 0);
 }
 
-/* Allocations without a reservation use no reserved memory and little new memory. */
+/* arena_alloc_beside leaves the reserved memory alone and requests little new memory. */
 TEST(allocations_beside_a_reservation)
 {
     struct prng prng = prng_make(9);

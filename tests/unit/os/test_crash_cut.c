@@ -64,7 +64,8 @@ TEST(unsynced_content_tears_at_sectors)
     must_ok(env_file_close(file));
 }
 
-/* An unsynced extension is lost, reads as zeros or survives, with any size that the file had. */
+/* Unsynced appended data is lost, reads as zeros or survives. The file may end up with any size it
+ * has had since the last sync. */
 TEST(unsynced_size_and_content_are_independent)
 {
     make_durable("/d/a", 's', SECTOR);
@@ -74,7 +75,7 @@ TEST(unsynced_size_and_content_are_independent)
     write_fill(file, 0, 'w', SECTOR);
     struct buf content = {0};
     bool zeros_seen = false, short_seen = false, middle_seen = false, all_seen = false;
-    bool later_seen = false; /* the last change survived without the first ones */
+    bool later_seen = false; /* the overwrite survived, but the earlier appends did not */
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
         ck_assert(image_read(image, "/d/a", &content));
@@ -168,7 +169,7 @@ TEST(removed_file_may_come_back)
 }
 
 /* After a power cut the target name holds either the old or the new file, complete. The source name
- * is gone exactly if the rename survived. */
+ * is gone if and only if the rename survived. */
 TEST(rename_is_atomic)
 {
     make_durable("/d/old", 'o', 10);
@@ -253,7 +254,7 @@ TEST(renames_in_a_row_keep_their_order)
     ck_assert(seen[0] > 0 && seen[1] > 0 && seen[2] > 0);
 }
 
-/* An image is completely durable. It can only lose later changes. */
+/* A crash image is fully durable. A second power cut can lose only the changes made since. */
 TEST(image_can_be_cut_again)
 {
     struct env_file *file = create("/d/a");

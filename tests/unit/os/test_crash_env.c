@@ -116,7 +116,7 @@ TEST(everything_fails_after_the_power_cut)
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_IO);
     crash_env_set_cut_after(crash, CRASH_NEVER);
     ck_assert_int_eq(env_info(env, "/d/a", &info), VARVE_OK);
-    ck_assert_uint_eq(info.size_bytes, 10); /* the interrupted write took effect, later ones not */
+    ck_assert_uint_eq(info.size_bytes, 10); /* only the interrupted write took effect */
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_OK);
     must_ok(env_file_close(file));
 }

@@ -1,5 +1,5 @@
-/* Until the power cut, crash_env behaves like the real environment: makes the same random calls on
- * both and compares every status and every byte. */
+/* Until the power cut, crash_env behaves like the real environment. The test makes the same random
+ * calls on both and compares every status and every byte. */
 #include <stdio.h>
 #include <string.h>
 

@@ -171,7 +171,7 @@ TEST(short_write_is_continued)
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
     struct env_file *file = open_file("a", ENV_OPEN_WRITE | ENV_OPEN_CREATE);
     uint8_t data[200] = {0};
-    must(setrlimit(RLIMIT_FSIZE, &small) == 0); /* from here on Check cannot write files either */
+    must(setrlimit(RLIMIT_FSIZE, &small) == 0); /* also limits the test framework's writes */
     enum varve_status status = env_file_write(file, 0, varve_slice_of(data, sizeof data));
     must(setrlimit(RLIMIT_FSIZE, &before) == 0);
     signal(SIGXFSZ, handler);
@@ -227,7 +227,7 @@ TEST(lock_excludes_this_process)
     struct env_lock *lock = NULL, *second = NULL;
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &lock), VARVE_OK);
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &second), VARVE_LOCKED);
-    /* this would release a classic POSIX lock */
+    /* Closing another descriptor of the file would release a classic POSIX lock. */
     must_ok(env_file_close(open_file("LOCK", ENV_OPEN_READ)));
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &second), VARVE_LOCKED);
     env_unlock_file(env, lock);
@@ -300,7 +300,7 @@ static void check_is_old_or_new(struct crash_env *crash, bool must_be_new)
     }
 }
 
-/* The power fails after each operation. Once the replacement has returned, it is durable. */
+/* Cuts the power at each operation in turn. Once env_replace_file succeeds, the file is durable. */
 TEST(replacement_survives_a_power_cut)
 {
     bool done = false;

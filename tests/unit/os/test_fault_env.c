@@ -80,7 +80,7 @@ TEST(pattern_matches_the_last_path_component)
     ck_assert_uint_eq(crash_env_handles(crash), 0);
 }
 
-/* Every kind of call can be failed, and a failed one never reaches the base. */
+/* Every kind of call can be made to fail, and a failed call never reaches the base environment. */
 TEST(every_kind_of_call_can_fail)
 {
     struct env_file *file = create("/a"), *other = NULL;

@@ -1,5 +1,4 @@
-/* Writes through a memory mapping, and what happens to them and to the process if a page is
- * lost. */
+/* Tests writes through a memory mapping, including the SIGBUS raised when a mapped page is lost. */
 #include <fcntl.h>
 #include <signal.h>
 #include <string.h>
@@ -153,8 +152,8 @@ static void earlier_handler(int number)
     _exit(EXIT_BY_EARLIER_HANDLER);
 }
 
-/* Runs in its own process, where the signal handler is not installed yet. Installs it, and then
- * accesses a lost page that belongs to no mmap append window. */
+/* Runs in its own process, where the signal handler is not installed yet. Installs the handler,
+ * then accesses a truncated page outside any mmap append window. */
 static int access_lost_page(bool handled)
 {
     signal(SIGBUS, handled ? earlier_handler : SIG_DFL);

@@ -62,8 +62,8 @@ static enum varve_status pool_new(size_t high, size_t low, const char *name,
     return thread_pool_new(&options, ret_pool);
 }
 
-/* Counts by name, because the threads of earlier tests stay listed for a moment after their join.
- */
+/* Counts only threads named `wanted`, because joined threads of earlier tests stay in /proc
+ * briefly. */
 static unsigned threads_named(const char *wanted)
 {
     unsigned count = 0;
@@ -129,7 +129,7 @@ static void high_priority_runs(struct thread_job *job)
     mutex_unlock(&scene.lock);
 }
 
-/* False after a timeout. */
+/* Waits until `*counter` reaches `value`. Returns false on timeout. */
 static bool wait_until_locked(const unsigned *counter, unsigned value)
 {
     while (*counter < value) {

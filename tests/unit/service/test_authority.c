@@ -1,4 +1,4 @@
-/* Hosts, ports and origins as clients send them, and the lists of them in settings. */
+/* Tests the parsing of hosts, ports and origins, both in requests and in list settings. */
 #include "service/authority.h"
 
 #include "support.h"

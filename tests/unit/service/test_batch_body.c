@@ -71,8 +71,8 @@ TEST(slices_stay_valid)
     buf_deinit(&body);
 }
 
-/* It is ambiguous where a bracket is missing, so the error may refer to any operation or to
- * none. */
+/* Pass this as `pointer` to accept an error in any operation or in none. The position of a missing
+ * bracket is ambiguous. */
 static const char any_op[] = "/ops/";
 
 static void ck_form_refused(const char *body, enum batch_form form, enum problem_code code,
@@ -123,7 +123,7 @@ TEST(invalid_batches_are_rejected)
 
 #define GET "{\"op\":\"get\",\"key\":\"a\"}"
 
-/* Errors outside the operations, which jansson does not see. */
+/* Syntax errors outside the operations. That part of the body is not parsed by jansson. */
 TEST(malformed_json_is_rejected)
 {
     static const char *const bodies[] = {
@@ -294,7 +294,7 @@ TEST(limits_of_lines)
     ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
     ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, NULL);
 
-    /* The nesting in a line is checked even if the line before it lacks a quote. */
+    /* The nesting depth of a line is checked even if the previous line is an invalid operation. */
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"op\":\"?\"}\n{\"op\":"));
     repeat(&body, "[", LIMIT_JSON_DEPTH);

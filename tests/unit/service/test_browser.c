@@ -1,4 +1,4 @@
-/* Which requests could come from a web page, and which servers they are meant for. */
+/* Tests the protection against cross-origin requests from browsers and against DNS rebinding. */
 #include "service/browser.h"
 
 #include <stdio.h>
@@ -122,7 +122,7 @@ TEST(any_host_is_accepted)
             continue;
         snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
         ck_assert_int_eq(judge_host(&scene, "db.example"), 0);
-        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0); /* DNS rebinding needs a name */
+        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0); /* an IP rules out DNS rebinding */
         ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
     }
 }

@@ -77,7 +77,7 @@ TEST(defaults)
 {
     struct service_config config = {0};
     struct varve_options engine;
-    memset(&engine, 0, sizeof engine); /* including its padding, for the comparison */
+    memset(&engine, 0, sizeof engine); /* zeroes the padding too, for memcmp below */
     varve_options_init(&engine);
     ck_assert_int_eq(ck_load(&config, NO_ARGS, NULL), CONFIG_RUN);
     ck_assert_str_eq(config.listen, "127.0.0.1:7070");
@@ -240,7 +240,7 @@ TEST(flags)
     ck_assert(config.insecure);
     ck_assert_uint_eq(config.max_connections, 7);
     ck_load(&config, ARGS("--data-dir=a", "--data-dir=b=c", "--insecure=false"), NULL);
-    ck_assert_str_eq(config.data_dir, "b=c"); /* the last one counts */
+    ck_assert_str_eq(config.data_dir, "b=c"); /* the last flag wins */
     ck_assert(!config.insecure);
 
     ck_refused(ARGS("--colour"), NULL, "--colour");

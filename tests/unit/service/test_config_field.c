@@ -48,7 +48,7 @@ TEST(number_bounds)
             snprintf(text, sizeof text, "%llu", (unsigned long long)good[g]);
             ck_assert_msg(config_field_set(field, &config, text, reason), "%s: %s", field->name,
                           reason);
-            if (strncmp(field->name, "level0_", 7) == 0) { /* they depend on each other */
+            if (strncmp(field->name, "level0_", 7) == 0) { /* trigger and stop are related */
                 config.engine.level0_trigger = 2;
                 config.engine.level0_stop = 1024;
                 ck_assert(config_field_set(field, &config, text, reason));

@@ -31,7 +31,7 @@ TEST(suggestions_for_typos)
     }
 }
 
-/* All variables that Kubernetes sets for Services with several names, ports and address
+/* The variables that Kubernetes sets for Services, with various names, ports and address
  * families. */
 TEST(service_links)
 {
@@ -74,7 +74,7 @@ TEST(no_service_links)
         "VARVE_PORT=http://10.0.0.1:80",
         "VARVE_PORT=tcp://varve:80",
         "VARVE_LISTEN_PORT=7070",
-        "VARVE_SERVICE_PORT=7070", /* the address is missing */
+        "VARVE_SERVICE_PORT=7070", /* there is no valid VARVE_SERVICE_HOST */
         "VARVE_SERVICE_HOST=example.com",
         "VARVE_SERVICE_HOST=",
         "VARVE_PORT_7070_TCP=7070",

@@ -95,7 +95,7 @@ TEST(comments)
         {"data ## x", "data", "data ## x"},
         {"a#b # c #d", "a#b", "a#b # c #d"},
         {"# data", "", "# data"},
-        {"data #2", NULL, "data #2"}, /* ambiguous */
+        {"data #2", NULL, "data #2"}, /* in a file, "#2" may or may not be a comment */
         {"#2", NULL, "#2"},
         {"data# on the ssd", NULL, "data# on the ssd"},
         {"a#b c# d", NULL, "a#b c# d"},
@@ -121,7 +121,7 @@ TEST(lengths)
     char value[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
     ck_assert(config_value_read(text, CONFIG_FROM_FILE, value, reason));
     ck_assert_uint_eq(strlen(value), CONFIG_TEXT_BYTES - 1);
-    ck_read(text, CONFIG_FROM_FILE, value); /* needs quotes */
+    ck_read(text, CONFIG_FROM_FILE, value); /* the value needs quotes when it is written back */
     text[CONFIG_TEXT_BYTES] = 'x';
     text[CONFIG_TEXT_BYTES + 1] = '"';
     text[CONFIG_TEXT_BYTES + 2] = '\0';

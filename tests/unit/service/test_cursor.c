@@ -1,4 +1,4 @@
-/* Cursors: round trips, and modified ones are rejected. */
+/* Cursors survive a round trip, and modified cursors are rejected. */
 #include "service/cursor.h"
 
 #include <varve/options.h>
@@ -71,7 +71,7 @@ TEST(longest_keys)
     buf_deinit(&storage);
 }
 
-/* Replaces every character by every other byte, with keys of several lengths, for all forms of
+/* Replaces each character of a cursor with every other byte. The key length varies to cover all
  * base64 endings. */
 TEST(altered_characters)
 {
@@ -103,7 +103,7 @@ TEST(truncated_or_extended)
 {
     struct buf text = {0}, storage = {0};
     struct cursor back = {0};
-    /* Keys of several lengths, for all forms of base64 endings. */
+    /* The key length varies to cover all base64 endings. */
     for (size_t size = 1; size <= 4; size++) {
         struct cursor cursor = {.last_key = varve_slice_of("abcd", size)};
         buf_clear(&text);

@@ -1,6 +1,6 @@
 /*
- * Runs an event loop on its own, without a store and without the service's requests. The callbacks
- * here let each request wait until the test thread reports its write as complete.
+ * Runs an event loop on its own, without a store and without the service's request handlers. The
+ * callbacks here let each request wait until the test thread reports its write as complete.
  */
 #include "service/event_loop.h"
 
@@ -176,7 +176,7 @@ static void stop(void)
     service_teardown();
 }
 
-/* Sends a request and returns once it waits. */
+/* Sends a request and returns once the server has made it wait for its write. */
 static void ask(void)
 {
     static const char request[] = "GET / HTTP/1.1\r\nHost: here\r\n\r\n";
@@ -229,7 +229,8 @@ TEST(test_delayed_request_continues)
 }
 
 /* After a response the loop sleeps inside libmicrohttpd. The next request should see settings that
- * changed meanwhile. A few may not, if the loop has just woken up for another reason. */
+ * changed meanwhile. A few requests may miss them, if the loop has just woken up for another
+ * reason. */
 TEST(test_request_sees_settings_changed_during_sleep)
 {
     int seen = 0;
@@ -294,7 +295,7 @@ static enum varve_status try_command_loops(void)
     return status;
 }
 
-/* The descriptors run out at each step of a start in turn. */
+/* Raises the file descriptor limit from 0, so that each step of startup fails in turn. */
 TEST_LOOP(test_failed_start_closes_its_listeners, 0, 2)
 {
     struct rlimit usual;

@@ -1,11 +1,11 @@
-/* The exchanges that an event loop keeps for later requests. */
+/* Tests the pool of request objects (struct exchange) that an event loop keeps for reuse. */
 #include "service/exchange_pool.h"
 
 #include "support.h"
 
 #define EXCHANGES 1000 /* more than a loop keeps */
 
-static void *watched; /* NULL once it is freed */
+static void *watched; /* an allocation to watch; __wrap_free sets this to NULL on freeing it */
 
 void __real_free(void *memory);
 void __wrap_free(void *memory);

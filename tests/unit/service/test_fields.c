@@ -55,7 +55,7 @@ TEST(decisions)
 {
     static const struct {
         const char *name, *value;
-        unsigned refused; /* rejected for these uses */
+        unsigned refused; /* mask of enum field_use for which the field is rejected */
         enum problem_code code;
     } cases[] = {
         {"Content-Range", "bytes 4-7/8", WRITES, PROBLEM_UNSUPPORTED_HEADER},

@@ -20,8 +20,8 @@ TEST(test_few_connections_leave_more_to_tables)
     ck_assert_uint_eq(file_shares_served(shares.connections, 8), 8);
 }
 
-/* With any limit connections and tables both get some descriptors, and together no more than the
- * limit. */
+/* Whatever the descriptor limit is, connections and tables each get a share, and the sum stays
+ * below the limit. */
 TEST(test_any_limit)
 {
     static const size_t asked[] = {1, 16, 100, 4096, 1000000};

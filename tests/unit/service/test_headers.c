@@ -22,7 +22,7 @@ static size_t split(const char *const *lines, struct header *ret_headers)
     return count;
 }
 
-/* Checks a header like the service does: names and repetitions first. */
+/* Checks headers in the service's order: field names and duplicates first, then framing. */
 static enum varve_status check(const struct header *headers, size_t count,
                                struct framing *ret_framing, struct problem *ret_problem)
 {

@@ -27,7 +27,8 @@ static void ck_put(struct varve_slice body, struct varve_slice value)
     buf_deinit(&out);
 }
 
-/* With `pointer` NULL the error refers to the whole body. */
+/* Checks that the body is rejected. If `pointer` is NULL, the error must refer to the whole
+ * body. */
 static void ck_put_refused(struct varve_slice body, enum problem_code code, const char *pointer)
 {
     struct problem problem = {0};
@@ -169,7 +170,8 @@ TEST(unknown_member_is_named)
         json_body_parse_put(L("{\"value\":\"\",\"colour\":1}"), VALUE_MAX, &out, &ttl_s, &problem),
         VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_BODY, "colour");
-    /* Very long names are truncated, also if escaping makes them long. */
+    /* Long member names are truncated in the error, including names that escaping makes too
+     * long. */
     ck_ok(buf_append(&body, "{\"", 2));
     for (int i = 0; i < 5000; i++)
         ck_ok(buf_append(&body, "~/", 2));
@@ -259,7 +261,7 @@ TEST(number_of_values)
     ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &ttl_s, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.limit, LIMIT_JSON_VALUES);
-    ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* the two brackets count too */
+    ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* counts the commas, '{' and '[' */
     ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON values");
     buf_deinit(&body);
 }

@@ -48,7 +48,7 @@ TEST(items)
     }
 }
 
-/* Each byte as a key: only ASCII characters other than NUL are encoded as text. */
+/* Tries every one-byte key. Only ASCII characters other than NUL are encoded as text. */
 TEST(every_byte_as_key)
 {
     for (int c = 0; c < 256; c++) {
@@ -105,7 +105,7 @@ TEST(page_ends_at_its_bytes)
     ck_assert_uint_eq(out.size, size);
     ck_assert_uint_eq(page.count, 1);
 
-    /* 1 MiB is 1.4 MB as base64: two fit, the third does not, and a small one still does. */
+    /* A 1 MiB value is 1.4 MB in base64. A page has room for two and a small one, but not three. */
     buf_clear(&out);
     ck_ok(json_page_begin(&page, &out));
     struct varve_slice mib = varve_slice_of(big.data, 1 << 20);
@@ -195,7 +195,7 @@ TEST(batch_response_has_a_limit)
                                       AT(JSON_REVISION_OF_BATCH));
     }
     ck_status(status, VARVE_TOO_LARGE);
-    ck_assert_uint_eq(count, 24); /* 23 x 1.4 MB fit into 32 MiB */
+    ck_assert_uint_eq(count, 24); /* 23 values of 1.4 MB fit into 32 MiB; the 24th fails */
     ck_ok(buf_append_zeros(&value, LIMIT_BATCH_RESPONSE_BYTES));
     ck_status(json_results_add_get(&results, buf_slice(&value), VALUE_BASE64, AT(1)),
               VARVE_TOO_LARGE);

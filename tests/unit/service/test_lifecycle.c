@@ -19,7 +19,7 @@ enum event {
     EVENTS,
 };
 
-/* The state of a run in addition to the lifecycle itself. */
+/* A lifecycle, and what the test tracks about it during one event sequence. */
 struct run {
     struct lifecycle life;
     bool has_iterator; /* the iterator was open at the last delivery */

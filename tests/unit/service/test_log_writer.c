@@ -1,4 +1,4 @@
-/* Writing to the log never waits for its reader, and neither does stopping. */
+/* Neither writing a log line nor stopping the writer hangs if the log's reader stalls. */
 #include "service/log_writer.h"
 
 #include <fcntl.h>
@@ -134,7 +134,7 @@ TEST(test_end_waits_for_a_reader)
     ck_assert_int_eq(pthread_create(&reader, NULL, read_all, &scene), 0);
     log_writer_free(scene.writer, LOG_TIMEOUT_MS);
     scene.writer = NULL;
-    close(scene.write_fd); /* a reader that still waits would see the end of the file */
+    close(scene.write_fd); /* gives a reader that is still waiting EOF */
     ck_assert_int_eq(pthread_join(reader, NULL), 0);
     close(scene.read_fd);
 }

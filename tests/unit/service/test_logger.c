@@ -127,7 +127,7 @@ TEST(test_audit_line)
     scene_init(&scene, CONFIG_LOG_TEXT);
     scene.logger.level = VARVE_LOG_ERROR; /* audit lines ignore the level */
     struct logger_audit audit = refused_audit;
-    audit.id = L("id \"1\" status=200"); /* would look like another field */
+    audit.id = L("id \"1\" status=200"); /* would forge a field if not escaped */
     logger_audit(&scene.logger, &audit);
     ck_assert_ptr_nonnull(strstr(scene_end(&scene),
                                  "Z warning audit method=POST target=/admin/\\x0aflush token=ops "

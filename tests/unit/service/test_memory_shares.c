@@ -1,4 +1,4 @@
-/* The limits of control groups are found, and the store's default sizes shrink to fit into them. */
+/* The service finds cgroup memory limits and shrinks the store's default sizes to fit them. */
 #include "service/memory_shares.h"
 
 #include <stdio.h>

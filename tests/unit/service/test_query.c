@@ -226,7 +226,7 @@ TEST(flags_and_encodings)
     query_deinit(&query);
 }
 
-/* The maximum number of base64 parameters, each read twice: all slices stay valid. */
+/* Reads the maximum number of base64 parameters twice each. All returned slices must stay valid. */
 TEST(bytes)
 {
     struct query query = {0};

@@ -190,7 +190,7 @@ static enum varve_status resume(struct asked *asked, const char *first, struct v
     ck_ok(range_query_next_cursor(&asked->range, last_key, false, &text));
     asked_deinit(asked);
     struct varve_slice copy = {0};
-    static uint8_t *kept; /* memory of the returned slices, until the next call */
+    static uint8_t *kept; /* backs the returned slices until the next call */
     free(kept);
     kept = exact_copy(buf_slice(&text), &copy);
     buf_deinit(&text);
@@ -266,7 +266,7 @@ TEST(invalid_cursors)
         ck_refused(texts[i], PROBLEM_INVALID_CURSOR, NULL);
 }
 
-/* The cursor of the second page still belongs to the first page's query. */
+/* The cursor returned by the second page is still valid with the original query parameters. */
 TEST(cursor_of_a_second_page)
 {
     struct asked asked;

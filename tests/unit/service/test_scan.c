@@ -381,7 +381,7 @@ TEST(counts_over_deleted_keys)
     fixture_deinit(&f);
 }
 
-/* One chunk that takes many steps to fill. */
+/* Skipping the deleted keys takes many steps, all of which fill the same chunk. */
 TEST(streams_over_deleted_keys)
 {
     static const struct {

@@ -1,4 +1,4 @@
-/* The resources that raw request targets address. */
+/* Tests the mapping from raw HTTP request targets to resources. */
 #include "service/target.h"
 
 #include <stdio.h>

@@ -143,7 +143,7 @@ TEST(limits)
     ck_refused(varve_slice_str(text), "too many");
 }
 
-/* Replacing any byte by any other one never crashes and never creates a valid token. */
+/* Changing any one byte of a token file never crashes the parser or changes a token's scopes. */
 TEST(altered_files)
 {
     static const char good[] = "a read,write " ONE "\nb admin " TWO "\n";
@@ -230,7 +230,7 @@ TEST(files)
     tmpdir_remove(&dir);
 }
 
-/* Only root can change the owner of a file. */
+/* A token file owned by another user is rejected. The test needs root to change the owner. */
 TEST(file_of_somebody_else)
 {
     struct tmpdir dir = {0};

@@ -1,4 +1,5 @@
-/* Parses headers in place like libmicrohttpd does, then modifies the result. */
+/* Tests the checks of raw headers. The tests parse a header in place, as libmicrohttpd does, then
+ * tamper with the result. */
 #include "support.h"
 
 #include <stdint.h>
@@ -153,6 +154,6 @@ TEST(test_header_that_ends_early)
 {
     struct parsed parsed;
     parse(&parsed, good);
-    parsed.wire.size += 3; /* ": 1" and its line end, mistaken for the end of the headers */
+    parsed.wire.size += 3; /* as if the nameless field ": 1" had ended the headers early */
     ck_gap_refused(&parsed);
 }
