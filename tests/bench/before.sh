@@ -16,7 +16,7 @@ title="comparison with the commit before"
 commit=${1:?name the commit to compare with}
 num=${NUM:-600000}
 rounds=${ROUNDS:-5}
-# Short workloads are repeated, because one build may reach them a little before the other.
+# Short workloads are repeated, because they last only a few turns.
 missing=readmissing,readmissing,readmissing scans=readseq,readseq,readseq,readseq,readseq
 syncs=fillsync,fillsync,fillsync,fillsync,fillsync
 alone=${WORKLOADS:-$syncs,fillseq,fillrandom,filluniquerandom,overwrite,$(
@@ -34,17 +34,19 @@ table() {
 
 # pair START NOTE: calls `START COLUMN` for both builds, in an order that alternates with $round.
 # It starts a process and sets $group to the processes that take turns together, that one first.
-# When both have ended, calls `NOTE COLUMN`.
+# If the process writes its results to a FIFO, it adds that to $fifos. When both have ended, calls
+# `NOTE COLUMN`.
 pair() {
-    groups='' order="before after"
+    groups='' fifos='' order="before after"
     [ $((round % 2)) = 0 ] || order="after before"
     for column in $order; do
         "$1" "$column"
         kill -STOP $!
         groups="$groups $group"
     done
-    # shellcheck disable=SC2086 # two words
-    python3 "$root/tests/bench/turns.py" $groups || fail "turns.py"
+    # shellcheck disable=SC2086 # two words each
+    (cd "$work" && python3 "$root/tests/bench/turns.py" ${fifos:+--barrier $fifos} $groups) ||
+        fail "turns.py"
     for group in $groups; do
         wait "${group%%,*}" || fail "$1"
     done
@@ -53,17 +55,18 @@ pair() {
 }
 
 engine_start() {
+    mkfifo "$work/$1.fifo"
     # Processors differ in speed too, so both builds get the same ones, one for each thread.
     taskset -c "0-$((threads - 1))" \
         "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
         --reads="$reads" ${DURATION:+"--duration=$DURATION"} --benchmarks="$workloads" --json \
-        --db="$work/$1.db" >"$work/$1.out" &
-    group=$!
+        --db="$work/$1.db" >"$work/$1.fifo" &
+    group=$! fifos="$fifos $1.fifo"
 }
 
 engine_note() {
-    rm -rf "$work/$1.db"
-    sed -E 's/.*"workload": ?"([^"]*)".*"us_per_op": ?([0-9.e+-]*).*/\1 \2/' "$work/$1.out" |
+    rm -rf "$work/$1.db" "$work/$1.fifo"
+    sed -E 's/.*"workload": ?"([^"]*)".*"us_per_op": ?([0-9.e+-]*).*/\1 \2/' "$work/$1.fifo.out" |
         while read -r workload us; do
             note "engine-$threads" "$workload${compacted:-}" "$1" "$us"
             [ "$workload" != compact ] || compacted=", compacted"
