@@ -40,11 +40,13 @@ void commit_init(struct commit *commit, struct commit_env *env, size_t queue_byt
     };
     mutex_init(&commit->queue.lock);
     cond_init(&commit->queue.wake);
+    cond_init(&commit->queue.arrived);
 }
 
 void commit_deinit(struct commit *commit)
 {
     assert(commit->queue.requests.first == NULL && commit->queue.rereads == 0);
+    cond_deinit(&commit->queue.arrived);
     cond_deinit(&commit->queue.wake);
     mutex_deinit(&commit->queue.lock);
 }
@@ -157,6 +159,9 @@ static enum varve_status queue_put_locked(struct commit *commit,
     commit->queue.pushed++;
     commit->queue.bytes += bytes;
     held_bytes_update_locked(commit);
+    if (commit->queue.leader_delays &&
+        commit_delay_all_arrived(&commit->queue.delay, commit->queue.pushed))
+        cond_signal(&commit->queue.arrived);
     return VARVE_OK;
 }
 
@@ -238,6 +243,37 @@ static bool requests_reread(struct commit *commit, struct request_list *again)
     return false;
 }
 
+/* After a synced group: expects another request from each of its blocking writers. */
+static void writers_expect(struct commit *commit, const struct commit_group *group)
+{
+    uint64_t writers = 0;
+    for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next)
+        writers += r->receiver == NULL;
+    if (writers == 0)
+        return;
+    const uint64_t now_us = env_mono_us(commit->env->core->env);
+    mutex_lock(&commit->queue.lock);
+    commit_delay_expect(&commit->queue.delay, commit->queue.pushed + writers, group->began_us,
+                        now_us);
+    mutex_unlock(&commit->queue.lock);
+}
+
+/* Before a synced group: waits briefly for the expected requests. A spurious wakeup only shortens
+ * the wait. */
+static void writers_await(struct commit *commit)
+{
+    const uint64_t now_us = env_mono_us(commit->env->core->env);
+    mutex_lock(&commit->queue.lock);
+    uint64_t timeout_us = commit_delay_begin(&commit->queue.delay, commit->queue.pushed, now_us);
+    if (timeout_us > 0) {
+        commit->queue.leader_delays = true;
+        (void)cond_wait_for_us(&commit->queue.arrived, &commit->queue.lock, timeout_us);
+        commit->queue.leader_delays = false;
+        commit_delay_end(&commit->queue.delay, commit->queue.pushed);
+    }
+    mutex_unlock(&commit->queue.lock);
+}
+
 /* Commits one group and hands its requests back to their submitters. True if the caller remains the
  * leader. */
 static bool lead_once(struct commit *commit, bool is_thread)
@@ -254,6 +290,8 @@ static bool lead_once(struct commit *commit, bool is_thread)
     mutex_unlock(env->lock);
     atomic_store_explicit(&commit->env->stall->busy_since_us, 0, memory_order_relaxed);
     struct request_list again = commit_group_take_again(&group, &rereads);
+    if (group.size.sync)
+        writers_expect(commit, &group);
     bool lead = lead_pass(commit, is_thread, idle_due, rereads);
     request_list_return(&group.requests);
     return requests_reread(commit, &again) || lead;
@@ -304,9 +342,11 @@ static enum varve_status request_queue(struct commit *commit, struct varve_write
 
 /* Blocks until the request is done. The calling thread commits a group whenever it becomes the
  * leader. */
-static void request_wait(struct commit *commit, struct commit_waiter *waiter, bool lead)
+static void request_wait(struct commit *commit, struct commit_waiter *waiter, bool lead, bool sync)
 {
     do {
+        if (lead && sync)
+            writers_await(commit);
         if (lead)
             lead_as_caller(commit);
         lead = commit_waiter_wait(waiter) == COMMIT_WAITER_LEADS;
@@ -318,6 +358,7 @@ static enum varve_status submit_blocking(struct commit *commit, struct varve_wri
     struct commit_waiter waiter;
     struct pending *pending = pending_of(request);
     enum varve_status status = VARVE_OK;
+    const bool sync = request_syncs(request, commit->env->core->options.sync_writes);
     bool again = true;
 
     commit_waiter_init(&waiter);
@@ -328,7 +369,7 @@ static enum varve_status submit_blocking(struct commit *commit, struct varve_wri
         request_take(request);
         status = request_queue(commit, request, &lead);
         if (status == VARVE_OK)
-            request_wait(commit, &waiter, lead);
+            request_wait(commit, &waiter, lead, sync);
         again = pending->verdict == COMMIT_AGAIN;
     }
     commit_waiter_deinit(&waiter);

@@ -13,6 +13,7 @@
 #include <varve/db.h>
 
 #include "base/status.h"
+#include "engine/commit_delay.h"
 #include "engine/request.h"
 #include "os/scheduler.h"
 #include "os/sync.h"
@@ -45,6 +46,9 @@ struct commit {
         bool closed;                 /* new requests are refused */
         bool stop;                   /* tells the commit thread to exit */
         bool has_task;               /* `task` is added to the scheduler */
+        bool leader_delays;          /* the leader waits for `arrived` */
+        struct cond arrived;         /* the writers that `delay` expects have queued requests */
+        struct commit_delay delay;
     } queue;
     struct thread_job reread_job;
     pthread_t thread;

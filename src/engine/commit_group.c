@@ -27,8 +27,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
     size->entries += pending->sealed.op_count;
     size->entry_bytes += pending->sealed.entry_bytes;
     size->puts = size->puts || pending->sealed.puts;
-    size->sync = size->sync || request->sync == VARVE_SYNC_ON ||
-                 (request->sync == VARVE_SYNC_DEFAULT && sync_by_default);
+    size->sync = size->sync || request_syncs(request, sync_by_default);
 }
 
 /* Refuses the group's requests that contain a put, and keeps those that only delete. */

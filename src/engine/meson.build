@@ -25,7 +25,7 @@ engine_sources = files(
   # The log.
   'wal_pin.c', 'wal_spares.c', 'lost_tail.c', 'wal.c', 'reserve.c',
   # Writes.
-  'write_room.c', 'commit_group.c', 'commit_write.c', 'commit.c', 'write.c',
+  'write_room.c', 'commit_group.c', 'commit_write.c', 'commit_delay.c', 'commit.c', 'write.c',
   # Background jobs.
   'quarantine.c', 'compaction_damage.c', 'sweep.c', 'compaction_run.c', 'flush.c', 'manual.c',
   'background_jobs.c', 'garbage_sample.c', 'housekeeping.c',

@@ -90,4 +90,10 @@ void request_list_return(struct request_list *list);
  * They must not have been passed to request_take. */
 void requests_refuse(struct varve_write_request *requests, enum varve_status status);
 
+static inline bool request_syncs(const struct varve_write_request *request, bool sync_by_default)
+{
+    return request->sync == VARVE_SYNC_ON ||
+           (request->sync == VARVE_SYNC_DEFAULT && sync_by_default);
+}
+
 #endif

@@ -11,8 +11,11 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define MS_PER_S 1000u
-#define NS_PER_MS 1000000
+#include "base/minmax.h"
+
+#define US_PER_MS 1000u
+#define US_PER_S 1000000u
+#define NS_PER_US 1000
 #define NS_PER_S 1000000000
 #define WAIT_S_MAX (365u * 24 * 3600) /* keeps the deadline within time_t */
 
@@ -107,13 +110,13 @@ void cond_wait(struct cond *cond, struct mutex *mutex)
     set_holder(mutex, this_thread());
 }
 
-static struct timespec deadline_after(uint64_t timeout_ms)
+static struct timespec deadline_after(uint64_t timeout_us)
 {
     struct timespec at = {0};
     must(clock_gettime(CLOCK_MONOTONIC, &at));
-    uint64_t seconds = timeout_ms / MS_PER_S;
+    uint64_t seconds = timeout_us / US_PER_S;
     at.tv_sec += (time_t)(seconds < WAIT_S_MAX ? seconds : WAIT_S_MAX);
-    at.tv_nsec += (long)(timeout_ms % MS_PER_S) * NS_PER_MS;
+    at.tv_nsec += (long)(timeout_us % US_PER_S) * NS_PER_US;
     if (at.tv_nsec >= NS_PER_S) {
         at.tv_nsec -= NS_PER_S;
         at.tv_sec++;
@@ -121,10 +124,10 @@ static struct timespec deadline_after(uint64_t timeout_ms)
     return at;
 }
 
-bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms)
+bool cond_wait_for_us(struct cond *cond, struct mutex *mutex, uint64_t timeout_us)
 {
     assert(mutex_is_held(mutex));
-    struct timespec deadline = deadline_after(timeout_ms);
+    struct timespec deadline = deadline_after(timeout_us);
     set_holder(mutex, 0);
     int error = pthread_cond_timedwait(&cond->cond, &mutex->lock, &deadline);
     set_holder(mutex, this_thread());
@@ -132,6 +135,11 @@ bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms)
         return false;
     must(error);
     return true;
+}
+
+bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms)
+{
+    return cond_wait_for_us(cond, mutex, min_u64(timeout_ms, UINT64_MAX / US_PER_MS) * US_PER_MS);
 }
 
 void cond_signal(struct cond *cond)

@@ -29,8 +29,9 @@ void cond_init(struct cond *cond);
 void cond_init_untimed(struct cond *cond); /* cheaper, but not for cond_wait_for */
 void cond_deinit(struct cond *cond);
 void cond_wait(struct cond *cond, struct mutex *mutex);
-/* False on timeout. */
+/* Both return false on timeout. */
 bool cond_wait_for(struct cond *cond, struct mutex *mutex, uint64_t timeout_ms);
+bool cond_wait_for_us(struct cond *cond, struct mutex *mutex, uint64_t timeout_us);
 void cond_signal(struct cond *cond);
 void cond_broadcast(struct cond *cond);
 

@@ -380,6 +380,91 @@ TEST(callers_become_leaders_in_turn)
     free(world);
 }
 
+static const struct {
+    uint64_t group_us, passed_us, arrived, timeout_us;
+} delays[] = {
+    {200, 0, 0, 100},
+    {200, 30, 2, 70},
+    {200, 30, 3, 0},  /* all have arrived */
+    {200, 500, 0, 0}, /* the deadline has passed */
+    {60000000, 0, 0, COMMIT_DELAY_US_MAX},
+};
+
+TEST_LOOP(commit_delay_is_bounded, 0, COUNT_OF(delays))
+{
+    struct commit_delay delay = {0};
+    const uint64_t end_us = 5000 + delays[_i].group_us;
+    commit_delay_expect(&delay, 3, 5000, end_us);
+    ck_assert_uint_eq(commit_delay_begin(&delay, delays[_i].arrived, end_us + delays[_i].passed_us),
+                      delays[_i].timeout_us);
+}
+
+/* Returns how many of 10,000 leaders wait, if every `period`th wait succeeds. */
+static unsigned delays_count(struct commit_delay *delay, unsigned period)
+{
+    unsigned waits = 0;
+    for (unsigned i = 0; i < 10000; i++) {
+        commit_delay_expect(delay, 1, 0, 200);
+        if (commit_delay_begin(delay, 0, 200) > 0)
+            commit_delay_end(delay, ++waits % period == 0);
+    }
+    return waits;
+}
+
+TEST(commit_delay_backs_off_and_recovers)
+{
+    struct commit_delay delay = {0};
+    ck_assert_uint_lt(delays_count(&delay, 10000), 50);
+    ck_assert_uint_lt(delays_count(&delay, 2), 100);
+    ck_assert_uint_ge(delays_count(&delay, 1), 10000 - COMMIT_DELAY_BACKOFF_MAX);
+    ck_assert_uint_eq(delay.backoff, 0);
+}
+
+static void write_blocking(struct world *world, const char *text)
+{
+    struct varve_write_request request = {0};
+    request_init(&request, text);
+    must_ok(commit_submit(&world->commit, &request));
+    must_ok(request.status);
+    varve_batch_free(request.batch);
+}
+
+static void *write_during_delay(void *context)
+{
+    struct world *world = context;
+    for (bool delays_now = false; !delays_now; sleep_us(100)) {
+        mutex_lock(&world->commit.queue.lock);
+        delays_now = world->commit.queue.leader_delays;
+        mutex_unlock(&world->commit.queue.lock);
+    }
+    write_blocking(world, "b!");
+    return NULL;
+}
+
+/* The test removes each deadline, so a leader that waits in vain hangs. */
+TEST(leader_waits_for_the_writers_of_the_previous_group)
+{
+    struct world *world = must_calloc(1, sizeof *world);
+    struct commit_delay *delay = &world->commit.queue.delay;
+    world_open(world, false);
+    for (unsigned i = 0; i < 2; i++) {
+        write_blocking(world, "s!");
+        delay->deadline_us = UINT64_MAX;
+    }
+    delay->expected++; /* as if the group had had a second writer */
+    for (unsigned i = 0; i < 2; i++) {
+        pthread_t thread;
+        must(pthread_create(&thread, NULL, write_during_delay, world) == 0);
+        write_blocking(world, "a!");
+        must(pthread_join(thread, NULL) == 0);
+        delay->deadline_us = UINT64_MAX;
+    }
+    write_blocking(world, "u");
+    ck_assert_str_eq(world->frames, "[s]![s]![ab]![ab]![u]");
+    world_close(world);
+    free(world);
+}
+
 /* Housekeeping must also run in an idle store, to notice changes to the store's files. */
 TEST(idle_commit_thread_does_housekeeping)
 {
