@@ -33,7 +33,7 @@ info:
     | field | effect |
     |---|---|
     | `If-Match`, `If-None-Match` | supported for single keys, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
-    | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no dates: use `If-Match` |
+    | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no modification time: use `If-Match` |
     | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
     | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity` |
@@ -1514,7 +1514,7 @@ components:
                 type: /errors/invalid-request
                 title: The request is malformed
                 status: 400
-                detail: 'If-Match: entity tags need their quotes, such as "42"'
+                detail: 'If-Match: entity tags must be quoted, such as "42"'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: invalid_request
             invalid_key: &invalidKey
@@ -1571,7 +1571,7 @@ components:
                 type: /errors/unsupported-header
                 title: A header field is not supported
                 status: 400
-                detail: 'Content-Range: a value is written as a whole; send all of it, without this field'
+                detail: 'Content-Range: partial writes are not supported; send the whole value without this field'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: unsupported_header
             digest_mismatch: &digestMismatch
@@ -1653,7 +1653,7 @@ components:
                 type: /errors/not-acceptable
                 title: No representation satisfies Accept
                 status: 406
-                detail: 'this response is available as application/json, application/octet-stream'
+                detail: 'this response is only available as application/json, application/octet-stream'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
     BackupConflict:
@@ -1667,7 +1667,7 @@ components:
             conflict:
               value:
                 type: /errors/conflict
-                title: It exists already
+                title: The resource already exists
                 status: 409
                 detail: a backup with this name exists
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -1709,7 +1709,7 @@ components:
                 type: /errors/precondition-failed
                 title: A condition does not hold
                 status: 412
-                detail: If-Match or If-None-Match does not hold; nothing was written
+                detail: If-Match or If-None-Match precondition failed; nothing was written
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: precondition_failed
                 current_revision: 43
@@ -1726,7 +1726,7 @@ components:
                 type: /errors/precondition-failed
                 title: A condition does not hold
                 status: 412
-                detail: a check of the batch does not hold; nothing was applied
+                detail: a check in the batch failed; nothing was applied
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: precondition_failed
                 failed_ops: [{index: 1, current_revision: 9}]
@@ -1805,7 +1805,7 @@ components:
                 type: /errors/reads-too-large
                 title: The batch reads too much
                 status: 413
-                detail: the values of all keys that it gets or checks are too large in total; nothing was applied
+                detail: the total size of the values read or checked by the batch is too large; nothing was applied
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: reads_too_large
                 limit: 268435456
@@ -1900,7 +1900,7 @@ components:
                 type: /errors/corruption
                 title: Stored data is damaged
                 status: 500
-                detail: a file of the store is damaged, and the log names it; other keys can be read
+                detail: a store file is damaged (see the server log); other keys can be read
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: corruption
     TooManyConnections:
@@ -1929,7 +1929,7 @@ components:
                 type: /errors/busy
                 title: The store is busy
                 status: 503
-                detail: other requests use all the memory for request bodies (bodies_in_flight_bytes)
+                detail: the memory limit for request bodies is reached (bodies_in_flight_bytes)
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: busy
             out_of_memory: &outOfMemory

@@ -34,11 +34,11 @@ const char *status_reason(enum varve_status status)
         return varve_status_text(status);
     switch (io_errno) {
     case ELOOP:
-        return "a symbolic link is in the way";
+        return "unexpected symbolic link in the path";
     case ENXIO:
         return "not a regular file";
     case EACCES:
-        return "Permission denied; check its owner and mode, and those of the directories above";
+        return "Permission denied; check its owner and mode, and those of its parent directories";
     case EROFS:
         return "Read-only file system; mount it writable, or under systemd set ReadWritePaths=";
     default:

@@ -41,9 +41,9 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
         end++;
     if (status == VARVE_OK && (size == 0 || (end < text.size && text.data[end] != '\n')))
-        status =
-            error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                      "its first line must be the token alone, not a server's list of digests");
+        status = error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                           "the first line must contain only the token (the server's token_file "
+                           "cannot be used here)");
     if (status == VARVE_OK)
         status = buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
                                    (const char *)text.data);

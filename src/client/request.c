@@ -193,7 +193,7 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             client->url);
     bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(client->url, "http://", 7) == 0;
     return request_fail(client, VARVE_CLOSED, "%s: %s%s", client->url, reason,
-                        may_be_tls ? " (does it serve https://, or Redis clients?)" : "");
+                        may_be_tls ? " (is this an https:// or Redis port?)" : "");
 }
 
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)

@@ -68,8 +68,9 @@ static enum varve_status backup_create_unless_forked(struct varve_db *db, const 
                                                      struct varve_error *ret_error)
 {
     if (core_is_forked(&db->core))
-        return error_set(ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
-                         "the store belongs to the process that forked this one");
+        return error_set(
+            ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
+            "the store was opened by the parent process and cannot be used after fork");
     return backup_create(&db->room, path, salvages, ret_info, ret_error);
 }
 

@@ -101,8 +101,8 @@ static void table_rescue(void *context, const struct table *table)
         (void)!env_remove(core->env, path);
     table_cache_release(compactions->tables, handle);
     log_write(&core->log, VARVE_LOG_ERROR, "%s was removed while the store is open; %s%s", path,
-              status == VARVE_OK ? "it is written again. Find out what removes files here"
-                                 : "writing it again failed: ",
+              status == VARVE_OK ? "it was recreated. Find out what is deleting the store's files"
+                                 : "recreating it failed: ",
               status == VARVE_OK ? "" : status_reason(status));
 }
 
@@ -174,7 +174,7 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
     if (status == VARVE_OK)
         status = version_set_install(compactions->versions, &edit, NULL);
     if (status == VARVE_OK)
-        log_write(&core->log, VARVE_LOG_WARNING, "%zu tables that were damaged can be read again",
+        log_write(&core->log, VARVE_LOG_WARNING, "%zu previously damaged tables are readable again",
                   edit.added_count);
     manifest_edit_deinit(&edit);
     return status;
@@ -205,7 +205,7 @@ static void table_tell(void *context, const struct table *table)
     char path[FILENAME_BYTES_MAX];
     if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK)
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s was found damaged before: reads of some of its keys fail; restore a backup",
+                  "%s is marked as damaged: reads of some of its keys fail; restore a backup",
                   path);
 }
 

@@ -203,8 +203,9 @@ enum varve_status db_open(const char *path, const struct varve_options *options,
     if (status != VARVE_OK)
         return status;
     if (options->shared != NULL && shared_is_forked(options->shared))
-        return error_set(ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
-                         "option shared belongs to the process that forked this one");
+        return error_set(
+            ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
+            "option shared was created by the parent process and cannot be used after fork");
     struct varve_db *db = NULL;
     status = db_new(path, options, env, stepped, &db, ret_error);
     if (status != VARVE_OK)

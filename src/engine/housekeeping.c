@@ -113,7 +113,7 @@ static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
         status = wal_rotate_locked(wal); /* also schedules the flush */
     mutex_unlock(&wal->lock);
     if (status != VARVE_OK)
-        log_write(&own->core->log, VARVE_LOG_DEBUG, "the memtable is not flushed yet: %s",
+        log_write(&own->core->log, VARVE_LOG_DEBUG, "memtable flush postponed: %s",
                   status_reason(status));
 }
 
@@ -151,7 +151,7 @@ static void range_compact(struct housekeeping *own, uint64_t segment_id, struct 
     if (status == VARVE_OK)
         status = manual_compact_for_reads(own->room, first, buf_slice(last), segment_id);
     if (status != VARVE_OK)
-        log_write(&own->core->log, VARVE_LOG_DEBUG, "deleted keys are not compacted yet: %s",
+        log_write(&own->core->log, VARVE_LOG_DEBUG, "compaction of deleted keys postponed: %s",
                   status_reason(status));
 }
 

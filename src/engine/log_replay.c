@@ -101,7 +101,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     struct wal_tail tail = {0};
     if (reader->file_bytes < WAL_BYTES_LEAST)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
-                         "the segment is shorter than when it was created: its end is missing");
+                         "the segment is truncated: it is shorter than when it was created");
     enum varve_status status = wal_reader_classify_tail(reader, &tail);
     if (status != VARVE_OK)
         return status;
@@ -125,7 +125,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
         ret_end->torn = "the log ends in an unfinished frame";
     if (!continues) {
         ret_end->torn =
-            "the end of the previous segment is missing, so this one does not continue the log";
+            "the end of the previous segment is missing, so the log has a gap before this segment";
         ret_end->offset = WAL_HEADER_BLOCK_BYTES;
         ret_end->frames_dropped += reader->frames;
     }

@@ -47,7 +47,7 @@ static enum varve_status damage_advise(struct recovery *recovery, enum varve_sta
         strncat(error->text, advice, sizeof error->text - strlen(error->text) - 1);
     return status;
 }
-#define LOG_ADVICE REPAIR_ADVICE ", or what recovery mode salvage can read"
+#define LOG_ADVICE REPAIR_ADVICE ", or try recovery_mode = salvage"
 
 /* Removes what an interrupted creation left, because a new store uses the same names. */
 static enum varve_status new_store_begin(struct recovery *recovery)
@@ -88,7 +88,7 @@ static enum varve_status manifest_load(struct recovery *recovery)
         wal->core->options.recovery_mode == VARVE_RECOVERY_STRICT)
         return error_set(
             recovery->error, VARVE_CORRUPT, path, recovery->torn_offset,
-            "the manifest ends in an unfinished record; recovery mode tail would truncate it");
+            "the manifest ends in an unfinished record; recovery_mode = tail would truncate it");
     status = env_info(wal->core->env, path, &info);
     if (status != VARVE_OK)
         return error_set(recovery->error, status, path, STATUS_NO_OFFSET, "cannot be read: %s",
@@ -178,9 +178,8 @@ static enum varve_status store_load(struct recovery *recovery)
                                     recovery->manifest_id, recovery->error);
     /* The data missing from the log may be in tables that only the lost manifest records named. */
     if (status == VARVE_OK && recovery->loss.count > 0 && recovery->torn_offset != UINT64_MAX)
-        return error_set(
-            recovery->error, VARVE_CORRUPT, wal->core->dir, STATUS_NO_OFFSET,
-            "the manifest has lost its end, and the log does not match it" REPAIR_ADVICE);
+        return error_set(recovery->error, VARVE_CORRUPT, wal->core->dir, STATUS_NO_OFFSET,
+                         "the manifest is truncated, and the log does not match it" REPAIR_ADVICE);
     return damage_advise(recovery, status, LOG_ADVICE);
 }
 
@@ -263,10 +262,9 @@ static enum varve_status lineage_begin(struct recovery *recovery)
         return VARVE_OK;
     if (recovery->was_clean)
         state->last_sequence = lineage_after_copy(state->last_sequence, random[0]);
-    log_write(
-        &wal->core->log, VARVE_LOG_INFO,
-        "%s is a copy, or has lost data: it begins history %016llx, with revisions of its own",
-        wal->core->dir, (unsigned long long)state->history);
+    log_write(&wal->core->log, VARVE_LOG_INFO,
+              "%s is a copy or has lost data: starting a new revision history, %016llx",
+              wal->core->dir, (unsigned long long)state->history);
     return VARVE_OK;
 }
 
@@ -279,8 +277,8 @@ static void levels_follow(struct wal_set *wal, const struct version *version)
     if (levels == wal->core->options.max_levels)
         return;
     log_write(&wal->core->log, VARVE_LOG_WARNING,
-              "%s has tables in level %zu, so it keeps %zu levels", wal->core->dir, levels - 1,
-              levels);
+              "%s has tables in level %zu, so max_levels is raised to %zu", wal->core->dir,
+              levels - 1, levels);
     wal->core->options.max_levels = levels;
 }
 
@@ -363,7 +361,7 @@ static enum varve_status state_commit(struct recovery *recovery)
             *state_of(recovery) = before;
         }
         return error_set(recovery->error, status, wal->core->dir, STATUS_NO_OFFSET,
-                         "making the new log segment and manifest failed: %s",
+                         "creating the new log segment and manifest failed: %s",
                          status_reason(status));
     }
     manifest_state_deinit(&before);
@@ -468,7 +466,7 @@ static enum varve_status log_keep(struct recovery *recovery)
     struct manifest *manifest = &wal->versions->manifest;
     struct read_state *read_state = NULL;
 
-    core_no_space(wal->core, CORE_NO_SPACE_LOG, "writing the log's content to tables");
+    core_no_space(wal->core, CORE_NO_SPACE_LOG, "flushing the replayed log to tables");
     leftovers_clear(recovery); /* after core_no_space, so that no spare segments are kept */
     wal->core->recovery = (struct recovery_stats){0};
     levels_follow(wal, state_of(recovery)->version);
@@ -577,9 +575,9 @@ enum varve_status recovery_run(struct wal_set *wal, struct varve_error *ret_erro
     if (status == VARVE_OK) {
         wal->core->recovery.us = env_mono_us(wal->core->env) - began_us;
         if (recovery.manifest_id == 0)
-            log_write(&wal->core->log, VARVE_LOG_INFO, "made a new store in %s", wal->core->dir);
+            log_write(&wal->core->log, VARVE_LOG_INFO, "created a new store in %s", wal->core->dir);
         log_write(&wal->core->log, VARVE_LOG_INFO,
-                  "opened %s in %llu ms: %llu entries of %llu log segments replayed in %llu ms, "
+                  "opened %s in %llu ms: %llu entries from %llu log segments replayed in %llu ms, "
                   "written to tables in %llu ms",
                   wal->core->dir, (unsigned long long)wal->core->recovery.us / 1000,
                   (unsigned long long)wal->core->recovery.entries,

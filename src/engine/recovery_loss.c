@@ -43,8 +43,8 @@ static enum varve_status table_check(struct recovery_loss *loss, const struct ta
         return status;
     status =
         line_add(loss,
-                 "%s: %s; reads of its %llu entries fail, with keys from \"%s\" to \"%s\" and "
-                 "revisions from %llu to %llu",
+                 "%s: %s; reads of its %llu entries fail (keys from \"%s\" to \"%s\", revisions "
+                 "from %llu to %llu)",
                  what.path, what.text, (unsigned long long)meta->entry_count,
                  escape_short(entry_user_key(table_smallest(table)), from),
                  escape_short(entry_user_key(table_largest(table)), to),

@@ -35,7 +35,7 @@ enum varve_status recovery_replay_flush(struct recovery_replay *replay)
     replay->began_us = time_take(wal, replay->began_us, &wal->core->recovery.rewrite_us);
     if (status != VARVE_OK)
         return error_set(replay->error, status, wal->core->dir, STATUS_NO_OFFSET,
-                         "writing the log's content to a table failed: %s", status_reason(status));
+                         "flushing the replayed log to a table failed: %s", status_reason(status));
     return VARVE_OK;
 }
 

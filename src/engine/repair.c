@@ -30,8 +30,9 @@ static enum varve_status live_read(struct repair_job *job, struct buf *content)
     if (status == VARVE_OK)
         status = live_list_decode(buf_slice(content), &job->live);
     if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE || status == VARVE_IO)
-        return note(job, FILE_LIVE, 0,
-                    "damaged: without a manifest, obsolete files may bring deleted keys back");
+        return note(
+            job, FILE_LIVE, 0,
+            "damaged: if the manifest is lost too, deleted keys may reappear from obsolete files");
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
@@ -86,9 +87,9 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
     if (status != VARVE_OK)
         return status;
     return note(job, kind, id,
-                "without a manifest, all tables are merged by revision. A missing table, a missing "
-                "end of the log and a missing or outdated LIVE may go unnoticed, and may bring "
-                "older values or deleted keys back");
+                "without a manifest, all tables are merged by revision. A missing table, a "
+                "truncated log, or a missing or outdated LIVE file may go unnoticed, so older "
+                "values or deleted keys may reappear");
 }
 
 static enum varve_status manifest_choose(struct repair_job *job)
@@ -133,7 +134,7 @@ static enum varve_status state_write(struct repair_job *job)
         job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
-                         "the number of a file or a revision is too large");
+                         "a file number or revision is too large");
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
         .next_run_id = state->next_run_id,

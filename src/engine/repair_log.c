@@ -176,10 +176,10 @@ static enum varve_status end_examine(struct log_repair *log, uint64_t next)
     if (job->files.scan.segments.count == 0)
         return damage_add(log, next, 0, 0, "the whole log is missing");
     if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
-        return damage_add(log, next, 0, 0, "the log is missing from this file on");
+        return damage_add(log, next, 0, 0, "this log segment and all later ones are missing");
     const struct repair_finding doubt = {.kind = FILE_WAL,
                                          .id = next - 1,
-                                         .text = "no record says where the log ended",
+                                         .text = "the end position of the log is unknown",
                                          .is_doubt = true,
                                          .first_revision = log->next_sequence,
                                          .last_revision = UINT64_MAX};

@@ -145,7 +145,8 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
     if (is_renamed)
         salvage->search.file_id = footer.file_id;
     if (is_renamed && footer.file_id != found.id)
-        status = doubt_report(salvage->job, salvage->meta, "the file contains another table");
+        status = doubt_report(salvage->job, salvage->meta,
+                              "the table id in the file does not match the file name");
     if (status == VARVE_OK &&
         !(is_renamed && live_list_excludes(&salvage->job->live, footer.file_id)))
         status = blocks_keep(salvage);

@@ -145,7 +145,7 @@ void reserve_check(struct reserve *reserve)
 {
     if (!reserve_restore(reserve))
         core_no_space(reserve->core, CORE_NO_SPACE_RESERVE,
-                      "the reserve for deletes and compactions is used up");
+                      "the disk space reserved for deletes and compactions is used up");
 }
 
 static enum varve_status reserve_restore_locked(struct reserve *reserve)

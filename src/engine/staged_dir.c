@@ -227,8 +227,8 @@ enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, c
     if (status == VARVE_OK)
         return VARVE_OK;
     return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                     status == VARVE_LOCKED   ? "another process uses it"
-                     : status == VARVE_EXISTS ? "exists already, and is not empty"
+                     status == VARVE_LOCKED   ? "is in use by another process"
+                     : status == VARVE_EXISTS ? "already exists and is not empty"
                                               : "cannot be written to: %s",
                      status_reason(status));
 }
@@ -249,14 +249,13 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
         status = partial_take(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
-                     status == VARVE_LOCKED ? "another process is creating it"
-                     : status == VARVE_EXISTS
-                         ? "exists already, and contains files that varve did not create"
-                     : status == VARVE_NOT_FOUND
-                         ? "cannot be made: its parent directory does not exist; create that"
-                         : "cannot be made: %s",
-                     status_reason(status));
+    return error_set(
+        ret_error, status, dir->partial, STATUS_NO_OFFSET,
+        status == VARVE_LOCKED      ? "another process is creating it"
+        : status == VARVE_EXISTS    ? "already exists and contains files that varve did not create"
+        : status == VARVE_NOT_FOUND ? "cannot be created: its parent directory does not exist"
+                                    : "cannot be created: %s",
+        status_reason(status));
 }
 
 /* Syncs the directory that holds `path`. */

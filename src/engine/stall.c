@@ -98,13 +98,13 @@ static const char *cause_text(enum varve_stall_cause cause)
 {
     switch (cause) {
     case VARVE_STALL_BY_LEVEL0:
-        return "level 0 has many runs";
+        return "level 0 has too many runs";
     case VARVE_STALL_BY_MEMTABLES:
-        return "memtables wait for their flush";
+        return "memtables are waiting to be flushed";
     case VARVE_STALL_BY_TIERS:
         return "the tiers above the last level are too large";
     case VARVE_STALL_BY_MEMORY:
-        return "memory is short";
+        return "memory is low";
     case VARVE_STALL_BY_NOTHING:
         break;
     }

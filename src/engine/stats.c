@@ -204,7 +204,7 @@ void varve_stats_read(struct varve_db *db, struct varve_stats *ret_stats)
     if (core_is_forked(&db->core)) {
         stats.state = VARVE_STATE_READ_ONLY;
         snprintf(stats.state_reason, sizeof stats.state_reason,
-                 "the store belongs to the process that forked this one");
+                 "the store was opened by the parent process and cannot be used after fork");
         *ret_stats = stats;
         return;
     }

@@ -66,7 +66,7 @@ static enum varve_status current_miss(const struct store_files *files,
     if (!has_data)
         return VARVE_NOT_FOUND;
     return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "CURRENT is missing, but there are files of a store%s",
+                     "CURRENT is missing, but the directory contains store files%s",
                      current_advise(files, advice));
 }
 
@@ -127,7 +127,7 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
         status = manifest_replay_end(replay, ret_error);
     if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the manifest that CURRENT names is missing");
+                         "the manifest named in CURRENT is missing");
     if (status != VARVE_OK)
         return status;
     if (*ret_torn_offset != UINT64_MAX && valid_follows)
@@ -167,8 +167,8 @@ enum varve_status store_check_segment(const struct store_files *files,
         return segment_beyond_check(files, state, id, ret_in_log, ret_error);
     if (!id_list_has(&files->scan.segments, id))
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "log segment %llu of %llu to %llu is missing", (unsigned long long)id,
-                         (unsigned long long)state->first_live_segment,
+                         "log segment %llu is missing (expected segments %llu to %llu)",
+                         (unsigned long long)id, (unsigned long long)state->first_live_segment,
                          (unsigned long long)state->last_segment);
     if (id != state->last_segment && manifest_state_sealed_length(state, id) == 0)
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,

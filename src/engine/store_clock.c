@@ -121,7 +121,7 @@ static bool step_tell(struct store_clock *clock, struct clock_step step)
     atomic_store_explicit(&clock->unsaved, true, memory_order_relaxed);
     if (step.passed_ms >= STEP_TOLD_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
-                  "the wall clock went ahead by %" PRId64 ".%03" PRId64
+                  "the wall clock jumped forward by %" PRId64 ".%03" PRId64
                   " s: keys due to expire in that interval have expired",
                   step.passed_ms / 1000, step.passed_ms % 1000);
     else

@@ -125,8 +125,8 @@ static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool c
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
                          status == VARVE_NOT_FOUND
-                             ? "cannot be made: its parent directory does not exist; create that"
-                             : "cannot make or read the directory: %s",
+                             ? "cannot be created: its parent directory does not exist"
+                             : "cannot create or read the directory: %s",
                          status_reason(status));
     return VARVE_OK;
 }
@@ -138,7 +138,7 @@ static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret
     enum varve_status status = filename_path(path, dir->path, FILE_LOCK, 0);
     if (status == VARVE_OK && env_info(dir->env, path, &info) == VARVE_OK && info.is_directory)
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "is a directory, not the file that locks the store: remove it");
+                         "is a directory, not a lock file: remove it");
     if (status == VARVE_OK)
         status = env_lock_file(dir->env, path, &dir->lock);
     if (status == VARVE_OK)

@@ -55,7 +55,7 @@ static enum varve_status round_add(struct round *round, const struct table *tabl
     status = env_open(round->env, path, ENV_OPEN_READ, &file);
     if (status == VARVE_NOT_FOUND) {
         status = error_set(round->error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                           "the manifest names this table, but it is missing");
+                           "the table is listed in the manifest but is missing");
         damage_explain(round->error, table);
         return status;
     }

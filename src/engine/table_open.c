@@ -36,14 +36,14 @@ enum varve_status table_open_within(struct env *env, const char *dir,
                                         &reader, ret_error);
     if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the manifest names this table, but it is missing");
+                         "the table is listed in the manifest but is missing");
     if (status != VARVE_OK)
         return status;
     if (!table_matches(sstable_reader_properties(reader), meta)) {
         sstable_reader_free(reader);
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the manifest describes another table: the file comes from another store, "
-                         "or from an older copy of this one");
+                         "the table does not match the manifest: the file comes from another "
+                         "store, or from an older copy of this one");
     }
     *ret_reader = reader;
     return VARVE_OK;

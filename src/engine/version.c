@@ -258,7 +258,7 @@ static enum varve_status changes_remove(struct changes *changes, const struct ve
     struct table *table = version_find(base, removed->file_id);
     if (table == NULL || table->meta.level != removed->level)
         return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "an edit removes table %llu, which level %u does not have",
+                         "a manifest edit removes table %llu, which is not in level %u",
                          (unsigned long long)removed->file_id, removed->level);
     changes->removed.tables[changes->removed.count++] = table;
     return VARVE_OK;
@@ -272,7 +272,7 @@ static enum varve_status changes_add(struct changes *changes, const struct versi
     if (meta->level >= VARVE_LEVELS_MAX || !entry_key_is_valid(smallest) ||
         !entry_key_is_valid(largest) || entry_key_compare(smallest, largest) > 0)
         return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "an edit adds table %llu with a bad level or key range",
+                         "a manifest edit adds table %llu with a bad level or key range",
                          (unsigned long long)meta->file_id);
     struct table *table = NULL;
     enum varve_status status = table_new(meta, owner, &table);
@@ -305,7 +305,7 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
     for (size_t i = 1; i < changes->removed.count; i++)
         if (changes->removed.tables[i] == changes->removed.tables[i - 1])
             return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                             "an edit removes table %llu twice",
+                             "a manifest edit removes table %llu twice",
                              (unsigned long long)changes->removed.tables[i]->meta.file_id);
     return VARVE_OK;
 }
@@ -323,7 +323,7 @@ static enum varve_status by_id_build(struct version *version, const struct versi
                     &clash))
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                     "an edit adds table %llu, which is there",
+                     "a manifest edit adds table %llu, which already exists",
                      (unsigned long long)clash.b->meta.file_id);
 }
 

@@ -86,7 +86,7 @@ void version_set_drop_outputs(struct version_set *versions, const struct manifes
             buf_append_fixed64(&versions->undecided_tables, edit->added[i].file_id);
         if (status != VARVE_OK) /* the next open removes it */
             log_write(&versions->core->log, VARVE_LOG_WARNING,
-                      "the file of unused table %llu stays until the next open",
+                      "unused table %llu will not be removed until the next open",
                       (unsigned long long)edit->added[i].file_id);
     }
     mutex_unlock(&versions->manifest.mu.lock);
@@ -165,7 +165,7 @@ void version_set_write_live(struct version_set *versions)
     enum varve_status status = live_files_write(&versions->core->live, &versions->manifest);
     if (status != VARVE_OK)
         log_write(&versions->core->log, VARVE_LOG_WARNING,
-                  "cannot write LIVE, which only a repair needs: %s", status_reason(status));
+                  "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
 }
 
 enum varve_status version_set_install(struct version_set *versions, struct manifest_edit *edit,

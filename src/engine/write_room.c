@@ -265,7 +265,7 @@ void write_room_rotate_deletes_locked(struct write_room *room)
         return;
     enum varve_status status = wal_rotate_locked(room->wal);
     if (status != VARVE_OK)
-        log_write(&core->log, VARVE_LOG_DEBUG, "the memtable is not rotated yet: %s",
+        log_write(&core->log, VARVE_LOG_DEBUG, "memtable rotation postponed: %s",
                   status_reason(status));
 }
 
@@ -286,7 +286,7 @@ void write_room_rotate_for_others(struct write_room *room)
     memtable_share_rotated(&room->share, atomic_load(&core->figures.waiting_memtables) == 0);
     mutex_unlock(&room->wal->lock);
     if (status != VARVE_OK)
-        log_write(&core->log, VARVE_LOG_DEBUG, "the memtable is not flushed early: %s",
+        log_write(&core->log, VARVE_LOG_DEBUG, "cannot flush the memtable early: %s",
                   status_reason(status));
 }
 

@@ -162,11 +162,11 @@ enum varve_status current_stranger(const void *data, size_t size, const char **r
 {
     static const char others[] = "MANIFEST-", unfinished[] = CURRENT_UNFINISHED;
     if (size >= sizeof others - 1 && memcmp(data, others, sizeof others - 1) == 0) {
-        *ret_text = "this is a store of LevelDB or RocksDB, not of varve";
+        *ret_text = "this is a LevelDB or RocksDB database, not a varve store";
         return status_raise(VARVE_UNSUPPORTED);
     }
     if (size == sizeof unfinished - 1 && memcmp(data, unfinished, size) == 0) {
-        *ret_text = "a restore into this directory was not finished: do it again";
+        *ret_text = "a restore into this directory was not finished: run the restore again";
         return status_raise(VARVE_CORRUPT);
     }
     return VARVE_OK;

@@ -226,7 +226,7 @@ static enum exchange_step finish_job(struct exchange *exchange, enum varve_statu
 {
     if (status == VARVE_CLOSED) {
         (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
-                          "the server is shutting down and no longer waits for this");
+                          "the server is shutting down and stopped waiting for this operation");
         return exchange_refuse(exchange);
     }
     if (status != VARVE_OK)

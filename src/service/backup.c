@@ -58,8 +58,8 @@ static enum exchange_step explain(struct exchange *exchange, enum varve_status s
         break;
     case VARVE_CORRUPT:
         (void)problem_set(problem, PROBLEM_CORRUPTION,
-                          "a file of the store is damaged, and the log names it; varve backup "
-                          "--salvage (\"salvage\": true) backs up everything else");
+                          "a store file is damaged (see the server log); varve backup --salvage "
+                          "(\"salvage\": true) backs up everything else");
         break;
     case VARVE_IO:
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,

@@ -211,7 +211,7 @@ static bool folder_lock(struct service *service)
         env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
         return true;
     logger_print(service->logger, VARVE_LOG_WARNING,
-                 "no backup was made: another server makes its backups in backup_dir = %s", dir);
+                 "no backup was made: another server has locked backup_dir = %s", dir);
     return false;
 }
 
@@ -255,7 +255,8 @@ static void run_opening(struct thread_job *job)
         status = status_raise_errno(VARVE_IO, errno);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
-                     status == VARVE_NOT_FOUND ? "create this folder" : status_reason(status));
+                     status == VARVE_NOT_FOUND ? "the directory does not exist"
+                                               : status_reason(status));
     else if (count > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);

@@ -219,7 +219,7 @@ static enum varve_status fail_check(struct exchange *exchange, size_t index, uin
     struct problem *problem = &exchange->problem;
     if (problem->failed_ops.size == 0)
         (void)problem_set(problem, PROBLEM_PRECONDITION_FAILED,
-                          "a check of the batch does not hold; nothing was applied");
+                          "a check in the batch failed; nothing was applied");
     enum varve_status status = problem_add_failed_op(problem, index, revision);
     return status == VARVE_OK ? VARVE_OK : problem_set_status(problem, status);
 }
@@ -232,7 +232,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
         return status;
     if (status == VARVE_CLOSED && work_of(exchange)->reads_too_much) {
         (void)problem_set(&exchange->problem, PROBLEM_READS_TOO_LARGE,
-                          "the values that the batch gets or checks are too large in total; "
+                          "the total size of the values read or checked by the batch is too large; "
                           "nothing was applied");
         exchange->problem.has_limit = true;
         exchange->problem.limit = LIMIT_BATCH_READ_BYTES;
@@ -473,8 +473,9 @@ static enum exchange_step handle_conflict(struct exchange *exchange)
         return exchange_refuse(exchange);
     if (++work->conflicts < LIMIT_BATCH_ATTEMPTS)
         return start(exchange);
-    (void)problem_set(&exchange->problem, PROBLEM_BUSY,
-                      "keys that the batch reads keep changing; nothing was applied");
+    (void)problem_set(
+        &exchange->problem, PROBLEM_BUSY,
+        "too many concurrent changes to the keys read by the batch; nothing was applied");
     return exchange_refuse(exchange);
 }
 

@@ -61,7 +61,7 @@ static enum varve_status expect(struct body_digest *digest, size_t kind, const c
                            kinds[kind].size);
     if (differs)
         return problem_set(ret_problem, PROBLEM_DIGEST_MISMATCH,
-                           "%s: the digest differs from that in another field", field);
+                           "%s: the digest conflicts with another digest header", field);
     digest->of[kind].field = field;
     if (digest->of[kind].hash == NULL &&
         gnutls_hash_init(&digest->of[kind].hash, kinds[kind].algorithm) != 0) {

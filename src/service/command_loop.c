@@ -202,11 +202,10 @@ static void receive(struct session *session)
     enum varve_status status = session_receive(session);
     if (status == VARVE_OK || status == VARVE_END)
         return;
-    reply_error(
-        &session->reply,
-        status == VARVE_BUSY
-            ? "BUSY other requests use all the memory for request bodies (bodies_in_flight_bytes)"
-            : "OOM out of memory");
+    reply_error(&session->reply,
+                status == VARVE_BUSY
+                    ? "BUSY the memory limit for request bodies is reached (bodies_in_flight_bytes)"
+                    : "OOM out of memory");
     session->closes = true;
 }
 

@@ -44,7 +44,7 @@ enum varve_status command_loops_open(struct service *service, size_t count,
             service->command_loop_count = i + 1;
         else
             (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
-                            "cannot make an event loop: %s", status_reason(status));
+                            "cannot create an event loop: %s", status_reason(status));
         for (size_t unused = i + 1; status != VARVE_OK && unused < count; unused++)
             close(fds[unused]);
     }

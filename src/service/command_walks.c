@@ -245,7 +245,7 @@ enum varve_status walk_flushdb(struct call *call)
         return status;
     if (walk->iterator == NULL)
         logger_print(call->session->host->service->logger, VARVE_LOG_INFO,
-                     "resp_listen: %s deletes all keys",
+                     "resp_listen: %s is deleting all keys",
                      call->session->access.name[0] != '\0' ? call->session->access.name
                                                            : "a client");
     for (status = walk_begin(call, (struct varve_slice){0});

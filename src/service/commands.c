@@ -176,8 +176,9 @@ static bool check_access(struct call *call, const struct command *command)
         return true;
     if (!session_is_known(session)) {
         meter_add(&session->host->meter.denials[METER_DENIAL_MISSING_TOKEN], 1);
-        reply_error(call->reply, is_line ? "NOAUTH this needs a token: use RESP or HTTP"
-                                         : "NOAUTH Authentication required.");
+        reply_error(call->reply,
+                    is_line ? "NOAUTH the line protocol cannot send a token: use RESP or HTTP"
+                            : "NOAUTH Authentication required.");
         return false;
     }
     if (command == NULL || (session->access.scopes & command->scopes) == command->scopes)
@@ -240,7 +241,7 @@ static void queue_call(struct call *call, const struct command *command)
         queue->has_errors = true;
         reply_error(call->reply,
                     fits ? "ERR '%s' is not supported in transactions"
-                         : "ERR the transaction is too large for '%s'",
+                         : "ERR the transaction is too large to queue '%s'",
                     command->name);
         return;
     }
@@ -475,9 +476,8 @@ static enum commands_outcome run_call(struct call *call, const struct command *c
     if (status == VARVE_BUSY && place == COMMANDS_ON_SCANNER)
         return COMMANDS_NEED_WALK;
     if (status == VARVE_BUSY) {
-        reply_error(
-            call->reply,
-            "BUSY other responses use all the memory for responses (responses_in_flight_bytes)");
+        reply_error(call->reply,
+                    "BUSY the memory limit for responses is reached (responses_in_flight_bytes)");
         return COMMANDS_SERVED;
     }
     if (status != VARVE_WOULD_BLOCK) {

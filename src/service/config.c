@@ -259,8 +259,8 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
         snprintf(host, sizeof host, "127.0.0.1");
     if (!is_numeric_host(host, bracketed))
         return refuse(ret_reason,
-                      "\"%.64s\" has neither an IPv4 address nor an IPv6 address in brackets "
-                      "before its port; 0.0.0.0 and [::] mean all addresses",
+                      "\"%.64s\" must begin with an IPv4 address or a bracketed IPv6 address; "
+                      "0.0.0.0 and [::] mean all addresses",
                       text);
     if (!set_text(ret_value, text, ret_reason))
         return false;
@@ -312,7 +312,7 @@ bool config_field_set(const struct config_field *field, struct service_config *c
         memcpy(member, &place, sizeof place);
         return true;
     }
-    return refuse(ret_reason, "its kind is unknown");
+    return refuse(ret_reason, "unknown setting type");
 }
 
 void config_field_format(const struct config_field *field, const struct service_config *config,
@@ -411,7 +411,7 @@ enum varve_status config_help(struct buf *out)
                                "  --check-config\n        check the settings and exit\n"
                                "  --print-config\n        print all settings as a file and exit\n"
                                "  --version\n        print the version and exit\n"
-                               "  --help\n        print this and exit\n\n");
+                               "  --help\n        print this help and exit\n\n");
     for (size_t i = 0; status == VARVE_OK && i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
         char flag[64];

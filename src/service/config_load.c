@@ -75,7 +75,8 @@ static const char *explain_unknown(const char *name, char *ret_reason)
 {
     const char *near = config_name_resembling(name);
     if (near != NULL)
-        snprintf(ret_reason, CONFIG_REASON_BYTES, "there is no such setting; is it %s?", near);
+        snprintf(ret_reason, CONFIG_REASON_BYTES, "there is no such setting; did you mean %s?",
+                 near);
     return near != NULL ? ret_reason : "there is no such setting; varved --help lists them all";
 }
 
@@ -207,7 +208,7 @@ static enum varve_status load_file(struct loader *loader)
                       "the configuration cannot be read: %s", strerror(reader.read_error));
     else if (bad_line > 0 && (reader.status == VARVE_OK || bad_line < reader.line))
         reader.status = error_set(loader->error, VARVE_INVALID, loader->path, STATUS_NO_OFFSET,
-                                  "line %d: not \"name = value\"", bad_line);
+                                  "line %d: expected \"name = value\"", bad_line);
     else if (bad_line < 0)
         reader.status = error_set(loader->error, VARVE_NO_MEMORY, loader->path, STATUS_NO_OFFSET,
                                   "the configuration cannot be read: out of memory");
@@ -399,7 +400,7 @@ static enum varve_status check_together(const struct service_config *config,
 {
     if ((config->tls_cert_file[0] != '\0') != (config->tls_key_file[0] != '\0'))
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "tls_cert_file and tls_key_file: only one of them is set");
+                         "tls_cert_file and tls_key_file: set both or neither");
     enum varve_status status = check_address(config, "listen", config->listen_host, ret_error);
     if (status == VARVE_OK && config->resp_listen[0] != '\0')
         status = check_address(config, "resp_listen", config->resp_host, ret_error);
@@ -407,11 +408,11 @@ static enum varve_status check_together(const struct service_config *config,
         return status;
     if (config->bodies_in_flight_bytes < config->max_body_bytes)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "bodies_in_flight_bytes: it is less than max_body_bytes");
+                         "bodies_in_flight_bytes: it must be at least max_body_bytes");
     if (!config->engine.create_if_missing && config->engine.error_if_exists)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "error_if_exists is true and create_if_missing is false, so that no store "
-                         "can be opened");
+        return error_set(
+            ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            "error_if_exists is true and create_if_missing is false, so no store can be opened");
     if (config->backup_dir[0] != '\0' && is_same_dir(config->backup_dir, config->data_dir))
         return error_set(
             ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
@@ -461,8 +462,9 @@ enum varve_status config_check_again(int count, char *const *arguments, char *co
     struct stat info = {0};
     enum varve_status status = find_path(&loader, count, arguments, environment);
     if (status == VARVE_OK && stat(loader.path, &info) == 0 && S_ISFIFO(info.st_mode))
-        status = error_set(ret_error, VARVE_INVALID, loader.path, STATUS_NO_OFFSET,
-                           "a pipe can be read only once, so new settings need a restart");
+        status = error_set(
+            ret_error, VARVE_INVALID, loader.path, STATUS_NO_OFFSET,
+            "the configuration is a pipe and cannot be reloaded; restart to apply new settings");
     return status;
 }
 

@@ -36,9 +36,9 @@ enum config_kind {
     X(ADDRESS, listen, listen, "127.0.0.1:7070", 0, 0, NULL,                                       \
       "address:port to serve on; [address]:port for IPv6")                                         \
     X(OPTIONAL_ADDRESS, resp_listen, resp_listen, "none", 0, 0, NULL,                              \
-      "address:port to serve Redis clients and the line protocol on")                              \
+      "address:port for Redis clients and the line protocol")                                      \
     X(BOOL, insecure, insecure, "false", 0, 0, NULL,                                               \
-      "accept other machines even without TLS or a token file")                                    \
+      "accept remote connections even without TLS or a token file")                                \
     X(BOOL, simple_paths, simple_paths, "false", 0, 0, NULL,                                       \
       "also serve POST /set and GET /get?key=, like simple key-value servers")                     \
     X(OPTIONAL_TEXT, tls_cert_file, tls_cert_file, "none", 0, 0, NULL,                             \
@@ -55,7 +55,7 @@ enum config_kind {
     X(OPTIONAL_TEXT, backup_dir, backup_dir, "none", 0, 0, NULL,                                   \
       "existing folder for backups; none: backups are disabled")                                   \
     X(MILLISECONDS, backup_interval_ms, backup_interval_ms, "0", 0, 31536000000, NULL,             \
-      "time after which varved makes another backup; 0: only on request")                          \
+      "interval between scheduled backups; 0: only on request")                                    \
     X(COUNT, backup_keep, backup_keep, "7", 1, 10000, NULL, "number of scheduled backups to keep") \
     X(THREADS, http_threads, http_threads, "auto", 1, 256, NULL,                                   \
       "number of event loops; auto: one per core")                                                 \
@@ -65,7 +65,7 @@ enum config_kind {
     X(COUNT, max_connections, max_connections, "4096", 1, CONFIG_CONNECTIONS_MAX, NULL,            \
       "maximum number of connections; further ones get a 503")                                     \
     X(COUNT, max_streams, max_streams, "64", 1, 100000, NULL,                                      \
-      "maximum number of streams, and of other long scans; further ones get a 503")                \
+      "limit on streams and, separately, on other long scans; further ones get a 503")             \
     X(MILLISECONDS, stream_timeout_ms, stream_timeout_ms, "1h", 100, 604800000, NULL,              \
       "maximum duration of a scan, or of a stream after its first byte")                           \
     X(MILLISECONDS, stream_idle_ms, stream_idle_ms, "30s", 100, 86400000, NULL,                    \
@@ -73,17 +73,17 @@ enum config_kind {
     X(SIZE, max_body_bytes, max_body_bytes, "32MiB", CONFIG_KIB(1), CONFIG_GIB(1), NULL,           \
       "maximum size of a request body")                                                            \
     X(SIZE, max_value_bytes, engine.value_bytes_max, "16MiB", 1, VARVE_VALUE_BYTES_MAX, NULL,      \
-      "one value")                                                                                 \
+      "maximum size of a value")                                                                   \
     X(SIZE, bodies_in_flight_bytes, bodies_in_flight_bytes, "256MiB", CONFIG_KIB(1),               \
       CONFIG_GIB(64), NULL, "memory for all large request bodies; at least max_body_bytes")        \
     X(SIZE, responses_in_flight_bytes, responses_in_flight_bytes, "256MiB", CONFIG_KIB(1),         \
-      CONFIG_GIB(64), NULL, "memory for all large responses; one is always allowed")               \
+      CONFIG_GIB(64), NULL, "memory for all large responses; a single response may exceed it")     \
     X(MILLISECONDS, header_timeout_ms, header_timeout_ms, "10s", 100, 3600000, NULL,               \
       "time limit for receiving a request's header")                                               \
     X(SIZE, body_min_rate, body_min_rate, "1KiB", 0, CONFIG_GIB(1), NULL,                          \
-      "minimum bytes per second for request bodies and large responses; 0: any")                   \
+      "minimum bytes per second for request bodies and large responses; 0: no minimum")            \
     X(SIZE, response_min_rate, response_min_rate, "64KiB", 0, CONFIG_GIB(1), NULL,                 \
-      "minimum bytes per second for large responses if memory is short; 0: any")                   \
+      "minimum bytes per second for large responses if memory is low; 0: no minimum")              \
     X(MILLISECONDS, idle_timeout_ms, idle_timeout_ms, "75s", 100, 86400000, NULL,                  \
       "a connection without a request is closed after this time")                                  \
     X(MILLISECONDS, request_timeout_ms, request_timeout_ms, "1m", 100, 86400000, NULL,             \
@@ -93,7 +93,7 @@ enum config_kind {
     X(MILLISECONDS, drain_timeout_ms, drain_timeout_ms, "7s", 0, 3600000, NULL,                    \
       "on SIGTERM: time limit for requests in flight")                                             \
     X(BOOL, sync, engine.sync_writes, "true", 0, 0, NULL,                                          \
-      "respond to a write when it is on stable storage; requests can override this")               \
+      "sync each write to disk before responding; requests can override this")                     \
     X(BOOL, create_if_missing, engine.create_if_missing, "true", 0, 0, NULL,                       \
       "create the store if it is missing")                                                         \
     X(BOOL, error_if_exists, engine.error_if_exists, "false", 0, 0, NULL,                          \
@@ -103,27 +103,27 @@ enum config_kind {
       "tail truncates a torn write at the end of the log; strict refuses any damage; "             \
       "salvage and point-in-time open a damaged store without its damaged parts")                  \
     X(BOOL, accept_data_loss, engine.accept_data_loss, "false", 0, 0, NULL,                        \
-      "allow writes to a store that was opened without the damaged parts of its log")              \
+      "drop the damaged parts of the log that recovery skipped, and allow writes")                 \
     X(SIZE, memtable_bytes, engine.memtable_bytes, "64MiB", CONFIG_KIB(64), CONFIG_GIB(4), NULL,   \
       "size at which a memtable is flushed to a table file")                                       \
     X(COUNT, memtable_entries, engine.memtable_entries, "500000", 1000, 1000000000, NULL,          \
-      "entries at which a memtable is flushed")                                                    \
+      "number of entries at which a memtable is flushed")                                          \
     X(COUNT, memtables_max, engine.memtables_max, "4", 2, 64, NULL,                                \
-      "maximum number of memtables, including those that wait for their flush")                    \
+      "maximum number of memtables, including those waiting to be flushed")                        \
     X(SIZE, group_bytes, engine.group_bytes, "1MiB", CONFIG_KIB(4), CONFIG_MIB(64), NULL,          \
       "maximum size of a commit group")                                                            \
     X(COUNT, wal_segments_spare, engine.wal_segments_spare, "4", 0, 64, NULL,                      \
       "number of old log segments that are kept for reuse")                                        \
     X(SIZE, write_queue_bytes, engine.write_queue_bytes, "256MiB", CONFIG_MIB(1), CONFIG_GIB(64),  \
-      NULL, "maximum size of all writes that wait for their commit")                               \
+      NULL, "maximum total size of writes waiting to be committed")                                \
     X(SIZE, batch_bytes_max, engine.batch_bytes_max, "64MiB", CONFIG_KIB(64), CONFIG_GIB(1), NULL, \
       "maximum size of an encoded batch")                                                          \
     X(SIZE, block_bytes, engine.block_bytes, "4KiB", CONFIG_KIB(1), CONFIG_MIB(1), NULL,           \
       "approximate size of a data block in a table file")                                          \
     X(COUNT, block_restart_interval, engine.block_restart_interval, "16", 1, 256, NULL,            \
-      "number of keys from one restart point of a block to the next")                              \
+      "number of keys between restart points in a block")                                          \
     X(COUNT, bloom_bits_per_key, engine.bloom_bits_per_key, "10", 0, 32, NULL,                     \
-      "size of the Bloom filters; 0: no filters")                                                  \
+      "Bloom filter bits per key; 0: no filters")                                                  \
     X(SIZE, table_bytes, engine.table_bytes, "64MiB", CONFIG_KIB(64), CONFIG_GIB(4), NULL,         \
       "approximate size of a table file")                                                          \
     X(SIZE, block_cache_bytes, engine.block_cache_bytes, "256MiB", CONFIG_MIB(1),                  \
@@ -141,7 +141,7 @@ enum config_kind {
     X(COUNT, level0_trigger, engine.level0_trigger, "4", 2, 64, NULL,                              \
       "number of flushed tables at which a compaction starts")                                     \
     X(COUNT, level0_stop, engine.level0_stop, "24", 3, 1024, NULL,                                 \
-      "number of flushed tables at which writes stall; more than level0_trigger")                  \
+      "number of flushed tables at which writes stall; must exceed level0_trigger")                \
     X(COUNT, max_levels, engine.max_levels, "7", 2, VARVE_LEVELS_MAX, NULL, "number of levels")    \
     X(COUNT, level_multiplier, engine.level_multiplier, "10", 2, 100, NULL,                        \
       "size ratio of each level to the one above")                                                 \

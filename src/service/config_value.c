@@ -118,8 +118,8 @@ static bool read_plain(const char *text, enum config_source source, char *ret_va
     size_t size = mark != NULL ? (size_t)(mark - text) : strlen(text);
     if (mark != NULL && source == CONFIG_FROM_ENVIRONMENT)
         return refuse(ret_reason,
-                      "variables cannot have comments: remove the # and the text after it, or put "
-                      "the value in another pair of quotes if the # is part of it");
+                      "environment variables cannot have comments: remove the # and the text after "
+                      "it, or put the value in another pair of quotes if the # is part of it");
     if (mark != NULL && ((size > 0 && !is_blank(mark[-1])) ||
                          (mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]))))
         return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
@@ -129,8 +129,8 @@ static bool read_plain(const char *text, enum config_source source, char *ret_va
     if (!take(text, size, ret_value, ret_reason))
         return false;
     if (strchr(ret_value, '"') != NULL || (size > 0 && ret_value[size - 1] == LITERALLY[0]))
-        return refuse(ret_reason, "it has a quote that is not its first character; put one pair of "
-                                  "quotes around the whole value");
+        return refuse(ret_reason, "it has a quote inside an unquoted value; put one pair of quotes "
+                                  "around the whole value");
     return check_meaning(ret_value, ret_reason);
 }
 

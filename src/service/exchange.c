@@ -35,7 +35,7 @@ enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *na
     bool is_bare = value.size > 0 && memchr(value.data, '"', value.size) == NULL &&
                    memchr(value.data, '*', value.size) == NULL;
     return problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,
-                       is_bare ? "%s: entity tags need their quotes, such as \"42\""
+                       is_bare ? "%s: entity tags must be quoted, such as \"42\""
                                : "%s is not a list of entity tags, such as \"42\", \"43\"",
                        name);
 }
@@ -75,9 +75,8 @@ enum varve_status exchange_reserve_response(struct exchange *exchange, size_t si
     if (size <= LIMIT_FREE_RESPONSE_BYTES || size <= held)
         return VARVE_OK;
     if (!service_reserve_response(exchange->loop->service, held, size - held))
-        return problem_set(
-            &exchange->problem, PROBLEM_BUSY,
-            "other responses use all the memory for responses (responses_in_flight_bytes)");
+        return problem_set(&exchange->problem, PROBLEM_BUSY,
+                           "the memory limit for responses is reached (responses_in_flight_bytes)");
     exchange->response_reserved = size;
     return VARVE_OK;
 }

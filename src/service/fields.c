@@ -56,21 +56,21 @@ struct refusal {
 };
 static const struct refusal refusals[] = {
     {FIELD_CONTENT_RANGE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "a value is written as a whole; send all of it, without this field"},
+     "partial writes are not supported; send the whole value without this field"},
     {FIELD_UPLOAD_COMPLETE, WRITES, "?1", PROBLEM_UNSUPPORTED_HEADER,
-     "a value is written as a whole; send all of it in one request"},
+     "partial writes are not supported; send the whole value in one request"},
     {FIELD_UPLOAD_OFFSET, WRITES, "0", PROBLEM_UNSUPPORTED_HEADER,
-     "a value is written as a whole; send all of it in one request"},
+     "partial writes are not supported; send the whole value in one request"},
     {FIELD_RANGE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "a value is written and deleted as a whole"},
+     "partial writes and deletes are not supported"},
     {FIELD_CONTENT_ENCODING, FIELD_USE_PUT | FIELD_USE_POST, "identity",
      PROBLEM_UNSUPPORTED_ENCODING, "send the body without a content coding"},
     {FIELD_IF_MATCH, FIELD_USE_READ | FIELD_USE_POST, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "only single keys have entity tags; a batch has the operation \"check\""},
+     "only single keys have entity tags; in a batch, use a \"check\" operation"},
     {FIELD_IF_NONE_MATCH, FIELD_USE_POST, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "only single keys have entity tags; a batch has the operation \"check\""},
+     "only single keys have entity tags; in a batch, use a \"check\" operation"},
     {FIELD_IF_UNMODIFIED_SINCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "keys have no dates; send If-Match with the key's ETag"},
+     "keys have no modification time; send If-Match with the key's ETag"},
     {FIELD_IF, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER, "send If-Match with the key's ETag"},
     {FIELD_COPY_SOURCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "values are not copied by the server; read the source and write the target"},
@@ -119,7 +119,7 @@ enum varve_status fields_read(const struct header *list, size_t count, struct fi
         enum field field = header->name.size > 0 ? find_field(header->name) : FIELD_COUNT;
         if (field == FIELD_COUNT && !header_is_token(header->name))
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
-                               "the name of a header field is not a token");
+                               "a header field name is not a valid HTTP token");
         if (header->value.size > 0 && memchr(header->value.data, '\r', header->value.size) != NULL)
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                                "the value of a header field contains a carriage return");

@@ -165,8 +165,8 @@ enum varve_status accept_choose(const struct fields *fields, const char *const *
         for (size_t i = 0, at = 0; i < offer_count && at < sizeof list; i++)
             at +=
                 (size_t)snprintf(list + at, sizeof list - at, "%s%s", i > 0 ? ", " : "", offers[i]);
-        return problem_set(ret_problem, PROBLEM_NOT_ACCEPTABLE, "this response is available as %s",
-                           list);
+        return problem_set(ret_problem, PROBLEM_NOT_ACCEPTABLE,
+                           "this response is only available as %s", list);
     }
     *ret_choice = choice;
     return VARVE_OK;

@@ -16,8 +16,8 @@ void json_body_setup(void)
 static enum varve_status refuse_value(struct json_reader *reader)
 {
     return problem_set(reader->problem, PROBLEM_INVALID_JSON,
-                       "the body is not an object, such as {\"value\":\"text\",\"encoding\":"
-                       "\"utf8\"}; Content-Type: application/octet-stream sends the value itself");
+                       "the body is not an object like {\"value\":\"text\",\"encoding\":\"utf8\"}; "
+                       "to send a raw value, use Content-Type: application/octet-stream");
 }
 
 /* Checks the limits before the body is parsed. */

@@ -227,7 +227,7 @@ static void complain_unknown(struct json_reader *reader, const char *parent,
     memcpy(text, name.data, size);
     text[size] = '\0';
     json_reader_complain(reader, parent, text, "the member \"%.64s\" is unknown%s", text,
-                         parent[0] == '\0' ? "; put the data to store into \"value\"" : "");
+                         parent[0] == '\0' ? "; the data belongs in \"value\"" : "");
 }
 
 /* Parses a member whose name was not recognised, either because it is unknown or because it has

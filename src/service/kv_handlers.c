@@ -49,7 +49,7 @@ static enum varve_status refuse_condition(struct exchange *exchange, uint64_t re
     entity_tags_deinit(&tags);
     enum varve_status status =
         problem_set(problem, PROBLEM_PRECONDITION_FAILED, "%s",
-                    has_weak ? "If-Match does not hold: a weak tag (W/) never matches; if a "
+                    has_weak ? "If-Match precondition failed: a weak tag (W/) never matches; if a "
                                "compressing proxy weakened it, leave out the W/"
                              : otherwise);
     problem->has_current_revision = true;
@@ -100,7 +100,7 @@ static enum varve_status check_if_match(struct exchange *exchange, uint64_t revi
     bool holds = !tags.given || entity_tags_have(&tags, revision);
     entity_tags_deinit(&tags);
     if (status == VARVE_OK && !holds)
-        return refuse_condition(exchange, revision, "If-Match does not hold");
+        return refuse_condition(exchange, revision, "If-Match precondition failed");
     return status;
 }
 
@@ -281,7 +281,7 @@ static enum exchange_step fail_write(struct exchange *exchange, enum varve_statu
     uint64_t revision = 0;
     (void)varve_batch_check_held(exchange->batch, 0, &revision); /* all checks use the same key */
     (void)refuse_condition(exchange, revision,
-                           "If-Match or If-None-Match does not hold; nothing was written");
+                           "If-Match or If-None-Match precondition failed; nothing was written");
     return exchange_refuse(exchange);
 }
 

@@ -117,7 +117,7 @@ void logger_log(void *context, enum varve_log_level level, const char *text)
 static void tell_lost(void *context, uint64_t count)
 {
     char text[96];
-    snprintf(text, sizeof text, "%llu log lines were dropped while nobody read the log",
+    snprintf(text, sizeof text, "%llu log lines were dropped because the output was blocked",
              (unsigned long long)count);
     logger_write(context, VARVE_LOG_WARNING, text);
 }

@@ -127,7 +127,7 @@ static void add_stall(struct text *text, const struct varve_stats *stats)
         add_uint(text, "varve_write_stall", labels, stats->stall == (enum varve_stall)stall);
     }
     begin_metric(text, "varve_write_stall_cause", GAUGE,
-                 "1 for the current cause of write stalls.");
+                 "Write stall cause: 1 for the current one, else 0.");
     for (int cause = VARVE_STALL_BY_LEVEL0; cause <= VARVE_STALL_BY_MEMORY; cause++) {
         snprintf(labels, sizeof labels, "{cause=\"%s\"}",
                  metrics_stall_cause_name((enum varve_stall_cause)cause));
@@ -152,7 +152,7 @@ static void add_compactions(struct text *text, const struct varve_stats *stats)
         {"varve_compaction_written_bytes_total",
          "Bytes written by compactions, by output level and reason.",
          offsetof(struct varve_compaction_stats, bytes_written), false},
-        {"varve_compaction_seconds_total", "Time of compactions, by output level and reason.",
+        {"varve_compaction_seconds_total", "Time spent in compactions, by output level and reason.",
          offsetof(struct varve_compaction_stats, us), true},
     };
     for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
@@ -246,7 +246,7 @@ static void add_group_sizes(struct text *text, const struct varve_stats *stats)
         .sum = stats->batches,
         .unit = 1,
     };
-    begin_metric(text, name, "histogram", "Batches that were committed together.");
+    begin_metric(text, name, "histogram", "Batches per commit group.");
     add_distribution(text, name, "", &sizes);
 }
 
@@ -256,11 +256,12 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
         enum varve_latency which;
         const char *name, *help;
     } kinds[] = {
-        {VARVE_LATENCY_SYNC, "varve_wal_sync_duration_seconds", "Time of a sync of the log."},
+        {VARVE_LATENCY_SYNC, "varve_wal_sync_duration_seconds", "Duration of a log sync."},
         {VARVE_LATENCY_GROUP, "varve_wal_group_duration_seconds",
-         "Time of a commit group, from append to publish."},
-        {VARVE_LATENCY_FLUSH, "varve_flush_duration_seconds", "Time of a flush."},
-        {VARVE_LATENCY_COMPACTION, "varve_compaction_duration_seconds", "Time of a compaction."},
+         "Duration of a commit group, from append to publish."},
+        {VARVE_LATENCY_FLUSH, "varve_flush_duration_seconds", "Duration of a flush."},
+        {VARVE_LATENCY_COMPACTION, "varve_compaction_duration_seconds",
+         "Duration of a compaction."},
     };
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         const struct varve_latency_stats *latency = &metrics->latency[kinds[i].which];
@@ -369,17 +370,17 @@ static void add_scans(struct text *text, const struct metrics *metrics)
 {
     static const char cut_off[] = "varve_scans_cut_off_total";
     const struct service *service = metrics->service;
-    add_metric(text, "varve_scans", GAUGE, "Running scans of whole ranges.",
+    add_metric(text, "varve_scans", GAUGE, "Full-range scans in progress, including streams.",
                atomic_load(&service->scans) + atomic_load(&service->streams));
     add_metric(text, "varve_streams", GAUGE, "Running streams.", atomic_load(&service->streams));
     add_metric(text, "varve_scans_limit", GAUGE,
-               "Limit of concurrent streams, and of other scans of whole ranges.",
+               "Limit on concurrent streams and, separately, on other full-range scans.",
                metrics->settings->config.max_streams);
     add_metric(text, "varve_streams_started_total", COUNTER, "Streams started.",
                atomic_load(&metrics->meter.streams_started));
     add_metric(text, "varve_stream_items_total", COUNTER, "Items written for streams.",
                atomic_load(&metrics->meter.stream_items));
-    begin_metric(text, cut_off, COUNTER, "Scans of whole ranges that were cut off, by reason.");
+    begin_metric(text, cut_off, COUNTER, "Full-range scans that were aborted, by reason.");
     for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++) {
         char labels[48];
         snprintf(labels, sizeof labels, "{reason=\"%s\"}", scan_cut_label((enum scan_cut)cut));
@@ -397,7 +398,8 @@ static void add_service(struct text *text, const struct metrics *metrics)
     snprintf(labels, sizeof labels, "{version=\"%s\",format_version=\"%u\"}", varve_version(),
              varve_format_version());
     add_uint(text, "varve_build_info", labels, 1);
-    begin_metric(text, "varve_state", GAUGE, "1 for the state that /health reports.");
+    begin_metric(text, "varve_state", GAUGE,
+                 "State reported by /health: 1 for the current one, else 0.");
     struct health health;
     health_read(service, &metrics->stats, &health);
     for (int state = HEALTH_OK; state < HEALTH_STATE_COUNT; state++) {
@@ -412,7 +414,7 @@ static void add_service(struct text *text, const struct metrics *metrics)
     add_uint(text, "varve_config_reloads_total", "{result=\"failed\"}",
              atomic_load(&service->reloads_failed));
     add_metric(text, "varve_log_lines_dropped_total", COUNTER,
-               "Log lines that were dropped because nobody read the log.",
+               "Log lines that were dropped because the log output was blocked.",
                logger_dropped(service->logger));
     if (metrics->settings->tls != NULL)
         add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
@@ -434,7 +436,8 @@ static void add_service(struct text *text, const struct metrics *metrics)
         file_shares_served(service->connection_files, metrics->settings->config.max_connections));
     add_metric(text, "varve_http_connections_accepted_total", COUNTER, "Connections accepted.",
                atomic_load(&meter->connections_accepted));
-    add_metric(text, "varve_http_connections_refused_total", COUNTER, "Connections over the limit.",
+    add_metric(text, "varve_http_connections_refused_total", COUNTER,
+               "Connections refused because of the connection limit.",
                atomic_load(&meter->connections_refused));
     add_metric(text, "varve_http_connections_timed_out_total", COUNTER,
                "Connections closed because they were idle or too slow.",
@@ -493,7 +496,7 @@ enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *
     if (metrics->has_store) {
         add_figures(&text, metrics_figures, metrics_figure_count, &metrics->stats);
         add_real(&text, "varve_clock_lead_seconds", GAUGE,
-                 "How far the clock for expiry is ahead of the wall clock.",
+                 "How far the key expiry clock is ahead of the wall clock.",
                  (double)metrics->stats.clock_lead_ms / 1e3);
         add_history(&text, metrics->stats.history);
         add_memory(&text, &metrics->stats);

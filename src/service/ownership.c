@@ -51,8 +51,8 @@ void ownership_report(const struct logger *logger, const char *dir)
         if (i == 0 && is_no_store(dir, &info))
             return;
         logger_print(logger, VARVE_LOG_ERROR,
-                     "%s belongs to user %u, but varved runs as user %u; to give it the store, "
-                     "run as root: chown -R %u %s",
+                     "%s belongs to user %u, but varved runs as user %u; to change the owner, run "
+                     "as root: chown -R %u %s",
                      path, (unsigned)info.st_uid, (unsigned)geteuid(), (unsigned)geteuid(), dir);
         return;
     }

@@ -133,9 +133,9 @@ static enum problem_code code_of(enum varve_status status)
 static const char *detail_of(enum varve_status status)
 {
     if (status == VARVE_CORRUPT)
-        return "a file of the store is damaged, and the log names it; other keys can be read";
+        return "a store file is damaged (see the server log); other keys can be read";
     if (status == VARVE_IO)
-        return "a file of the store cannot be read or written; if this persists, the log names it";
+        return "a store file cannot be read or written; if this persists, see the server log";
     return varve_status_text(status);
 }
 

@@ -33,7 +33,7 @@
     X(NO_SUCH_PATH, "no_such_path", 404, false, 0, "There is no such path")                        \
     X(METHOD_NOT_ALLOWED, "method_not_allowed", 405, false, 0, "The method is not allowed here")   \
     X(NOT_ACCEPTABLE, "not_acceptable", 406, false, 0, "No representation satisfies Accept")       \
-    X(CONFLICT, "conflict", 409, false, 0, "It exists already")                                    \
+    X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \
     X(PRECONDITION_FAILED, "precondition_failed", 412, false, 0, "A condition does not hold")      \

@@ -101,9 +101,11 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
     if (delimiter == NULL)
         return VARVE_OK;
     if (form != RANGE_PAGE || delimiter->value.size == 0)
-        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           form != RANGE_PAGE ? "\"delimiter\" is only for pages"
-                                              : "\"delimiter\" is empty");
+        return problem_set(
+            ret_problem, PROBLEM_INVALID_PARAMETER,
+            form != RANGE_PAGE
+                ? "\"delimiter\" is only for paginated scans, not for streams or counts"
+                : "\"delimiter\" is empty");
     range->delimiter = delimiter->value;
     /* With a delimiter, the client must repeat the bounds with every cursor, because a cursor does
      * not contain the prefix. */

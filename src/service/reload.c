@@ -23,8 +23,8 @@ static void report_change(void *context, const struct config_change *change)
                      "reload: %s = %s needs a restart; until then it stays %s", change->name,
                      change->to, change->from);
     else
-        logger_print(logger, VARVE_LOG_INFO, "reload: %s = %s, which was %s", change->name,
-                     change->to, change->from);
+        logger_print(logger, VARVE_LOG_INFO, "reload: %s = %s (was %s)", change->name, change->to,
+                     change->from);
 }
 
 static void report_certificate(const struct logger *logger, const struct settings *settings)
@@ -51,7 +51,7 @@ void reload_report_files(const struct logger *logger, const struct settings *set
     if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
         logger_print(logger, VARVE_LOG_WARNING,
                      "backup_interval_ms is only %zu milliseconds, so new backups soon replace all "
-                     "older ones: for hours, write for example 24h",
+                     "older ones; if you meant hours, add the unit, as in 24h",
                      interval_ms);
     if (interval_ms > 0 && settings->config.backup_dir[0] == '\0')
         logger_print(
@@ -64,9 +64,10 @@ void reload_report_overridden(const struct logger *logger, const struct service_
     struct config_setting setting;
     for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
         if ((config->overridden >> i & 1) != 0)
-            logger_print(logger, VARVE_LOG_INFO,
-                         "%s is %s: a flag or a variable overrides the file", setting.name,
-                         setting.text);
+            logger_print(
+                logger, VARVE_LOG_INFO,
+                "%s is %s: a flag or environment variable overrides the configuration file",
+                setting.name, setting.text);
     }
 }
 

@@ -42,9 +42,8 @@ static enum varve_status check_size(struct exchange *exchange)
 
 static enum varve_status refuse_for_budget(struct exchange *exchange)
 {
-    return problem_set(
-        &exchange->problem, PROBLEM_BUSY,
-        "other requests use all the memory for request bodies (bodies_in_flight_bytes)");
+    return problem_set(&exchange->problem, PROBLEM_BUSY,
+                       "the memory limit for request bodies is reached (bodies_in_flight_bytes)");
 }
 
 /* Charges the received part of the body to the memory budget. Small bodies are not charged. */

@@ -154,12 +154,12 @@ static void divide_memory(struct server *server)
     struct varve_options *options = &server->options;
     const uint64_t limit = server->service.memory_limit;
     if (memory_shares_fit(limit, options))
-        logger_print(server->logger, VARVE_LOG_WARNING,
-                     "the process may use %llu MiB of memory, so the store uses %zu MiB at most, "
-                     "with a cache of %zu MiB and memtables of %zu MiB; set memory_budget to "
-                     "change that",
-                     (unsigned long long)(limit >> 20), options->memory_budget_bytes >> 20,
-                     options->block_cache_bytes >> 20, options->memtable_bytes >> 20);
+        logger_print(
+            server->logger, VARVE_LOG_WARNING,
+            "the process is limited to %llu MiB of memory, so the store uses %zu MiB at most, with "
+            "a cache of %zu MiB and memtables of %zu MiB; set memory_budget to change that",
+            (unsigned long long)(limit >> 20), options->memory_budget_bytes >> 20,
+            options->block_cache_bytes >> 20, options->memtable_bytes >> 20);
 }
 
 /* Returns the next pending signal; 0: there is none. */
@@ -195,7 +195,7 @@ static enum varve_status make_loops(struct server *server, char *ret_address, bo
             service->loop_count = i + 1;
         else
             (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
-                            "cannot make an event loop: %s", status_reason(status));
+                            "cannot create an event loop: %s", status_reason(status));
         for (size_t unused = i + 1; status != VARVE_OK && unused < count; unused++)
             close(fds[unused]);
     }
@@ -275,16 +275,16 @@ static void report_access(const struct server *server, const char *address, bool
                      "insecure: everyone who can reach %s can read and write everything", address);
     if (settings->config.insecure && settings->tokens == NULL &&
         settings->config.server_names[0] == '\0')
-        logger_print(service->logger, VARVE_LOG_WARNING,
-                     "insecure: requests for any host are served, so a web page that points a "
-                     "name of its own at %s (DNS rebinding) can read and write everything; set "
-                     "server_names to prevent that",
-                     address);
+        logger_print(
+            service->logger, VARVE_LOG_WARNING,
+            "insecure: requests for any host are served, so a web page that points its own domain "
+            "at %s (DNS rebinding) can read and write everything; set server_names to prevent that",
+            address);
     if (is_exposed && settings->tls == NULL)
-        logger_print(service->logger, VARVE_LOG_WARNING,
-                     "insecure: without TLS, others on the network can read and change the data "
-                     "of connections to %s",
-                     address);
+        logger_print(
+            service->logger, VARVE_LOG_WARNING,
+            "insecure: without TLS, others on the network can read and change the traffic to %s",
+            address);
     reload_report_files(service->logger, settings);
 }
 

@@ -73,7 +73,8 @@ static bool is_contiguous(const struct wire_header *wire)
 enum varve_status wire_check(const struct wire_header *wire, struct problem *ret_problem)
 {
     if (!is_token(wire->method))
-        return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "the method is not a token");
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
+                           "the method is not a valid HTTP token");
     if (holds(wire->target, ' ') || holds(wire->target, '\r'))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the request target contains a space or a carriage return");

@@ -329,7 +329,8 @@ TEST(level_0_slows_writes)
     run_add(&f);
     run_add(&f);
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 15);
-    ck_assert_str_eq(f.log_text, "slowed down: level 0 has many runs\n"); /* reported only once */
+    ck_assert_str_eq(f.log_text,
+                     "slowed down: level 0 has too many runs\n"); /* reported only once */
 
     /* The stall ends and starts again too soon for its end to be logged. */
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
@@ -341,13 +342,13 @@ TEST(level_0_slows_writes)
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 10);
     clock_us += 60000000;
     db_idle(f.db);
-    ck_assert_str_eq(f.log_text, "slowed down: level 0 has many runs\n");
+    ck_assert_str_eq(f.log_text, "slowed down: level 0 has too many runs\n");
 
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     clock_us += 5000000;
     db_idle(f.db);
     ck_assert_str_eq(f.log_text,
-                     "slowed down: level 0 has many runs\n"
+                     "slowed down: level 0 has too many runs\n"
                      "no longer stalled: the stall lasted 64999 ms, and writes waited for 0 ms\n");
     stall_fixture_deinit(&f);
 }
@@ -376,7 +377,7 @@ TEST(memtables_stop_writes)
         ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"),
                                    varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL),
                          VARVE_OK);
-    ck_assert_str_eq(f.log_text, "waiting: memtables wait for their flush\n");
+    ck_assert_str_eq(f.log_text, "waiting: memtables are waiting to be flushed\n");
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     stall_fixture_deinit(&f);
 }

@@ -242,10 +242,10 @@ TEST(test_repair)
     expect_output(&f, "no loss found");
     must_ok(env_remove(env_posix(), path_of(&f, "store/manifest-000001")));
     ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", path_of(&f, "store")), 1);
-    expect_output(&f, "cannot be ruled out");
+    expect_output(&f, "data may be lost");
     ck_assert(!copy_exists(env_posix(), path_of(&f, "store/lost")));
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
-    expect_output(&f, "repaired, and without a usable manifest it cannot be ruled out");
+    expect_output(&f, "repaired, no usable manifest found: data may be lost");
 
     flip_byte(&f, "store", ".sst");
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 1);

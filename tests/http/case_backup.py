@@ -352,7 +352,7 @@ class Unreadable(unittest.TestCase):
         with tempfile.TemporaryDirectory(prefix="varve-backup-") as folder:
             os.symlink("loop", folder + "/loop")
             result = tool("restore", folder + "/loop", folder + "/new")
-            self.assertIn(b"cannot be read: a symbolic link", result.stdout)
+            self.assertIn(b"cannot be read: unexpected symbolic link", result.stdout)
 
 
 class CutShort(unittest.TestCase):

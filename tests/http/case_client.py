@@ -509,6 +509,6 @@ class Access(TlsCase):
                 "VARVE_CLIENT_TOKEN_FILE": self.path("token")}
         self.assertEqual(run_varve(url, *trust, "get", "k", env=both).stdout, b"v")
         done = run_varve(url, *trust, "--token-file", self.path("tokens"), "get", "k")
-        self.assertIn(b"list of digests", done.stderr)
+        self.assertIn(b"must contain only the token", done.stderr)
         done = run_varve("http://127.0.0.1:%d" % self.daemon.port, "get", "k")
         self.assertEqual((done.returncode, b"https://" in done.stderr), (3, True), done.stderr)

@@ -61,7 +61,7 @@ class MalformedTags(Case):
         self.put(self.key(), b"v")
         for method, body in (("GET", None), ("PUT", b"w"), ("DELETE", None)):
             for name in ("If-Match", "If-None-Match"):
-                for value, words in (("12", "quotes"), ("12, 13", "quotes"), ("* *", "list"),
+                for value, words in (("12", "quoted"), ("12, 13", "quoted"), ("* *", "list"),
                                      ('"12" 13', "list")):
                     answer = self.request(method, "/kv/" + self.prefix, body, [*RAW, (name, value)])
                     detail = self.assert_problem(answer, 400, "invalid_request")["detail"]

@@ -179,7 +179,7 @@ class Flags(unittest.TestCase):
 
     def test_failed_start_says_what_to_do(self):
         with socket.create_server(("127.0.0.1", 0)) as taken:
-            for port, text in ((taken.getsockname()[1], "ss -ltnp"), (free_port(), "create that")):
+            for port, text in ((taken.getsockname()[1], "ss -ltnp"), (free_port(), "its parent")):
                 result = run_varved("--data-dir", self.dir.name + "/missing/data",
                                     "--listen=127.0.0.1:%d" % port)
                 self.assertIn(text, result.stderr)

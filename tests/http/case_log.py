@@ -41,7 +41,7 @@ class StalledReader(ProcessCase):
         self.assertGreater(self.dropped(), 0)
         self.assertEqual(self.daemon.request("PUT", "/kv/a", {"value": ""}).status, 200)
         said = b""
-        while not re.search(rb"\d+ log lines were dropped while nobody read the log\n", said):
+        while not re.search(rb"\d+ log lines were dropped because the output was blocked\n", said):
             said += os.read(self.pipe, 1 << 16)
         self.assertEqual(len(re.findall(rb"(?m)^20\d\d-.* (?:info|debug|warning) ", said)),
                          said.count(b"\n"))
@@ -103,7 +103,7 @@ class Refusals(ProcessCase):
         lines = self.daemon.log().splitlines()
         written = sum("outcome=unauthorized" in line for line in lines)
         left_out = sum(int(match[1]) for match in map(re.compile(
-            r" warning (\d+) more refusals like these were not logged: missing_token$").search,
+            r" warning (\d+) more similar refusals were not logged: missing_token$").search,
                                                       lines) if match)
         self.assertGreater(left_out, 0)
         self.assertEqual(written + left_out, self.COUNT)

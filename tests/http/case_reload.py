@@ -90,8 +90,8 @@ class Settings(ReloadCase):
             self.assertEqual(conn.request("PUT", "/kv/a", bytes(5000), RAW).status, 200)
             self.configure(max_body_bytes="4KiB", idle_timeout_ms="90s")
             said = self.reload()
-            self.assertIn("reload: max_body_bytes = 4KiB, which was 1MiB\n", said)
-            self.assertIn("reload: idle_timeout_ms = 90s, which was 75s\n", said)
+            self.assertIn("reload: max_body_bytes = 4KiB (was 1MiB)\n", said)
+            self.assertIn("reload: idle_timeout_ms = 90s (was 75s)\n", said)
             self.assertNotIn("restart", said)
 
             def is_refused():
@@ -166,9 +166,10 @@ class Settings(ReloadCase):
             self.assertIn(" warning reload: %s = %s needs a restart; until then it stays %s\n"
                           % (name, new, old), said)
         self.assertNotIn("reload: data_dir", said)  # the flag has precedence over the file
-        self.assertIn(" info data_dir is %s: a flag or a variable overrides the file\n"
+        self.assertIn(" info data_dir is %s: a flag or environment variable overrides the "
+                      "configuration file\n"
                       % self.daemon.data_dir, said)
-        self.assertIn("reload: drain_delay_ms = 10ms, which was 1s", said)
+        self.assertIn("reload: drain_delay_ms = 10ms (was 1s)", said)
         self.assertEqual(self.stats()["server"]["http_threads"], threads)
         self.assertEqual(self.stats()["config"]["max_value_bytes"], "16MiB")
         self.put("a", bytes(5000))
@@ -203,7 +204,7 @@ class Settings(ReloadCase):
         self.daemon.start(wait=False)
         self.write_config("max_body_bytes = 4KiB\n")  # blocks until varved has opened the pipe
         self.daemon.wait_ready()
-        self.assertIn("a pipe can be read only once", self.reload(good=False))
+        self.assertIn("is a pipe and cannot be reloaded", self.reload(good=False))
         self.assertEqual(self.stats()["config"]["max_body_bytes"], "4KiB")
 
     def test_during_the_start(self):

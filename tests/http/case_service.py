@@ -251,4 +251,4 @@ class DamagedTable(unittest.TestCase):
             self.assertEqual(self.daemon.request("GET", "/kv/none").status, 404)
             self.daemon.stop()
             self.daemon.start()
-        self.assertIn(table + " was found damaged before", self.daemon.log())
+        self.assertIn(table + " is marked as damaged", self.daemon.log())

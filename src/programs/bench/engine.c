@@ -37,5 +37,5 @@ enum varve_status engine_find(const char *name, const struct engine **ret_engine
         return VARVE_OK;
     }
     return error_set(ret_error, VARVE_NOT_FOUND, NULL, STATUS_NO_OFFSET,
-                     "no engine is called %s; there are varve, leveldb, rocksdb and log", name);
+                     "unknown engine %s; use varve, leveldb, rocksdb or log", name);
 }

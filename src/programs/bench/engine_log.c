@@ -112,7 +112,8 @@ static void log_value_release(struct engine_value *value)
 static enum varve_status refuse_order(struct varve_error *ret_error)
 {
     return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
-                     "a log of lines has no order: use fill*, overwrite, readrandom, readmissing");
+                     "the log engine does not support ordered scans: use fill*, overwrite, "
+                     "readrandom, readmissing");
 }
 
 static enum varve_status log_iterator_new(void *self, void **ret_iterator,

@@ -183,16 +183,16 @@ static enum varve_status set_workloads(struct bench_options *options, const stru
 #define FIELD(name) offsetof(struct bench_options, name)
 
 static const struct option option_table[] = {
-    {"engine", "NAME", "varve, leveldb, rocksdb or log, a file of lines (default varve)",
-     set_engine},
+    {"engine", "NAME",
+     "varve, leveldb, rocksdb, or log for an append-only text file (default varve)", set_engine},
     {"benchmarks", "LIST", "comma-separated workloads, see below (default: most of db_bench's)",
      set_workloads},
     {"num", "N", "number of keys, and of operations per workload (default 1000000)", set_number,
      FIELD(num), 1, NUM_MAX},
-    {"writes", "N", "operations of fillrandom, overwrite and deleterandom (default num)",
+    {"writes", "N", "number of operations for fillrandom, overwrite and deleterandom (default num)",
      set_number, FIELD(writes), 1, NUM_MAX},
-    {"reads", "N", "operations of random reads and seeks and of YCSB (default num)", set_number,
-     FIELD(reads), 1, NUM_MAX},
+    {"reads", "N", "number of operations for random reads, seeks and YCSB (default num)",
+     set_number, FIELD(reads), 1, NUM_MAX},
     {"threads", "N", "threads that share the operations of a workload (default 1)", set_number,
      FIELD(threads), 1, OPTIONS_THREADS_MAX},
     {"key-bytes", "N", "size of a key (default 16)", set_number, FIELD(key_bytes), 1,

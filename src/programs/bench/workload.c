@@ -115,7 +115,7 @@ static enum varve_status entry_check(struct task *task, const struct engine_entr
 {
     int order = varve_slice_compare(entry->key, varve_slice_of(last_key, *last_bytes));
     if (*last_bytes != 0 && (backwards ? order >= 0 : order <= 0))
-        return task_wrong(task, "comes out of order", entry->key);
+        return task_wrong(task, "is out of order", entry->key);
     if (entry->key.size > GENERATOR_KEY_BYTES_MAX)
         return task_wrong(task, "is longer than any that was written", entry->key);
     if (entry->value.size != task->generator.value_bytes)
@@ -240,7 +240,8 @@ static enum varve_status run_wait_for_compaction(struct task *task)
     while (last_ns - quiet_since_ns < QUIET_NS) {
         if (last_ns - begin_ns > QUIET_WAIT_MAX_NS)
             return error_set(&task->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
-                             "%s: the store does not stop writing", task->workload->name);
+                             "%s: timed out waiting for background writes to finish",
+                             task->workload->name);
         nanosleep(&(struct timespec){.tv_nsec = QUIET_LOOK_NS}, NULL);
         uint64_t written_now = process_written_bytes();
         uint64_t tables_now = process_table_bytes(task->path);
@@ -279,7 +280,7 @@ static const struct workload workloads[] = {
      .choose = choose_at_random},
     {.name = "fillsync",
      .extent = WORKLOAD_WRITES,
-     .text = "fillrandom with synced writes; writes / 1000 operations, at least 1000",
+     .text = "fillrandom with synced writes; 1/1000 of --writes, but at least 1000",
      .fresh = true,
      .sync = true,
      .run = run_fill,

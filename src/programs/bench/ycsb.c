@@ -56,7 +56,7 @@ static enum varve_status scan_check(struct task *task, const struct engine_entry
     if (!generator_key_number(&task->generator, entry->key, GENERATOR_NUM_MAX, &number))
         return task_wrong(task, "was never written", entry->key);
     if (number < *next_number)
-        return task_wrong(task, "comes out of order", entry->key);
+        return task_wrong(task, "is out of order", entry->key);
     if (!generator_owns_value(&task->generator, number, entry->value))
         return task_wrong(task, "has a value that was never written to it", entry->key);
     task->user_bytes += entry->key.size + entry->value.size;

@@ -132,7 +132,7 @@ static enum cli_exit write_batch(struct cli *cli, struct batch *batch)
     enum varve_status status =
         cli->store->ops->batch(cli->store, batch->ops, batch->count, cli_sync(cli), &revision);
     if (status == VARVE_CONFLICT)
-        return cli_fail(CLI_CONDITION, "a check does not hold: nothing was written");
+        return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     return print_results(batch, revision) == VARVE_OK ? CLI_OK : CLI_OTHER;

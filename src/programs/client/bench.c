@@ -115,8 +115,8 @@ static enum cli_exit run_bench(struct cli *cli, int count, char **operands)
     uint64_t value_bytes = GIVEN(cli, value_size) ? NUMBER_OF(cli, value_size) : VALUE_DEFAULT;
     if (clients == 0 || clients > CLIENTS_MAX || value_bytes > VALUE_MAX) {
         free(bench);
-        return cli_fail(CLI_USAGE, "--clients is 1 to %u, --value-size up to %llu", CLIENTS_MAX,
-                        (unsigned long long)VALUE_MAX);
+        return cli_fail(CLI_USAGE, "--clients must be from 1 to %u, and --value-size at most %llu",
+                        CLIENTS_MAX, (unsigned long long)VALUE_MAX);
     }
     struct worker *workers = calloc(clients, sizeof *workers);
     void *value = calloc(1, value_bytes + 1);

@@ -46,7 +46,7 @@ enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
     static const char *const of_tool[] = {"restore", "drill", "verify", "check", "repair"};
     for (size_t i = 0; i < sizeof of_tool / sizeof of_tool[0]; i++)
         if (strcmp(name, of_tool[i]) == 0)
-            return cli_fail(CLI_USAGE, "another program does that: varve-tool %s", name);
+            return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
     return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
                     cli->in_shell ? " here;" : "; varve");
 }

@@ -55,7 +55,7 @@ enum cli_exit {
     X(add, 0, TEXT, "PREFIX", "add this prefix to each key")                                       \
     X(dry_run, 0, FLAG, NULL, "check the input without writing")                                   \
     X(skip_damaged, 0, FLAG, NULL, "leave out the keys that cannot be read")                       \
-    X(salvage, 0, FLAG, NULL, "copy damaged tables as far as they can be read")                    \
+    X(salvage, 0, FLAG, NULL, "copy the readable parts of damaged tables")                         \
     X(times, 'n', NUMBER, "N", "number of updates; 0: until interrupted")                          \
     X(num, 0, NUMBER, "N", "number of operations of each kind")                                    \
     X(clients, 0, NUMBER, "N", "number of concurrent connections")                                 \

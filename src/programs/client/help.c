@@ -38,7 +38,7 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
 const struct command command_help = {
     .name = "help",
     .operands = "[COMMAND]",
-    .summary = "print this, or the options of a command",
+    .summary = "print this help, or the options of a command",
     .operands_max = 1,
     .needs = NEEDS_NOTHING,
     .run = help,

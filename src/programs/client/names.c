@@ -101,7 +101,8 @@ static enum cli_exit run_lsm_serve(int count, char **arguments)
                                        "[--sstable-prefix=DIRECTORY] [--port=PORT]");
     }
     if (most < MEMTABLE_ENTRIES_MIN)
-        fprintf(stderr, "lsm: a memtable holds at least %lu entries\n", MEMTABLE_ENTRIES_MIN);
+        fprintf(stderr, "lsm: using the minimum memtable size of %lu entries\n",
+                MEMTABLE_ENTRIES_MIN);
     snprintf(entries, sizeof entries, "--memtable-entries=%lu",
              most > MEMTABLE_ENTRIES_MIN ? most : MEMTABLE_ENTRIES_MIN);
     char *own[] = {serve,

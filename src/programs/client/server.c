@@ -259,7 +259,7 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
 const struct command command_backup = {
     .name = "backup",
     .operands = "NAME",
-    .summary = "make a backup in the server's backup folder; for a directory, NAME is a path",
+    .summary = "create a backup in the server's backup_dir; for a local store, NAME is a path",
     .options = WITH(salvage),
     .operands_min = 1,
     .operands_max = 1,

@@ -44,7 +44,7 @@ static enum varve_status fail(struct directory *dir, enum varve_status status, c
     dir->failure = (struct varve_client_failure){.status = status};
     snprintf(dir->failure.text, sizeof dir->failure.text, "%s",
              text != NULL && text[0] != '\0' ? text
-             : status == VARVE_CORRUPT       ? "damaged data: varve-tool verify says where"
+             : status == VARVE_CORRUPT       ? "damaged data: run varve-tool verify to locate it"
                                              : status_reason(status));
     return status;
 }

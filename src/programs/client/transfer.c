@@ -183,14 +183,15 @@ static enum cli_exit take_line(struct import *import, struct varve_slice line)
     if (object != NULL && item_read_end(object, &end)) {
         import->has_end = true;
         if (end.truncated)
-            result = fail_line(import, "the export is incomplete: it was a page or had a limit");
+            result = fail_line(
+                import, "the export is incomplete: it was cut short by pagination or a limit");
         else if (end.count != import->items)
             result = fail_line(
                 import,
                 "the export is incomplete: the count in its last line does not match its keys");
     } else if (json_object_get(object, "value") == NULL ||
                item_read(line, object, &import->decoded, &item) != VARVE_OK) {
-        result = fail_line(import, "it is not an item of an export, such as "
+        result = fail_line(import, "expected an export item, such as "
                                    "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
     } else {
         result = add_item(import, &item);
@@ -255,7 +256,7 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
 const struct command command_import = {
     .name = "import",
     .operands = "[FILE]",
-    .summary = "write the keys of an export, from a file or standard input",
+    .summary = "import exported keys from a file or standard input",
     .options = WITH(strip) | WITH(add) | WITH(if_absent) | WITH(dry_run) | WITH(no_sync),
     .operands_max = 1,
     .needs = NEEDS_WRITER,

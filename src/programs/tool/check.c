@@ -128,7 +128,7 @@ static int check_copy(const char *path, const char *scratch)
     bool agree = forwards.keys == back.keys && forwards.sum == back.sum;
     if (!agree)
         print_line(stdout,
-                   "damaged: scans in both directions differ: %llu keys forwards, %llu backwards",
+                   "damaged: forward and reverse scans differ: %llu keys forwards, %llu backwards",
                    (unsigned long long)forwards.keys, (unsigned long long)back.keys);
     bool sound = agree && forwards.problems + back.problems == 0;
     print_line(stdout, "%s: %s: %llu keys read forwards, backwards and with gets", path,

@@ -342,7 +342,7 @@ static enum varve_status dump_frames(struct dump *dump, struct wal_reader *reade
                 return status;
             status = find_frame(reader, &frame);
             uint64_t to = status == VARVE_OK ? frame.offset : tail.end_offset;
-            snprintf(text, sizeof text, "%llu bytes without a whole frame",
+            snprintf(text, sizeof text, "%llu bytes contain no intact frame",
                      (unsigned long long)(to - from));
             show_damage(dump, from, text);
         }
@@ -479,7 +479,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
 static void show_gap(void *context, uint64_t offset, uint64_t size)
 {
     char text[64];
-    snprintf(text, sizeof text, "%llu bytes without a whole record", (unsigned long long)size);
+    snprintf(text, sizeof text, "%llu bytes contain no intact record", (unsigned long long)size);
     show_damage(context, offset, text);
 }
 
@@ -541,6 +541,6 @@ static int run(int count, char **arguments)
 const struct tool_command tool_dump = {
     .name = "dump",
     .arguments = "sst|wal|manifest FILE",
-    .summary = "print the content of a file of a store, without damaged parts",
+    .summary = "print the contents of a store file, skipping damaged parts",
     .run_all = run,
 };

@@ -19,15 +19,16 @@ static void finding_print(void *context, const struct repair_finding *finding, c
 
 static const char *no_loss_text(const struct repair_result *result)
 {
-    return result->is_uncertain ? "and without a usable manifest it cannot be ruled out that data "
-                                  "is lost or deleted keys come back"
-                                : "no loss found";
+    return result->is_uncertain
+               ? "no usable manifest found: data may be lost and deleted keys may reappear"
+               : "no loss found";
 }
 
 static int dry_run_print(const char *path, const struct repair_result *result)
 {
     if (result->was_resumed)
-        print_line(stdout, "%s: a repair was interrupted; the next one finishes it", path);
+        print_line(stdout,
+                   "%s: a repair was interrupted; run repair without --dry-run to finish it", path);
     else if (result->losses == 0)
         print_line(stdout, "%s: DAMAGED, %s; run it again without --dry-run", path,
                    no_loss_text(result));
@@ -42,7 +43,7 @@ static int repaired_print(const char *path, const struct repair_result *result)
     struct stat info = {0};
     const char *how = result->losses == 0 ? no_loss_text(result)
                                           : "with loss: keys in these ranges may be missing, have "
-                                            "an older value, or be back after a delete";
+                                            "an older value, or reappear after being deleted";
     print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
     if (stat(path, &info) == 0 && info.st_uid != geteuid())
         print_line(stdout, "to give the new files to the store's owner, run: chown -R %u:%u %s",
@@ -81,14 +82,15 @@ static int run(int count, char **arguments)
     if (result.was_damaged)
         return dry ? dry_run_print(path, &result) : repaired_print(path, &result);
     print_line(stdout, "%s: sound, nothing to repair%s", path,
-               result.has_torn_tail ? "; varve-tool verify shows a torn tail, which an open cuts"
-                                    : "");
+               result.has_torn_tail
+                   ? "; varve-tool verify shows a torn tail, which the next open truncates"
+                   : "");
     return TOOL_OK;
 }
 
 const struct tool_command tool_repair = {
     .name = "repair",
     .arguments = "[--dry-run] STORE",
-    .summary = "rebuild a damaged store; if data is lost, only with --accept-data-loss",
+    .summary = "rebuild a damaged store; needs --accept-data-loss if data would be lost",
     .run_all = run,
 };

@@ -59,7 +59,7 @@ static int run_drill(char **operands, bool json)
 const struct tool_command tool_drill = {
     .name = "drill",
     .arguments = "BACKUP STORE",
-    .summary = "restore a backup, verify and open the new store, and remove it",
+    .summary = "test a backup: restore it to a temporary store, then verify and open it",
     .operand_count = 2,
     .run = run_drill,
 };

@@ -148,7 +148,7 @@ static void run_get(struct worker *worker)
         stress_fail(model, "out of memory");
     else if ((status == VARVE_OK) != (version != 0) ||
              (version != 0 && varve_slice_compare(value, buf_slice(&worker->values[0])) != 0))
-        stress_fail(model, "a get of key %u gives %s; it must be version %u (0: absent)", slot,
+        stress_fail(model, "a get of key %u returned %s; expected version %u (0: absent)", slot,
                     status == VARVE_OK ? "another value" : "nothing", version);
     atomic_fetch_add(&model->checks, 1);
 }
@@ -330,9 +330,9 @@ static pid_t start_process(const struct stress *stress)
 static void check_exit(struct stress_model *model, int status)
 {
     if (!WIFEXITED(status))
-        stress_fail(model, "the process with the store was ended by signal %d", WTERMSIG(status));
+        stress_fail(model, "the store process was killed by signal %d", WTERMSIG(status));
     else if (WEXITSTATUS(status) != 0)
-        stress_fail(model, "the process with the store exited with %d", WEXITSTATUS(status));
+        stress_fail(model, "the store process exited with status %d", WEXITSTATUS(status));
 }
 
 /* Waits until the process ends or `until_ms` is reached. Returns whether it has ended. */
@@ -475,7 +475,7 @@ static int run(int count, char **arguments)
             is_right = false;
     }
     if (!is_right || optind + 1 != count)
-        return refuse(is_right ? "name one directory or server" : "an option is wrong");
+        return refuse(is_right ? "expected exactly one directory or server" : "invalid option");
     stress.target = arguments[optind];
     if (stress.seconds == 0)
         stress.seconds = stress.operations != 0 ? UINT32_MAX : SECONDS_DEFAULT;

@@ -107,7 +107,7 @@ static void check_gap(struct range_check *check, uint32_t slot)
     for (; check->at != slot && check->at != check->end; advance(check)) {
         uint32_t version = check->versions[check->at - check->scan.from];
         if (version != 0)
-            stress_fail(model, "key %u is missing from a range; it has version %u", check->at,
+            stress_fail(model, "key %u is missing from a scan; expected version %u", check->at,
                         version);
     }
 }
@@ -120,13 +120,13 @@ static enum varve_status check_item(void *context, const struct varve_client_ite
     unsigned slot = 0;
     memcpy(text, item->key.data, item->key.size < sizeof text ? item->key.size : sizeof text - 1);
     if (sscanf(text, "varve-stress/%*16x/%10u", &slot) != 1 || slot >= model->keys) {
-        stress_fail(model, "a range has a key that was never written: %.*s", (int)item->key.size,
-                    (const char *)item->key.data);
+        stress_fail(model, "a scan returned a key that was never written: %.*s",
+                    (int)item->key.size, (const char *)item->key.data);
         return VARVE_END;
     }
     check_gap(check, slot);
     if (check->at != slot || slot == check->end) {
-        stress_fail(model, "a range has key %u twice, out of order or out of bounds", slot);
+        stress_fail(model, "a scan returned key %u twice, out of order or out of bounds", slot);
         return VARVE_END;
     }
     advance(check);
@@ -138,8 +138,8 @@ static enum varve_status check_item(void *context, const struct varve_client_ite
     atomic_fetch_add(&model->checks, 1);
     uint32_t version = check->versions[slot - check->scan.from];
     if (version == 0 || !has_version(model, slot, version, item->value, &check->scratch))
-        stress_fail(model, "a range has a wrong value of key %u: %zu bytes, not version %u", slot,
-                    item->value.size, version);
+        stress_fail(model, "a scan returned a wrong value for key %u: %zu bytes, not version %u",
+                    slot, item->value.size, version);
     return atomic_load(&model->has_failed) ? VARVE_END : VARVE_OK;
 }
 

@@ -149,7 +149,7 @@ TEST(errors_name_the_option)
         {"--duration=-1", "--duration=-1"},
         {"--rate=1000000001", "--rate=1000000001"},
         {"--histogram=yes", "--histogram=yes"},
-        {"--compare=", "engine is called ;"},
+        {"--compare=", "unknown engine ;"},
         {"--compare=varve,sqlite", "sqlite"},
         {"--compare=varve,varve", "twice"},
         {"--rounds=3", "--compare"},

@@ -289,7 +289,7 @@ TEST(variables)
     ck_assert_str_eq(config.data_dir, "a b");
     ck_assert_uint_eq(config.max_connections, 8);
     ck_refused(NO_ARGS, ENV("VARVE_DATA_DIR=a # b"),
-               "VARVE_DATA_DIR: variables cannot have comments");
+               "VARVE_DATA_DIR: environment variables cannot have comments");
 
     /* Variables of the client are ignored. */
     ck_load(&config, NO_ARGS,
@@ -359,8 +359,9 @@ TEST(invalid_files_are_rejected)
     ck_file_refused(L("[http]\nlog_level = info\n"), "line 1: sections");
     ck_file_refused(L("\n [x] data_dir=a\n"), "line 2: sections");
     ck_file_refused(L("\xef\xbb\xbf[] data_dir=a"), "line 1: sections");
-    ck_file_refused(L("log_level = info\nthis is no setting\n"), "line 2: not \"name = value\"");
-    ck_file_refused(L("no setting\nlog_level = loud\n"), "line 1: not \"name = value\"");
+    ck_file_refused(L("log_level = info\nthis is no setting\n"),
+                    "line 2: expected \"name = value\"");
+    ck_file_refused(L("no setting\nlog_level = loud\n"), "line 1: expected \"name = value\"");
     ck_file_refused(L("log_level = loud\nno setting\n"), "line 1: log_level");
     ck_file_refused(L("[http\n"), "line 1");
     ck_file_refused(L("# a comment\rsync = false\r"), "line 1: it has a carriage return");
@@ -371,7 +372,8 @@ TEST(invalid_files_are_rejected)
     ck_file_refused(L("config = x\n"), "line 1: config");
     ck_file_refused(L("log_level = in\0fo\n"), "line 1");
     ck_file_refused(L("# \0 \nlog_level = info\n"), "line 1");
-    ck_file_refused(L("log_levle = info\n"), "line 1: log_levle: there is no such setting; is it");
+    ck_file_refused(L("log_levle = info\n"),
+                    "line 1: log_levle: there is no such setting; did you mean");
     ck_file_refused(L("\ndata_dir = \"a ;b\"\n"), "line 2: data_dir: its quote is not closed");
     struct buf text = {0};
     ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", 1000, 0));
