@@ -243,7 +243,8 @@ static bool requests_reread(struct commit *commit, struct request_list *again)
     return false;
 }
 
-/* After a synced group: expects another request from each of its blocking writers. */
+/* After a synced group: expects another request from each of its blocking writers, unless
+ * requests of the same size would not fit into the next group. */
 static void writers_expect(struct commit *commit, const struct commit_group *group)
 {
     uint64_t writers = 0;
@@ -253,6 +254,8 @@ static void writers_expect(struct commit *commit, const struct commit_group *gro
         return;
     const uint64_t now_us = env_mono_us(commit->env->core->env);
     mutex_lock(&commit->queue.lock);
+    if (commit->queue.bytes + group->size.bytes > commit->env->core->options.group_bytes)
+        writers = 0;
     commit_delay_expect(&commit->queue.delay, commit->queue.pushed + writers, group->began_us,
                         now_us);
     mutex_unlock(&commit->queue.lock);

@@ -465,6 +465,22 @@ TEST(leader_waits_for_the_writers_of_the_previous_group)
     free(world);
 }
 
+TEST(writers_that_would_not_fit_are_not_expected)
+{
+    struct world *world = must_calloc(1, sizeof *world);
+    struct commit *commit = &world->commit;
+    world_open(world, true);
+    write_blocking(world, "a!");
+    ck_assert(!commit_delay_all_arrived(&commit->queue.delay, commit->queue.pushed));
+    commit->queue_bytes_max = SIZE_MAX;
+    commit->queue.bytes = world->core.options.group_bytes; /* as if a full group were queued */
+    write_blocking(world, "a!");
+    ck_assert(commit_delay_all_arrived(&commit->queue.delay, commit->queue.pushed));
+    commit->queue.bytes = 0;
+    world_close(world);
+    free(world);
+}
+
 /* Housekeeping must also run in an idle store, to notice changes to the store's files. */
 TEST(idle_commit_thread_does_housekeeping)
 {
