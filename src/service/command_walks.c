@@ -18,6 +18,15 @@
 #define SCAN_KEYS_MAX 10000
 #define FLUSH_KEYS 1000u
 
+/* Never returns VARVE_BUSY, which a handler's caller would take as a request for another step. */
+static enum varve_status open_iterator(struct call *call,
+                                       const struct varve_iterator_options *options,
+                                       struct varve_iterator **ret_iterator)
+{
+    enum varve_status status = varve_iterator_new(call->db, options, ret_iterator);
+    return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+}
+
 /* Opens the session's iterator at `start`, or resumes it. Returns the iterator's status. */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
@@ -27,11 +36,8 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
     struct varve_iterator_options options = {.start = start, .hidden_max = LIMIT_SCAN_STEP_HIDDEN};
-    enum varve_status status = varve_iterator_new(call->db, &options, &walk->iterator);
-    if (status != VARVE_OK)
-        /* The caller would take VARVE_BUSY as a request for another step. */
-        return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
-    return varve_iterator_seek_first(walk->iterator);
+    enum varve_status status = open_iterator(call, &options, &walk->iterator);
+    return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
 /* Unpins the iterator's memory until the next step, because other threads may need it. */
@@ -300,7 +306,7 @@ enum varve_status walk_randomkey(struct call *call)
 {
     struct varve_iterator *iterator = NULL;
     struct buf first = {0}, last = {0}, place = {0};
-    enum varve_status status = varve_iterator_new(call->db, NULL, &iterator);
+    enum varve_status status = open_iterator(call, NULL, &iterator);
     if (status == VARVE_OK)
         status = copy_key(iterator, varve_iterator_seek_first(iterator), &first);
     if (status == VARVE_OK)

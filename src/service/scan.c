@@ -87,8 +87,8 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .skip_damaged = range->skip_damaged,
     };
     enum varve_status status = varve_iterator_new(scan->db, &options, &scan->iterator);
-    if (status != VARVE_OK)
-        return status;
+    if (status != VARVE_OK) /* the caller would take VARVE_BUSY as a request for another step */
+        return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
     scan->revision = varve_iterator_view_revision(scan->iterator);
     if (range->none)
         return VARVE_END;

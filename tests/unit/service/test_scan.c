@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "service/command_walks.h"
 #include "service/limits.h"
 #include "support.h"
 #include "tmpdir.h"
@@ -465,5 +466,47 @@ TEST(keys_of_large_values)
     ck_assert_ptr_nonnull(memmem(out.data, out.size, "\"truncated\":true", 16));
     buf_deinit(&out);
     free(value);
+    fixture_deinit(&f);
+}
+
+/* VARVE_BUSY from a step means "call again", so a refused iterator must not be reported with it. */
+TEST(refused_iterator_ends_the_scan)
+{
+    enum { PINS = 48 };
+    static const uint8_t value[128 << 10];
+    struct varve_value pins[PINS] = {0};
+    struct fixture f = {0};
+    struct varve_options options;
+    varve_options_init(&options);
+    options.memtable_bytes = 256 << 10;
+    options.memory_budget_bytes = 4 << 20;
+    options.block_cache_bytes = 1 << 20;
+    tmpdir_make(&f.dir);
+    ck_ok(varve_open(f.dir.path, &options, &f.db, NULL));
+    /* Values pin flushed memtables, until these alone exceed the budget. */
+    for (size_t i = 0; i < PINS; i++) {
+        ck_ok(varve_put(f.db, L("k"), varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL));
+        ck_ok(varve_get(f.db, L("k"), NULL, &pins[i]));
+        ck_ok(varve_flush(f.db, true));
+    }
+    struct varve_iterator *iterator = NULL;
+    ck_status(varve_iterator_new(f.db, NULL, &iterator), VARVE_BUSY);
+
+    struct buf out = {0};
+    begin_scan(&f, "", RANGE_COUNT);
+    ck_status(scan_count(f.scan), VARVE_NO_MEMORY);
+    begin_scan(&f, "", RANGE_STREAM);
+    ck_status(scan_fill(f.scan, &out), VARVE_NO_MEMORY);
+    begin_scan(&f, "", RANGE_PAGE);
+    ck_status(scan_explain(f.scan, scan_page(f.scan, &out), &f.problem), VARVE_NO_MEMORY);
+    ck_assert_int_eq(problem_http_status(&f.problem), 503);
+    struct session session = {0};
+    struct call call = {.session = &session, .db = f.db};
+    ck_status(walk_dbsize(&call), VARVE_NO_MEMORY);
+    ck_status(walk_randomkey(&call), VARVE_NO_MEMORY);
+
+    for (size_t i = 0; i < PINS; i++)
+        varve_value_release(&pins[i]);
+    buf_deinit(&out);
     fixture_deinit(&f);
 }
