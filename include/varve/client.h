@@ -18,7 +18,8 @@
  *
  * Every call that talks to the server may also return:
  * VARVE_CLOSED: there is no server, or it did not respond in time. No write was sent.
- * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive.
+ * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive, such as
+ * a 5xx status from a proxy.
  * VARVE_BUSY, VARVE_READ_ONLY, VARVE_NO_SPACE: the server refuses for now; nothing was written.
  * VARVE_INVALID: the server rejects the request or token. VARVE_TOO_LARGE: a size limit.
  * VARVE_CORRUPT: damaged data in the store, or a response that is not from varved.

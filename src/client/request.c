@@ -144,6 +144,14 @@ static void read_problem(struct varve_client *client)
     json_decref(problem);
 }
 
+/* Whether a server error comes from a proxy, which may have passed the request on before it failed.
+ * varved gives each of its errors a code, and never sends 502 or 504. */
+static bool is_proxy_error(const struct varve_client_failure *failure)
+{
+    return failure->http_status == 502 || failure->http_status == 504 ||
+           (failure->http_status >= 500 && failure->code[0] == '\0');
+}
+
 /* Evaluates the response. Sets `*ret_wait_ms` if the server says that trying again may help. */
 static enum varve_status read_response(struct varve_client *client, struct request *request,
                                        uint64_t *ret_wait_ms)
@@ -160,6 +168,11 @@ static enum varve_status read_response(struct varve_client *client, struct reque
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
     read_problem(client);
+    if (request->writes && is_proxy_error(failure))
+        return request_fail(client, VARVE_OUTCOME_UNKNOWN,
+                            "%s: HTTP status %ld did not come from varved, so the write may or may "
+                            "not have happened",
+                            client->url, http_status);
     const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
     *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
     failure->status = status_of(failure->http_status, failure->code, wait != NULL);
@@ -279,7 +292,8 @@ enum varve_status request_perform(struct varve_client *client, struct request *r
         uint64_t begun_ms = now_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
         enum varve_status status = try_once(client, request, left_ms, &wait_ms);
-        if (wait_ms == 0 || !client->retry || now_ms() + wait_ms >= end_ms)
+        if (status == VARVE_OUTCOME_UNKNOWN || wait_ms == 0 || !client->retry ||
+            now_ms() + wait_ms >= end_ms)
             return status;
         sleep_us(wait_ms * 1000);
     }

@@ -18,6 +18,7 @@ import time
 import harness
 from case_access import TOKENS, token_lines, write_private
 from case_tls import TlsCase
+from nemesis import Switches
 
 MIB = 1 << 20
 TIMEOUT_S = 60
@@ -28,6 +29,12 @@ def varve_path():
     if not path:
         raise harness.unittest.SkipTest("the environment variable VARVE names no client")
     return os.path.abspath(path)
+
+
+def fault_switches(folder):
+    if not os.environ.get("FAULTS"):
+        raise harness.unittest.SkipTest("the environment variable FAULTS names no fault library")
+    return Switches(folder)
 
 
 def run_varve(url, *args, given=b"", **more):
@@ -235,6 +242,17 @@ class Directory(Client):
     def url(self):
         return os.path.join(self.dir, "data")
 
+    def test_health_after_a_failed_sync(self):
+        switches = fault_switches(self.dir)
+        env = harness.clean_env({"VARVE_URL": self.url(), **switches.env()})
+        with subprocess.Popen([varve_path(), "shell"], env=env, bufsize=0, stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as shell:
+            shell.stdin.write(b"health\n")
+            self.assertEqual(shell.stdout.readline(), b"ok\n")
+            switches.set("sync_fails", 1000000)
+            said, _ = shell.communicate(b"put k v\nhealth --json\n", TIMEOUT_S)
+        self.assertRegex(said, rb'"status": ?"read_only"')
+
     def test_other_states(self):
         self.varve("get", "k", env={"VARVE_URL": self.dir + "/none"}, code=3)
         self.varve("put", "k", "v", env={"VARVE_URL": self.dir + "/host:7070"}, code=3)
@@ -278,6 +296,11 @@ class Damaged(harness.unittest.TestCase):
     def test_directory(self):
         self.daemon.stop()
         self.check(self.daemon.data_dir, self.dir + "/part")
+
+
+def refusal(status, body):
+    head = b"HTTP/1.1 %d No\r\nRetry-After: 1\r\nContent-Length: %d\r\n\r\n"
+    return head % (status, len(body)) + body
 
 
 class Outcomes(harness.Case):
@@ -367,7 +390,7 @@ class Outcomes(harness.Case):
         """A write is only repeated if the server reports that it did not take effect. libcurl
         itself would repeat a write without a response on a reused connection."""
         good = b"HTTP/1.1 200 OK\r\nX-Varve-Revision: 1\r\nContent-Length: 0\r\n\r\n"
-        busy = b"HTTP/1.1 503 Busy\r\nRetry-After: 1\r\nContent-Length: 0\r\n\r\n"
+        busy = refusal(503, b'{"code": "busy"}')
         code, said, count = self.with_answers([good, None, good], "shell",
                                               given=b"put a 1\nput b 2\n")
         self.assertEqual((code, count), (6, 2), said)
@@ -382,6 +405,17 @@ class Outcomes(harness.Case):
         code, said, count = self.with_answers([busy.replace(b"Retry-After: 1\r\n", b""), good],
                                               "put", "a", "1")
         self.assertEqual((code, count), (4, 1), said)
+
+    def test_unknown_outcome_is_not_retried(self):
+        """A proxy may add Retry-After, or fail after it has passed the write on."""
+        good = b"HTTP/1.1 200 OK\r\nX-Varve-Revision: 1\r\nContent-Length: 0\r\n\r\n"
+        for answer in (refusal(503, b'{"code": "outcome_unknown"}'), refusal(503, b"reset"),
+                       refusal(502, b""), refusal(504, b'{"code": "timeout"}')):
+            with self.subTest(answer):
+                code, said, count = self.with_answers([answer, good], "put", "a", "1")
+                self.assertEqual((code, count), (6, 1), said)
+        code, said, count = self.with_answers([refusal(502, b""), good], "get", "a")
+        self.assertEqual(count, 2, said)
 
     def test_time_limit(self):
         """The time limit applies to connections without progress, not to slow ones."""

@@ -53,7 +53,7 @@ if is_variable('varved_exe')
     foreach name : ['client', 'names']
       test('http-' + name, import('python').find_installation('python3'),
         args: [files('contract.py'), name],
-        depends: [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe],
+        depends: [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, faults_module],
         env: http_client_env, suite: 'http', priority: 1, timeout: 300)
     endforeach
   endif

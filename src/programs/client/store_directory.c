@@ -322,9 +322,10 @@ static enum varve_status directory_read(struct store *store, enum varve_client_d
         json_member_uint(&writer, "format_version", varve_format_version());
     } else {
         json_member_text(&writer, "status",
-                         !is_ready                  ? "no_space"
-                         : stats.tables_damaged > 0 ? "damaged"
-                                                    : "ok");
+                         stats.state == VARVE_STATE_READ_ONLY  ? "read_only"
+                         : stats.state == VARVE_STATE_NO_SPACE ? "no_space"
+                         : stats.tables_damaged > 0            ? "damaged"
+                                                               : "ok");
         if (!is_ready)
             json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats.state_reason));
     }
