@@ -14,7 +14,7 @@ import tempfile
 import time
 
 import harness
-from case_client import run_varve, varve_path
+from case_client import fault_switches, run_varve, varve_path
 
 TOOLS = {"varve-tool": ("lsm-stress", "lsm-dump", "lsm-wal-dump"),
          "varve": ("db", "lsm", "lsm-cli", "olive-cli"), "varve-bench": ("varve-bench",)}
@@ -190,6 +190,21 @@ class Dump(harness.unittest.TestCase):
         keys = re.findall(r"(?m)^k(\d+) ", self.dump("sst", path, 1))
         self.assertEqual(keys, ["%03d" % i for i in range(len(keys))])
         self.assertGreater(len(keys), 150)
+
+    def test_check_while_keys_expire(self):
+        """A key expires whenever the tool reads the clock."""
+        put = b'{"op": "put", "key": "k%d", "value": "", "ttl": %d}\n'
+        self.fill()
+        done = run_varve(self.dir + "/data", "batch",
+                         given=b"".join(put % (i, 60 * i) for i in range(1, 1000)))
+        self.assertEqual(done.returncode, 0, done.stderr)
+        switches = fault_switches(self.dir)
+        switches.set("clock_jumps", 1000000)
+        done = subprocess.run([self.tool, "check", "--deep", self.dir + "/data"], text=True,
+                              env={**os.environ, **switches.env()}, capture_output=True,
+                              timeout=60, check=False)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.assertGreater(switches.failed(), 0)
 
     def test_check(self):
         """The command reports whether the store is undamaged, and changes nothing."""

@@ -6,7 +6,7 @@
  * of fault, in the order of enum kind. The test (nemesis.py) sets and clears the switches while the
  * daemon runs, and reads how many calls failed. Without FAULTS_FILE nothing changes.
  *
- * Read faults apply only to tables. All other faults apply to every file that is synced or written
+ * Read faults apply only to tables. Other disk faults apply to every file that is synced or written
  * with pwrite, that is, to the files of the store.
  */
 #include <dlfcn.h>
@@ -37,6 +37,7 @@ enum kind {
     DISK_FULL,    /* every pwrite fails with ENOSPC; statvfs shows no free blocks */
     SPACE_HANGS,  /* statvfs blocks until the switch is cleared */
     OPEN_FAILS,   /* opening any file fails with EMFILE */
+    CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
     KINDS,
 };
 
@@ -206,4 +207,13 @@ int fstatvfs64(int fd, struct statvfs64 *fs)
 {
     NEXT(fstatvfs64);
     return without_blocks(next(fd, fs), fs);
+}
+
+int clock_gettime(clockid_t id, struct timespec *now)
+{
+    NEXT(clock_gettime);
+    int result = next(id, now);
+    if (result == 0 && id == CLOCK_REALTIME && strikes(CLOCK_JUMPS, -1))
+        now->tv_sec += 60 * (time_t)atomic_load(&switches[CLOCK_JUMPS].count);
+    return result;
 }

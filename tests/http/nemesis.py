@@ -21,7 +21,8 @@ from harness import ProtocolError, budget_choose
 # Limit for delayed or refused writes while /health reports no problem.
 STALL_S = budget_choose(25, 20, 10)
 SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fails",
-            "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails")
+            "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails",
+            "clock_jumps")
 ALWAYS = 1000000
 SPARE_FILES = 4  # free descriptors during a shortage
 # Relative frequency of each kind.

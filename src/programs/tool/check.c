@@ -60,16 +60,13 @@ static void complain(struct pass *pass, struct varve_slice key, const char *what
                    what);
 }
 
-/* Compares a get with the iterator's current entry, which may expire in between. */
-static void check_get(struct varve_db *db, const struct varve_iterator *it, struct pass *pass)
+/* Compares a get with the iterator's current entry. */
+static void check_get(struct varve_db *db, const struct varve_snapshot *snapshot,
+                      const struct varve_iterator *it, struct pass *pass)
 {
     struct varve_slice key = varve_iterator_key(it);
     struct varve_value value = {0};
-    enum varve_status status = varve_get(db, key, NULL, &value);
-    uint64_t expires_at = varve_iterator_expires_at(it);
-    if (status == VARVE_NOT_FOUND && expires_at != 0 &&
-        expires_at * 1000 <= varve_store_time_ms(db))
-        return;
+    enum varve_status status = varve_get(db, key, snapshot, &value);
     if (status != VARVE_OK)
         complain(pass, key, varve_status_text(status));
     else if (value.revision != varve_iterator_revision(it) ||
@@ -78,11 +75,13 @@ static void check_get(struct varve_db *db, const struct varve_iterator *it, stru
     varve_value_release(&value);
 }
 
-static enum varve_status run_pass(struct varve_db *db, bool backwards, struct pass *pass)
+static enum varve_status run_pass(struct varve_db *db, const struct varve_snapshot *snapshot,
+                                  bool backwards, struct pass *pass)
 {
+    const struct varve_iterator_options options = {.snapshot = snapshot};
     struct varve_iterator *it = NULL;
     struct buf last = {0};
-    enum varve_status status = varve_iterator_new(db, NULL, &it);
+    enum varve_status status = varve_iterator_new(db, &options, &it);
     if (status != VARVE_OK)
         return status;
     status = backwards ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
@@ -94,7 +93,7 @@ static enum varve_status run_pass(struct varve_db *db, bool backwards, struct pa
         pass->keys++;
         pass->sum += hash_mix(hash_slice(key) + varve_iterator_revision(it));
         if (!backwards)
-            check_get(db, it, pass);
+            check_get(db, snapshot, it, pass);
         status = buf_assign(&last, key);
         if (status == VARVE_OK)
             status = backwards ? varve_iterator_prev(it) : varve_iterator_next(it);
@@ -102,6 +101,20 @@ static enum varve_status run_pass(struct varve_db *db, bool backwards, struct pa
     varve_iterator_free(it);
     buf_deinit(&last);
     return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* All reads use one snapshot, so that no key expires between them. */
+static enum varve_status run_passes(struct varve_db *db, struct pass *forwards, struct pass *back)
+{
+    const struct varve_snapshot *snapshot = NULL;
+    enum varve_status status = varve_snapshot_acquire(db, &snapshot);
+    if (status != VARVE_OK)
+        return status;
+    status = run_pass(db, snapshot, false, forwards);
+    if (status == VARVE_OK)
+        status = run_pass(db, snapshot, true, back);
+    varve_snapshot_release(db, snapshot);
+    return status;
 }
 
 static int check_copy(const char *path, const char *scratch)
@@ -117,9 +130,7 @@ static int check_copy(const char *path, const char *scratch)
     enum varve_status status = varve_open(scratch, &options, &db, &error);
     if (status != VARVE_OK)
         return tool_fail("the copy cannot be opened", status, &error);
-    status = run_pass(db, false, &forwards);
-    if (status == VARVE_OK)
-        status = run_pass(db, true, &back);
+    status = run_passes(db, &forwards, &back);
     enum varve_status closed = varve_close(db);
     if (status != VARVE_OK || closed != VARVE_OK) {
         error = (struct varve_error){.offset = UINT64_MAX};
