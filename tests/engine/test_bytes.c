@@ -177,8 +177,8 @@ static void check_opened(struct bytes *bytes, struct varve_db *db, const char *p
 }
 
 /* For a store that fails to open because its WAL is damaged: tries the salvage and point-in-time
- * recovery modes. Either may refuse to open it. If point-in-time recovery succeeds, the content
- * must be an earlier state of the store. */
+ * recovery modes. Both must open it. After point-in-time recovery, the content must be an earlier
+ * state of the store. */
 static void recovery_modes_try(const struct bytes *bytes, struct crash_env *image, const char *path,
                                uint64_t offset, const char *what)
 {
@@ -188,11 +188,14 @@ static void recovery_modes_try(const struct bytes *bytes, struct crash_env *imag
     uint64_t commits = 0;
     options_make(&options);
     options.recovery_mode = VARVE_RECOVERY_SALVAGE;
-    if (rig_try_open(crash_env_env(image), &options, &db, NULL) == VARVE_OK)
-        db_abandon(db);
+    enum varve_status status = rig_try_open(crash_env_env(image), &options, &db, NULL);
+    ck_assert_msg(status == VARVE_OK, "%s at %" PRIu64 " %s: salvage returns %s", path, offset,
+                  what, varve_status_name(status));
+    db_abandon(db);
     options.recovery_mode = VARVE_RECOVERY_POINT_IN_TIME;
-    if (rig_try_open(crash_env_env(image), &options, &db, NULL) != VARVE_OK)
-        return;
+    status = rig_try_open(crash_env_env(image), &options, &db, NULL);
+    ck_assert_msg(status == VARVE_OK, "%s at %" PRIu64 " %s: point-in-time returns %s", path,
+                  offset, what, varve_status_name(status));
     ck_assert_int_eq(rig_try_read(db, NULL, &found), VARVE_OK);
     const struct model_entry *entry = model_get(&found, varve_slice_str("number"));
     if (entry != NULL && entry->value.size == sizeof commits)

@@ -460,7 +460,7 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
     struct order_list from = {0};
     struct buf shape = {0};
     struct varve_stats stats = {0};
-    uint64_t ran = 0, sampled = budget_choose(5, 3, 1); /* tests 1/N of the longest sequences */
+    uint64_t ran = 0, sampled = budget_choose(5, 3, 1); /* stride through the longest sequences */
 
     order_list_add(&from, &(struct order){0});
     for (size_t n = 1; n <= length; n++) {

@@ -477,6 +477,7 @@ TEST(linked_segment_is_not_recycled)
     uint64_t id = active_segment(&f);
     rig_put(f.db, "a", "precious", VARVE_SYNC_ON);
     must_ok(env_link(f.env, segment_path(id), "/checkpoint.wal"));
+    ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK); /* ends the appends to the segment */
     ck_assert_uint_eq(files_find(&f, "/checkpoint.wal", "", &before), 1);
     for (int i = 0; i < 6; i++) {
         rig_put(f.db, "b", "2", VARVE_SYNC_ON);
@@ -492,6 +493,7 @@ TEST(linked_segment_is_not_recycled)
     ck_assert_int_eq(wal_reader_next(&reader, &frame), VARVE_OK);
     wal_reader_close(&reader);
     ck_assert_uint_eq(after.content.size, before.content.size);
+    ck_assert_mem_eq(after.content.data, before.content.data, before.content.size);
     ck_assert_int_eq(env_info(f.env, segment_path(id), &(struct env_file_info){0}),
                      VARVE_NOT_FOUND);
     buf_deinit(&before.content);

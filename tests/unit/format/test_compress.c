@@ -23,7 +23,7 @@ static void block_fill(struct prng *prng, uint8_t *block, size_t size, unsigned 
 static uint8_t *compressed(struct compressor *compressor, enum compression kind,
                            struct varve_slice raw, size_t *ret_size)
 {
-    uint8_t *bytes = malloc(raw.size + 1);
+    uint8_t *bytes = malloc(raw.size > 0 ? raw.size : 1);
     ck_assert_ptr_nonnull(bytes);
     *ret_size = SIZE_MAX;
     ck_ok(compress_block(compressor, kind, raw, bytes, ret_size));
@@ -151,10 +151,11 @@ TEST(truncated_or_extended_blocks_are_rejected)
             compressed(&compressor, kinds[k], varve_slice_of(block, sizeof block), &size);
         ck_assert_ptr_nonnull(bytes);
         for (size_t length = 0; length < size; length++) {
-            uint8_t *cut = malloc(length + 1); /* the sanitizer detects reads beyond it */
+            /* The block ends with the allocation, so the sanitizer detects any read beyond it. */
+            uint8_t *cut = malloc(1 + length);
             ck_assert_ptr_nonnull(cut);
-            memcpy(cut, bytes, length);
-            ck_refused(kinds[k], varve_slice_of(cut, length));
+            memcpy(cut + 1, bytes, length);
+            ck_refused(kinds[k], varve_slice_of(cut + 1, length));
             free(cut);
         }
         bytes[size] = 0;

@@ -302,6 +302,14 @@ TEST(limits_of_lines)
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
 
+    /* An unbalanced quote does not make the next line part of a string: its own line is refused. */
+    buf_clear(&body);
+    ck_ok(buf_append_format(&body, "{\"op\":\"get}\n{\"op\":"));
+    repeat(&body, "[", LIMIT_JSON_DEPTH);
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "line 1");
+
     buf_clear(&body);
     for (size_t line = 0; line < 2; line++) {
         ck_ok(buf_append_format(&body, "{\"op\":[0"));
