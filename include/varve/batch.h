@@ -53,7 +53,8 @@ struct varve_check {
     const uint64_t *revisions;
     size_t revision_count;
 };
-/* Copies key and revisions. Fails like varve_batch_put. */
+/* Copies key and revisions. Fails like varve_batch_put. Also VARVE_INVALID: revision_count is 0.
+ * VARVE_TOO_LARGE: it exceeds UINT32_MAX. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batch *batch,
                                                                const struct varve_check *check);
 VARVE_API size_t varve_batch_check_count(const struct varve_batch *batch);

@@ -1,8 +1,9 @@
 /*
  * Plans compactions around damaged tables. The leveled and tiered planners see a version without
  * those tables. A plan that would move newer entries below a damaged table is dropped, and that
- * table moves one level down instead. First, older entries in its level are compacted one level
- * down, and then the table is moved there, as the newest run. See "Damaged tables" in DESIGN.md.
+ * table moves one level down instead. First, the older tables that overlap it in its level are
+ * compacted into a deeper level. Then the table becomes the newest run of the next level.
+ * See "Damaged tables" in DESIGN.md.
  */
 #include "engine/compaction_quarantine.h"
 

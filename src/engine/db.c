@@ -20,7 +20,7 @@
 /* One worker each for a flush, for work on the log, and for short jobs (removing tables,
  * preallocating memory, rereading the keys of conditions). */
 #define HIGH_PRIORITY_WORKERS 3u
-/* Filter size is 1/N of the memtable: 2 bytes per 128-byte entry. */
+/* A memtable's filter has 1/64 of its size: 2 bytes per 128-byte entry. */
 #define MEMTABLE_FILTER_FRACTION 64u
 
 static void versions_published(struct version_set *versions, struct compaction_debt debt)

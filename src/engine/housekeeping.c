@@ -39,8 +39,8 @@
  * This is the maximum exponent. */
 #define SAMPLE_FINDS_MAX 8u
 
-/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or 1/N of the disk,
- * whichever is less. */
+/* The free space needed to end CORE_NO_SPACE_LOG: this many bytes or 1/16 of the disk, whichever is
+ * less. */
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
 

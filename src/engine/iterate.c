@@ -13,8 +13,8 @@
 #include "engine/merge_iterator.h"
 #include "os/heap.h"
 
-/* New iterators are refused if the memory budget is exceeded and idle readers hold 1/N of
- * it in flushed memtables. */
+/* New iterators are refused if the memory budget is exceeded and idle readers hold more than a
+ * quarter of it in flushed memtables. */
 #define READERS_FRACTION 4u
 
 struct state_source {

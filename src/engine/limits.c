@@ -7,7 +7,7 @@
 #define MEMTABLE_CHUNKS_LEAST 8u
 #define MEMTABLE_BYTES_LEAST ((size_t)64 << 10)
 
-/* Batches in the write queue may use 1/N of the memory budget. */
+/* Batches in the write queue may use a quarter of the memory budget. */
 #define QUEUE_FRACTION 4u
 
 /* The memory that indexes and filters of open tables may use on top of the cache's budget. */

@@ -12,7 +12,7 @@
 #include "engine/core.h"
 #include "engine/wal_spares.h"
 
-/* The reserve's size is (table bytes + memtable_bytes) / N, within the limits below. */
+/* The reserve's size is (table bytes + memtable_bytes) / 32, within the limits below. */
 #define RESERVE_STORE_FRACTION 32u
 #define RESERVE_DISK_FRACTION 16u
 #define RESERVE_MEMTABLE_FRACTION 2u
@@ -22,7 +22,7 @@
 /* The reserve only grows if the free space is at least this multiple of its new size. */
 #define RESERVE_GROW_FREE_FACTOR 4u
 
-/* While the reserve is released, the memtable is flushed when its WAL reaches 1/N of the
+/* While the reserve is released, the memtable is flushed when its WAL reaches a quarter of the
  * reserve. The rest of the space is for the flush. */
 #define RESERVE_LOG_FRACTION 4u
 

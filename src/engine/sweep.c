@@ -12,10 +12,10 @@
 #include "engine/merge_iterator.h"
 #include "engine/sweep_iterator.h"
 
-/* A table is rewritten if that drops at least 1/N of its entries' bytes. */
+/* A table is rewritten if that drops at least an eighth of its entries' bytes. */
 #define SWEEP_GAIN_FRACTION 8u
 
-/* After a sweep that freed nothing, the next one is due after deletes of 1/N of all entries, after
+/* After a sweep that freed nothing, the next one is due after deletes of 1/64 of all entries, after
  * this many deletes, or after this delay, whichever comes first. */
 #define SWEEP_DELETES_FRACTION 64u
 #define SWEEP_DELETES_MOST ((uint64_t)1000)

@@ -39,10 +39,10 @@
  * the table that the previous one has closed. */
 #define OPEN_LEAST 16u
 
-/* A partitioned table reserves 1/N of its resident size for cached partitions. */
+/* A partitioned table reserves half of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
-/* A partitioned table may become resident after (resident size / N) uses. */
+/* A partitioned table may become resident after one use per KiB of its resident size. */
 #define PROMOTION_BYTES_PER_USE 1024u
 
 struct table_handle {

@@ -3,7 +3,7 @@
 
 #include "engine/core.h"
 
-/* Spare segments may total at most 1/N of the free disk space. */
+/* Spare segments may total at most an eighth of the free disk space. */
 #define SPARES_FREE_FRACTION 8u
 
 void wal_spares_init(struct wal_spares *spares, struct core *core)

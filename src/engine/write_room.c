@@ -24,7 +24,7 @@
 #define GROW_RETRY_US ((uint64_t)500000)
 
 /* On a small disk, a memtable is flushed while there is still space for its table, but not before
- * its segment reaches 1/N of memtable_bytes. */
+ * its segment reaches 1/16 of memtable_bytes. */
 #define SEGMENT_FRACTION_MIN 16u
 
 /* How many times a write on a full disk may wait for background jobs. Waits for compactions have a
@@ -37,8 +37,8 @@
 #define SLOWDOWN_US_MAX ((uint64_t)20000)
 #define SLOWDOWN_PERCENT_MIN 1u
 
-/* A memtable below 1/N of memtable_bytes is not flushed early to free memory. If readers hold the
- * memory, such flushes would free little and create many small tables. */
+/* A memtable below an eighth of memtable_bytes is not flushed early to free memory. If readers hold
+ * the memory, such flushes would free little and create many small tables. */
 #define EARLY_FLUSH_FRACTION_MIN 8u
 
 static bool memtable_is_full(const struct write_room *room)

@@ -4,8 +4,9 @@
  *
  * A handler may be called again for the same command: on a worker, after it has returned
  * VARVE_WOULD_BLOCK, or because the commit has failed. So it must only change the transaction and
- * the reply, which are rolled back before the retry. Handlers with COMMAND_ALONE are called only
- * once.
+ * the reply, which are rolled back before the retry. Handlers with COMMAND_ALONE may change the
+ * session, because the failed commit of an earlier command never repeats them. WATCH and EXEC use
+ * the store and may still be called again, so they undo or defer their changes to the session.
  */
 #ifndef SERVICE_COMMAND_H
 #define SERVICE_COMMAND_H

@@ -45,8 +45,8 @@
 
 /* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
  * parsed form and the response's header. It is cleared for every request, so it is kept small. It
- * fits 16 KiB of header, or 18 KiB of header and target including 64 bytes of overhead per field,
- * plus the Cookie field that http.c inserts. */
+ * fits LIMIT_HEAD_BYTES (19 KiB, of which the API promises 18). The rest is for the response's
+ * header and the Cookie field that http.c inserts. */
 #define CONNECTION_MEMORY_BYTES ((20u << 10) + 256)
 #define LISTEN_BACKLOG 1024u
 #define SLEEP_MS 250

@@ -15,12 +15,12 @@
 
 #define LINE_BYTES (PATH_MAX + 256)
 
-/* The store's share is half of the memory. A memtable and the block cache each get at most 1/N of
- * that share, so four memtables use half of it. */
+/* The store's share is half of the memory. A memtable gets at most an eighth of that share, so four
+ * memtables use half of it. The block cache gets at most a quarter. */
 #define MEMTABLE_PART 8u
 #define CACHE_PART 4u
 #define BUDGET_MIN ((uint64_t)8 << 20)
-/* Request bodies in flight may use 1/N of the memory limit. Responses may use another 1/N. */
+/* Request bodies in flight may use an eighth of the memory limit, and responses another eighth. */
 #define IN_FLIGHT_PART 8u
 #define IN_FLIGHT_DEFAULT ((size_t)256 << 20)
 
