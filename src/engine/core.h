@@ -10,6 +10,7 @@
 
 #include <varve/db.h>
 
+#include "base/cache_line.h"
 #include "base/histogram.h"
 #include "engine/compaction_plan.h"
 #include "engine/live_files.h"
@@ -27,13 +28,9 @@
 #define CORE_COUNTERS(X)                                                                           \
     X(puts)                                                                                        \
     X(deletes)                                                                                     \
-    X(gets)                                                                                        \
-    X(gets_found)                                                                                  \
     X(seeks)                                                                                       \
     X(batches)                                                                                     \
     X(user_write_bytes)                                                                            \
-    X(get_runs)                                                                                    \
-    X(get_blocks)                                                                                  \
     X(wal_bytes)                                                                                   \
     X(wal_groups)                                                                                  \
     X(wal_syncs)                                                                                   \
@@ -47,23 +44,36 @@
     X(slowdown_us)                                                                                 \
     X(early_flushes)                                                                               \
     X(memory_stalls)                                                                               \
-    X(bloom_checks)                                                                                \
-    X(bloom_useful)                                                                                \
-    X(bloom_false_positives)                                                                       \
     X(snapshots)    /* currently open */                                                           \
     X(iterators)    /* currently open */                                                           \
     X(copies)       /* running checkpoints and backups */                                          \
     X(copied_bytes) /* bytes that they copied or verified */
 
-/* Counters since open, updated with relaxed atomics. */
+/* The counters that gets change. They are sharded by processor, so that readers do not contend for
+ * one cache line; varve_stats_read adds up the shards. */
+#define CORE_GET_COUNTERS(X)                                                                       \
+    X(gets)                                                                                        \
+    X(gets_found)                                                                                  \
+    X(get_runs)                                                                                    \
+    X(get_blocks)                                                                                  \
+    X(bloom_checks)                                                                                \
+    X(bloom_useful)                                                                                \
+    X(bloom_false_positives)
+#define CORE_GET_SHARDS 16u
+
+/* Relaxed counters, since open. */
 struct counters {
 #define DECLARE(name) _Atomic uint64_t name;
     CORE_COUNTERS(DECLARE)
+    struct get_counters {
+        struct cache_line_pad pad;
+        CORE_GET_COUNTERS(DECLARE)
+    } get_shards[CORE_GET_SHARDS];
 #undef DECLARE
     struct compaction_counters {
         _Atomic uint64_t count, bytes_read, bytes_written, us;
     } compactions[VARVE_LEVELS_MAX][COMPACTION_REASONS]; /* by output level */
-    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES]; /* kept apart from the read counters */
+    _Atomic uint64_t wal_group_sizes[VARVE_GROUP_SIZES];
 };
 #define COUNT(counter, n) atomic_fetch_add_explicit(&(counter), (n), memory_order_relaxed)
 

@@ -122,7 +122,7 @@ static inline bool node_is_full(const struct tree_node *node)
 
 static void node_prefetch(const struct tree_node *node)
 {
-    for (size_t at = 0; at < sizeof *node; at += ENTRY_TREE_LINE_BYTES)
+    for (size_t at = 0; at < sizeof *node; at += CACHE_LINE_BYTES)
         __builtin_prefetch((const uint8_t *)node + at);
 }
 

@@ -9,10 +9,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/cache_line.h"
 #include "format/entry.h"
 #include "os/arena.h"
-
-#define ENTRY_TREE_LINE_BYTES 64u /* size of a cache line */
 
 struct tree_node;
 
@@ -35,7 +34,8 @@ struct entry_tree {
     struct arena *arena;
     struct tree_entry *head; /* a sentinel that links to the first entry */
     struct tree_base first, learned;
-    _Atomic(struct tree_base *) base; /* points to `first` or `learned` */
+    _Atomic(struct tree_base *) base; /* the base in use */
+    struct cache_line_pad pad;
     /* Only the writer uses the following fields. */
     struct varve_slice common;   /* common prefix of all user keys; points into an entry */
     size_t shortest_bytes;       /* length of the shortest user key */
@@ -86,7 +86,7 @@ static inline const struct tree_entry *tree_entry_next(const struct tree_entry *
 static inline void tree_entry_prefetch(const struct tree_entry *entry)
 {
     __builtin_prefetch(entry);
-    __builtin_prefetch((const void *)((uintptr_t)entry + ENTRY_TREE_LINE_BYTES));
+    __builtin_prefetch((const void *)((uintptr_t)entry + CACHE_LINE_BYTES));
 }
 
 /* Borrowed from the arena. */

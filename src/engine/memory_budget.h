@@ -10,6 +10,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+#include "base/cache_line.h"
 #include "base/memory_meter.h"
 
 enum memory_kind {
@@ -28,7 +29,8 @@ struct memory_budget {
         struct memory_meter meter; /* must be first: it is cast to the counter */
         _Atomic int64_t bytes;
         const _Atomic size_t *attached;
-        char apart[64 - sizeof(struct memory_meter) - sizeof(_Atomic int64_t) - sizeof(void *)];
+        char pad[CACHE_LINE_BYTES - sizeof(struct memory_meter) - sizeof(_Atomic int64_t) -
+                 sizeof(void *)];
     } counters[MEMORY_KIND_COUNT]; /* each in a cache line of its own */
 };
 void memory_budget_init(struct memory_budget *budget, size_t limit_bytes);

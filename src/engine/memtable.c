@@ -53,18 +53,20 @@ struct memtable_pool {
 };
 
 struct memtable {
+    /* Readers use these fields, which rarely change. */
     struct memtable_pool *pool;
     uint64_t segment_id;
+    _Atomic uint64_t *filter;
+    atomic_bool has_filter; /* the filter is ready and contains all keys */
+    _Atomic bool is_flushed;
+    struct entry_tree tree; /* ends with the writer's fields */
+    /* These fields change often. */
     _Atomic uint32_t references;
     _Atomic size_t bytes, entries, deletes;
     _Atomic uint64_t sequence_first, sequence_last;
-    /* Only the writer uses these. */
+    /* Only the writer uses these fields. */
     struct arena arena;
-    size_t filter_bytes;    /* 0 until it is allocated */
-    struct entry_tree tree; /* readers also use the tree and the filter */
-    _Atomic uint64_t *filter;
-    atomic_bool has_filter;  /* the filter is ready and contains all keys */
-    _Atomic bool is_flushed; /* iterators poll it, so avoid false sharing with the counters */
+    size_t filter_bytes; /* 0 until the filter is allocated */
 };
 
 struct memtable_iterator {

@@ -71,8 +71,9 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_v
 
 static void get_account(const struct lookup *lookup, enum varve_status status)
 {
-    struct counters *counters = &lookup->env->core->counters;
-    if (status == VARVE_WOULD_BLOCK) /* the caller retries; only the retry is counted */
+    struct get_counters *counters =
+        &lookup->env->core->counters.get_shards[current_processor() % CORE_GET_SHARDS];
+    if (status == VARVE_WOULD_BLOCK) /* the caller repeats it */
         return;
     COUNT(counters->gets, 1);
     if (status == VARVE_OK)

@@ -8,6 +8,7 @@
 
 #include <stdatomic.h>
 
+#include "base/cache_line.h"
 #include "engine/memtable.h"
 #include "engine/version.h"
 #include "os/sync.h"
@@ -18,6 +19,7 @@
 
 struct read_state {
     _Atomic uint32_t references;
+    struct cache_line_pad pad;
     struct memtable *active;
     struct version *version;
     size_t waiting_count;

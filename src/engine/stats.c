@@ -34,6 +34,11 @@ static void counters_read(struct varve_db *db, struct varve_stats *stats)
 #define COPY(name) stats->name = READ(c->name);
     CORE_COUNTERS(COPY)
 #undef COPY
+    for (size_t i = 0; i < CORE_GET_SHARDS; i++) {
+#define ADD(name) stats->name += READ(c->get_shards[i].name);
+        CORE_GET_COUNTERS(ADD)
+#undef ADD
+    }
     for (size_t i = 0; i < VARVE_GROUP_SIZES; i++)
         stats->wal_group_sizes[i] = READ(c->wal_group_sizes[i]);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {

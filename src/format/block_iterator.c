@@ -6,8 +6,9 @@
  */
 #include "format/block.h"
 
+#include "base/cache_line.h"
+
 #define COPY_PIECE_BYTES BLOCK_KEY_SLACK_BYTES
-#define LINE_BYTES 64u /* a cache line */
 #define WALK_PREFETCHED_BYTES 1024u
 #define RESTARTS_PREFETCHED                                                                        \
     8u /* the restart points of a 4 KiB block; a core can load this many lines in parallel */
@@ -132,7 +133,7 @@ static void walk_prefetch(const struct block_iterator *it)
         return;
     size_t left = it->restarts_offset - it->at;
     size_t size = left < WALK_PREFETCHED_BYTES ? left : WALK_PREFETCHED_BYTES;
-    for (size_t ahead = LINE_BYTES; ahead < size; ahead += LINE_BYTES)
+    for (size_t ahead = CACHE_LINE_BYTES; ahead < size; ahead += CACHE_LINE_BYTES)
         __builtin_prefetch(it->data + it->at + ahead);
 }
 
@@ -140,7 +141,7 @@ void block_iterator_next(struct block_iterator *it)
 {
     assert(it->base.valid);
     if (it->restarts_offset - it->at > WALK_PREFETCHED_BYTES) {
-        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES - LINE_BYTES);
+        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES - CACHE_LINE_BYTES);
         __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES);
     }
     next_load(it);

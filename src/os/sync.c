@@ -7,6 +7,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <sched.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
@@ -193,4 +194,9 @@ void sleep_us(uint64_t us)
                             .tv_nsec = (long)(us % 1000000 * 1000)};
     while (clock_nanosleep(CLOCK_MONOTONIC, 0, &rest, &rest) == EINTR)
         ;
+}
+
+unsigned current_processor(void)
+{
+    return (unsigned)sched_getcpu();
 }

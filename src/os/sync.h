@@ -50,4 +50,8 @@ void rwlock_write_unlock(struct rwlock *lock);
 /* Uses the monotonic clock. */
 void sleep_us(uint64_t us);
 
+/* The number of the processor that runs this thread. Only a hint: it may change at any time, and is
+ * arbitrary if the system does not report it. */
+unsigned current_processor(void);
+
 #endif

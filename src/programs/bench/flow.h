@@ -14,8 +14,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/cache_line.h"
+
 #define FLOW_LANES 64
-#define FLOW_LINE_BYTES 64 /* a cache line */
 #define FLOW_GRAIN_NS 10000u
 
 struct flow {
@@ -25,8 +26,8 @@ struct flow {
     atomic_uint_fast64_t silent_seconds; /* whole seconds in which no operation finished */
     struct {
         atomic_uint_fast64_t ops;
-        uint8_t padding[FLOW_LINE_BYTES - sizeof(atomic_uint_fast64_t)];
-    } lanes[FLOW_LANES]; /* one lane per thread; only that thread writes to it */
+        uint8_t padding[CACHE_LINE_BYTES - sizeof(atomic_uint_fast64_t)];
+    } lanes[FLOW_LANES]; /* one per thread, which is its only writer */
 };
 
 /* Resets the figures at the start of a run, before its threads start. */
