@@ -8,6 +8,7 @@
 
 #include <assert.h>
 
+#include "base/minmax.h"
 #include "engine/background.h"
 #include "engine/core.h"
 #include "engine/memtable.h"
@@ -256,7 +257,7 @@ bool wal_can_trim(const struct wal_set *wal)
 {
     const struct figures *figures = &wal->core->figures;
     const uint64_t used = atomic_load(&figures->active_bytes);
-    const uint64_t step = used < ZERO_STEP_BYTES_MAX ? used : ZERO_STEP_BYTES_MAX;
+    const uint64_t step = min_u64((WAL_GROWTH_FACTOR - 1) * used, ZERO_STEP_BYTES_MAX);
     return atomic_load(&wal->spares.bytes) > 0 ||
            atomic_load(&figures->next_allocated_bytes) > WAL_BYTES_LEAST ||
            atomic_load(&figures->active_allocated_bytes) > used + step + WAL_BYTES_LEAST;

@@ -55,7 +55,7 @@ static enum varve_status make_room(struct wal_writer *writer, uint64_t until)
 {
     if (until <= writer->written_until)
         return VARVE_OK;
-    uint64_t before = writer->written_until, target = 4 * before;
+    uint64_t before = writer->written_until, target = WAL_GROWTH_FACTOR * before;
     if (target > before + writer->zero_step_bytes)
         target = before + writer->zero_step_bytes;
     enum varve_status status = zero_fill(writer, target < until ? until : target);

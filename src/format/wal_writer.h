@@ -1,8 +1,8 @@
 /*
  * format/wal_writer.h: appends frames to one segment. Not thread safe: the WAL mutex guards it.
  *
- * The writer preallocates space by writing zeros, in steps that quadruple the file up to a limit,
- * and it overwrites the blocks of a recycled file in place. So most syncs write data only, no file
+ * The writer preallocates space by writing zeros, in steps that double the file up to a limit, and
+ * it overwrites the blocks of a recycled file in place. So most syncs write data only, no file
  * system metadata.
  */
 #ifndef FORMAT_WAL_WRITER_H
@@ -11,6 +11,9 @@
 #include "base/buf.h"
 #include "format/wal.h"
 #include "os/env.h"
+
+/* One preallocation step multiplies the size of a small segment by this factor. */
+#define WAL_GROWTH_FACTOR 2u
 
 struct wal_writer {
     struct env *env;

@@ -320,6 +320,19 @@ TEST_LOOP(log_size_follows_the_load, 0, 2)
     world_deinit(&world);
 }
 
+/* If a quiet store trimmed what it has just preallocated, it would write the same zeros often. */
+TEST(preallocation_is_not_trimmed)
+{
+    struct world world;
+    world_init(&world, 0);
+    reopen_with_large_memtables(&world);
+    for (unsigned i = 0; i < 20000; i++) {
+        put(&world, i, 0);
+        must(!wal_can_trim(&world.db->wal));
+    }
+    world_deinit(&world);
+}
+
 /* During a slow flush, writes only wait once the active memtable is full. */
 TEST_LOOP(long_log_stalls_no_writes, 0, 2)
 {

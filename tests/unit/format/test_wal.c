@@ -151,7 +151,7 @@ TEST(large_frames_and_zero_fill)
     fixture_open(&f);
     ck_assert_uint_eq(f.writer.written_until, WAL_BYTES_LEAST);
     ck_ok(frame_put(&f.writer, 1, 1, WAL_BYTES_LEAST));
-    ck_assert_uint_eq(f.writer.written_until, 4 * WAL_BYTES_LEAST);
+    ck_assert_uint_eq(f.writer.written_until, 2 * WAL_BYTES_LEAST); /* the file size doubles */
     ck_ok(frame_put(&f.writer, 2, 1, WAL_BYTES_LEAST));
     ck_assert_uint_eq(f.writer.written_until, 4 * WAL_BYTES_LEAST);
     wal_writer_trim(&f.writer);
