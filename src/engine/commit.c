@@ -243,18 +243,19 @@ static bool requests_reread(struct commit *commit, struct request_list *again)
     return false;
 }
 
-/* After a synced group: expects another request from each of its blocking writers, unless
- * requests of the same size would not fit into the next group. */
+/* After a synced group: expects another request from each blocking writer that asked for the sync,
+ * unless requests of the same size would not fit into the next group. */
 static void writers_expect(struct commit *commit, const struct commit_group *group)
 {
+    const struct varve_options *options = &commit->env->core->options;
     uint64_t writers = 0;
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next)
-        writers += r->receiver == NULL;
+        writers += r->receiver == NULL && request_syncs(r, options->sync_writes);
     if (writers == 0)
         return;
     const uint64_t now_us = env_mono_us(commit->env->core->env);
     mutex_lock(&commit->queue.lock);
-    if (commit->queue.bytes + group->size.bytes > commit->env->core->options.group_bytes)
+    if (commit->queue.bytes + group->size.bytes > options->group_bytes)
         writers = 0;
     commit_delay_expect(&commit->queue.delay, commit->queue.pushed + writers, group->began_us,
                         now_us);

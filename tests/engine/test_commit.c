@@ -42,6 +42,7 @@ struct world {
     enum varve_status room, write;
     unsigned flushes; /* number of condition reads that a simulated flush makes stale */
     _Atomic unsigned reads, locked_reads, housekept;
+    const char *latecomer; /* the request that arrives during a commit delay */
     void (*during_write)(struct world *world);
 };
 
@@ -437,7 +438,7 @@ static void *write_during_delay(void *context)
         delays_now = world->commit.queue.leader_delays;
         mutex_unlock(&world->commit.queue.lock);
     }
-    write_blocking(world, "b!");
+    write_blocking(world, world->latecomer);
     return NULL;
 }
 
@@ -454,13 +455,16 @@ TEST(leader_waits_for_the_writers_of_the_previous_group)
     delay->expected++; /* as if the group had had a second writer */
     for (unsigned i = 0; i < 2; i++) {
         pthread_t thread;
+        world->latecomer = i == 0 ? "b!" : "b";
         must(pthread_create(&thread, NULL, write_during_delay, world) == 0);
         write_blocking(world, "a!");
         must(pthread_join(thread, NULL) == 0);
         delay->deadline_us = UINT64_MAX;
     }
+    write_blocking(world, "a!"); /* does not wait for the unsynced writer */
+    *delay = (struct commit_delay){.expected = UINT64_MAX, .deadline_us = UINT64_MAX};
     write_blocking(world, "u");
-    ck_assert_str_eq(world->frames, "[s]![s]![ab]![ab]![u]");
+    ck_assert_str_eq(world->frames, "[s]![s]![ab]![ab]![a]![u]");
     world_close(world);
     free(world);
 }
