@@ -36,17 +36,6 @@ enum varve_status buf_grow(struct buf *buf, size_t more)
     return VARVE_OK;
 }
 
-enum varve_status buf_append(struct buf *buf, const void *data, size_t size)
-{
-    enum varve_status status = buf_reserve(buf, size);
-    if (status != VARVE_OK)
-        return status;
-    if (size != 0)
-        memcpy(buf->data + buf->size, data, size);
-    buf->size += size;
-    return VARVE_OK;
-}
-
 enum varve_status buf_append_slice(struct buf *buf, struct varve_slice slice)
 {
     return buf_append(buf, slice.data, slice.size);

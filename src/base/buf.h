@@ -6,6 +6,7 @@
 
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 #include <varve/slice.h>
 
@@ -33,7 +34,17 @@ MUST_CHECK static inline enum varve_status buf_reserve(struct buf *buf, size_t m
 {
     return more <= buf->capacity - buf->size ? VARVE_OK : buf_grow(buf, more);
 }
-MUST_CHECK enum varve_status buf_append(struct buf *buf, const void *data, size_t size);
+MUST_CHECK static inline enum varve_status buf_append(struct buf *buf, const void *data,
+                                                      size_t size)
+{
+    enum varve_status status = buf_reserve(buf, size);
+    if (status != VARVE_OK)
+        return status;
+    if (size != 0)
+        memcpy(buf->data + buf->size, data, size);
+    buf->size += size;
+    return VARVE_OK;
+}
 MUST_CHECK enum varve_status buf_append_slice(struct buf *buf, struct varve_slice slice);
 MUST_CHECK enum varve_status buf_append_byte(struct buf *buf, uint8_t byte);
 MUST_CHECK enum varve_status buf_append_zeros(struct buf *buf, size_t size);

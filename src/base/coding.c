@@ -4,17 +4,7 @@
  */
 #include "base/coding.h"
 
-uint8_t *varint32_encode(uint8_t *at, uint32_t v)
-{
-    return varint64_encode(at, v);
-}
-
 enum varve_status buf_append_fixed32(struct buf *buf, uint32_t v)
-{
-    return buf_append(buf, &v, sizeof v);
-}
-
-enum varve_status buf_append_fixed64(struct buf *buf, uint64_t v)
 {
     return buf_append(buf, &v, sizeof v);
 }

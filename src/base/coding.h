@@ -38,8 +38,7 @@ static inline uint64_t fixed64_decode(const uint8_t *at)
 }
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "varve's formats are little-endian");
 
-/* Each writes at `at` and returns the end. The caller provides room for the maximum. */
-uint8_t *varint32_encode(uint8_t *at, uint32_t v);
+/* Writes at `at` and returns the end. The caller provides room for the maximum. */
 static inline uint8_t *varint64_encode(uint8_t *at, uint64_t v)
 {
     while (v >= VARINT_MORE) {
@@ -56,7 +55,10 @@ static inline size_t varint64_size(uint64_t v)
 }
 
 MUST_CHECK enum varve_status buf_append_fixed32(struct buf *buf, uint32_t v);
-MUST_CHECK enum varve_status buf_append_fixed64(struct buf *buf, uint64_t v);
+MUST_CHECK static inline enum varve_status buf_append_fixed64(struct buf *buf, uint64_t v)
+{
+    return buf_append(buf, &v, sizeof v);
+}
 MUST_CHECK enum varve_status buf_append_varint(struct buf *buf, uint64_t v);
 /* Appends the slice's length as a varint, then its bytes. */
 MUST_CHECK enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s);

@@ -60,12 +60,12 @@ enum varve_status block_builder_add(struct block_builder *builder, struct varve_
     enum varve_status status = buf_reserve(&builder->data, entry_bytes_max + value.size);
     if (status != VARVE_OK)
         return status;
-    size_t shared = shared_prefix(buf_slice(&builder->last_key), key), shared_told = shared;
+    size_t shared = shared_prefix(buf_slice(&builder->last_key), key), shared_encoded = shared;
     if (builder->entries == 0 || builder->since_restart == builder->restart_interval) {
         status = buf_append_fixed32(&builder->restarts, (uint32_t)builder->data.size);
         if (status != VARVE_OK)
             return status;
-        shared_told = 0;
+        shared_encoded = 0;
         builder->since_restart = 0;
     }
     status = last_key_set(builder, key, shared);
@@ -73,11 +73,11 @@ enum varve_status block_builder_add(struct block_builder *builder, struct varve_
         return status;
 
     uint8_t *at = builder->data.data + builder->data.size;
-    at = varint32_encode(at, (uint32_t)shared_told);
-    at = varint32_encode(at, (uint32_t)(key.size - shared_told));
-    at = varint32_encode(at, (uint32_t)value.size);
-    memcpy(at, key.data + shared_told, key.size - shared_told);
-    at += key.size - shared_told;
+    at = varint64_encode(at, shared_encoded);
+    at = varint64_encode(at, key.size - shared_encoded);
+    at = varint64_encode(at, value.size);
+    memcpy(at, key.data + shared_encoded, key.size - shared_encoded);
+    at += key.size - shared_encoded;
     if (value.size != 0)
         memcpy(at, value.data, value.size);
     builder->data.size = (size_t)(at + value.size - builder->data.data);

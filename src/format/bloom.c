@@ -14,6 +14,7 @@
 #define LAYOUT 1u
 #define PROBES_MAX 14u
 #define PROBES_PER_PRODUCT 7u
+#define PREFETCH_KEYS 8u                        /* bloom_build prefetches this many keys ahead */
 #define MULTIPLIER UINT64_C(0x9e3779b97f4a7c15) /* 2^64 / golden ratio, odd */
 
 /* The optimum for a standard Bloom filter is ln 2 times the bits per key. A blocked filter does
@@ -60,6 +61,9 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
 
     uint8_t *filter = out->data + start;
     for (size_t i = 0; i < count; i++) {
+        if (i + PREFETCH_KEYS < count)
+            __builtin_prefetch(
+                filter + line_of(hashes[i + PREFETCH_KEYS], lines) * BLOOM_LINE_BYTES, 1);
         uint8_t *line = filter + line_of(hashes[i], lines) * BLOOM_LINE_BYTES;
         uint64_t first = hashes[i] * MULTIPLIER, product = first;
         for (unsigned probe = 0; probe < probes; probe++) {

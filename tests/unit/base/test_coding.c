@@ -59,7 +59,7 @@ TEST(varint32_round_trip)
     for (unsigned i = 0; i < EDGES / 2; i++) {
         uint32_t v = (uint32_t)edge(i), back = 0;
         uint8_t bytes[VARINT32_BYTES_MAX];
-        size_t size = (size_t)(varint32_encode(bytes, v) - bytes);
+        size_t size = (size_t)(varint64_encode(bytes, v) - bytes);
         ck_assert_uint_eq(size, varint64_size(v));
         for (size_t cut = 0; cut <= size; cut++) {
             uint8_t *copy = exact_copy(bytes, cut);
