@@ -66,7 +66,7 @@ struct varve_iterator {
     uint64_t revision;
     uint64_t expires_at;
 
-    struct buf current;   /* the user key of the current move */
+    struct buf current;   /* the user key whose entries are being read */
     struct buf candidate; /* backward: the value of `current` */
     struct buf target;    /* an internal key to seek */
 };

@@ -23,7 +23,7 @@ struct recovery {
     struct varve_error *error;
     struct store_files files;
     uint64_t manifest_id; /* 0: a new store */
-    uint64_t torn_offset; /* of the manifest's torn record; UINT64_MAX: none */
+    uint64_t torn_offset; /* where the manifest's torn record starts; UINT64_MAX: none */
     bool was_clean;
     bool is_copy;              /* copied from another store, which may still be in use */
     struct manifest_edit edit; /* adds the tables built from the WAL, and the new segment */

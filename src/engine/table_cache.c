@@ -42,7 +42,7 @@
 /* A partitioned table reserves half of its resident size for cached partitions. */
 #define RESERVED_FRACTION 2u
 
-/* A partitioned table may become resident after one use per KiB of its resident size. */
+/* A partitioned table with N KiB of index and filter may become resident after N uses. */
 #define PROMOTION_BYTES_PER_USE 1024u
 
 struct table_handle {

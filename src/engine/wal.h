@@ -33,7 +33,7 @@ struct wal_set {
     bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
     struct {
         struct mutex lock;        /* held while sealing the segment */
-        struct wal_writer writer; /* of the previous segment; its file is NULL once sealed */
+        struct wal_writer writer; /* the previous segment; its file is NULL once sealed */
         uint64_t last_sequence;   /* of its last frame */
         /* WAL tails that recovery truncated but had no space to save. They are saved before a
          * segment is sealed or created. */
@@ -44,7 +44,7 @@ struct wal_set {
     struct {
         struct mutex lock;        /* held while the segment is created */
         struct wal_writer writer; /* created in advance; its file is NULL until then */
-        uint64_t id;              /* of the segment that is needed next; 0: not known yet */
+        uint64_t id;              /* the segment that is needed next; 0: not known yet */
     } next;
     struct wal_spares spares;
     struct wal_pins pins; /* segments that are being copied */

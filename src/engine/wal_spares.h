@@ -24,7 +24,7 @@ struct wal_spares {
         uint64_t segment_bytes[WAL_SPARES_MAX];
         size_t count;
     } mu;
-    _Atomic uint64_t bytes; /* of all spare segments */
+    _Atomic uint64_t bytes; /* total size of the spare segments */
     atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
 };
 void wal_spares_init(struct wal_spares *spares, struct core *core);

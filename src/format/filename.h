@@ -33,7 +33,7 @@ enum file_kind {
     FILE_LIVE_TEMPORARY
 };
 
-#define FILENAME_BYTES_MAX 4096 /* of a complete path, with its NUL */
+#define FILENAME_BYTES_MAX 4096 /* the longest path, including its NUL */
 
 /* Writes "dir/name" into `ret_path`, which has FILENAME_BYTES_MAX bytes. `id` is ignored for kinds
  * without one. VARVE_TOO_LARGE. */
