@@ -41,7 +41,8 @@ TEST(impossible_sizes_are_rejected)
     ck_assert_int_eq(buf_reserve(&buf, SIZE_MAX), VARVE_NO_MEMORY);
     ck_assert_int_eq(buf_reserve(&buf, SIZE_MAX - 2), VARVE_NO_MEMORY);
     ck_assert_int_eq(buf_append_zeros(&buf, SIZE_MAX / 2), VARVE_NO_MEMORY);
-    ck_assert_int_eq(buf_append(&buf, "", SIZE_MAX - 3), VARVE_NO_MEMORY);
+    volatile size_t too_large = SIZE_MAX - 3; /* volatile, or gcc warns about the inlined memcpy */
+    ck_assert_int_eq(buf_append(&buf, "", too_large), VARVE_NO_MEMORY);
     ck_assert_int_eq(buf_assign(&buf, varve_slice_of("", SIZE_MAX)), VARVE_NO_MEMORY);
     ck_assert_mem_eq(&buf, &before, sizeof buf);
     ck_assert_mem_eq(buf.data, "abc", 3);
