@@ -208,7 +208,7 @@ struct varve_compaction_stats {
 /* `space` is a current ratio; the others cover the time since open. 0 if the divisor is 0. */
 struct varve_amplification {
     double write;           /* bytes written by flushes and compactions / user_write_bytes */
-    double write_with_log;  /* the same, with the bytes of the log */
+    double write_with_log;  /* like `write`, but also counts wal_bytes as written */
     double runs_per_get;    /* sorted runs checked per get, not counting memtables */
     double blocks_per_get;  /* data blocks that a get searched, cached or not */
     double space;           /* table_bytes / live_bytes_estimate */

@@ -478,7 +478,8 @@ enum varve_status compaction_finish(struct compaction *compaction, enum varve_st
         status = cursor_advance_locked(all, plan);
     compactions_remove_locked(all, plan);
     mutex_unlock(&all->lock);
-    if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT)) /* already logged */
+    /* Do not report damage that a recheck confirms: it has already been logged. */
+    if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT))
         failure_report(all->core, status, compaction->unreadable || compaction->unverified);
     compaction_free(compaction);
     return status;

@@ -399,7 +399,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
     }
 }
 
-/* The merged iterator is at the oldest entry of `current`, or at one above the visible sequence.
+/* The merged iterator is at the oldest entry of `current`, or at an entry too new to be visible.
  * Finds the newest visible entry, copies its value to `candidate`, and moves before the key.
  * VARVE_NOT_FOUND: no entry is visible. */
 static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_t *ret_tag)

@@ -19,9 +19,7 @@ struct file_watch {
 MUST_CHECK enum varve_status file_checksum(struct env *env, const char *path, uint64_t bytes,
                                            const struct file_watch *watch, uint32_t *ret_crc);
 
-/* Writes the first `bytes` of an open file to a new file `to` and syncs it. Otherwise like
- * file_copy.
- */
+/* Like file_copy below, but reads from a file that is already open. */
 MUST_CHECK enum varve_status file_copy_open(struct env *env, struct env_file *from, const char *to,
                                             uint64_t bytes, const struct file_watch *watch,
                                             uint32_t *ret_crc);

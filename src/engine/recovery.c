@@ -25,7 +25,7 @@ struct recovery {
     uint64_t manifest_id; /* 0: a new store */
     uint64_t torn_offset; /* where the manifest's torn record starts; UINT64_MAX: none */
     bool was_clean;
-    bool is_copy;              /* copied from another store, which may still be in use */
+    bool is_copy;              /* needs a new history: it was copied, or has lost data */
     struct manifest_edit edit; /* adds the tables built from the WAL, and the new segment */
     uint64_t first_segment, last_segment; /* the range to replay; empty if last_segment is 0 */
     uint64_t last_sequence;               /* the highest in the manifest and the replayed WAL */
@@ -249,7 +249,8 @@ static enum varve_status lineage_begin(struct recovery *recovery)
                          "cannot get random numbers for the store's revisions: %s",
                          status_reason(status));
     recovery->random = random[0];
-    /* Backups made before histories were introduced are not marked as copies. */
+    /* Old backups have neither a history id nor the copy flag. So treat a cleanly closed store
+     * without a history id as a copy. */
     recovery->is_copy =
         recovery->is_copy || state->copy || (state->history == 0 && recovery->was_clean);
     /* A store that has lost data also gets a new history, like a copy. */

@@ -23,7 +23,7 @@ struct merge {
     struct input *open;
     size_t open_count;
     uint64_t run_id;
-    struct buf last_key; /* a user key */
+    struct buf last_key; /* user key of the previous entry */
 };
 
 static int smallest_compare(const void *a, const void *b)

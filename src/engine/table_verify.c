@@ -96,10 +96,14 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
                     pass->tombstones != pass->meta->tombstone_count ||
                     pass->expiring != pass->meta->expiring_count))
         return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                         "the number or kinds of entries differ: the table holds %llu entries and "
-                         "the manifest says %llu",
-                         (unsigned long long)pass->entries,
-                         (unsigned long long)pass->meta->entry_count);
+                         "the number or kinds of entries differ: the table has %llu entries "
+                         "(%llu tombstones, %llu expiring), but "
+                         "the manifest says %llu (%llu, %llu)",
+                         (unsigned long long)pass->entries, (unsigned long long)pass->tombstones,
+                         (unsigned long long)pass->expiring,
+                         (unsigned long long)pass->meta->entry_count,
+                         (unsigned long long)pass->meta->tombstone_count,
+                         (unsigned long long)pass->meta->expiring_count);
     if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
         return pass_damage(pass, "the last key differs from the largest key in the manifest");
     return VARVE_OK;

@@ -49,7 +49,7 @@ struct worker {
 };
 
 struct thread_pool {
-    size_t worker_count; /* as configured; constant, like worker_counts */
+    size_t worker_count; /* the sum of worker_counts; neither changes after creation */
     size_t worker_counts[THREAD_JOB_PRIORITIES];
     int low_priority_nice;
     bool on_demand;

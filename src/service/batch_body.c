@@ -114,8 +114,9 @@ static void read_revision(struct json_reader *reader, const char *parent,
     if (!json_member_is_given(revision))
         json_reader_complain(reader, parent, NULL, "the member \"revision\" is missing");
     else if (revision->kind != JSON_MEMBER_INTEGER || revision->number < 0)
-        json_reader_complain(reader, parent, "revision",
-                             "\"revision\" must be an integer; 0 means that the key is absent");
+        json_reader_complain(
+            reader, parent, "revision",
+            "\"revision\" must be a non-negative integer; 0 means that the key is absent");
     else
         *ret_revision = (uint64_t)revision->number;
 }

@@ -30,7 +30,7 @@ struct batch_op {
 
 /* The operations of a batch body. A zeroed struct is empty. */
 struct batch_ops {
-    struct batch_op *ops; /* their slices are borrowed until batch_ops_deinit */
+    struct batch_op *ops; /* their keys and values point into `decoded` */
     size_t count;
     struct buf decoded; /* owned: the decoded keys and values that the slices point to */
 };

@@ -70,7 +70,7 @@ static void suspend_if_incomplete(struct handshakes *all, struct handshake *one)
     struct epoll_event event = {
         .events = gnutls_record_get_direction(session) == 0 ? EPOLLIN : EPOLLOUT, .data.ptr = one};
     if (epoll_ctl(all->epoll_fd, EPOLL_CTL_ADD, socket_of(one), &event) != 0)
-        return; /* not suspended: the daemon keeps retrying this handshake */
+        return; /* not suspended, so libmicrohttpd keeps retrying the handshake */
     MHD_suspend_connection(one->connection);
     one->is_suspended = true;
     all->suspended++;

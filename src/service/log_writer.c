@@ -61,8 +61,8 @@ static bool wait_writable(const struct log_writer *writer)
     return ready > 0 && (polled.revents & POLLOUT) != 0;
 }
 
-/* Returns the size of as many whole lines as a pipe accepts atomically, so that lines of several
- * processes never mix. */
+/* Returns how many bytes to write next: the whole lines that fit in PIPE_BUF. A pipe writes that
+ * much atomically, so lines of different processes do not mix. A longer line is split. */
 static size_t next_part(const char *lines, size_t size)
 {
     if (size <= PIPE_BUF)

@@ -58,13 +58,13 @@ struct logger_request {
 };
 void logger_request(const struct logger *logger, const struct logger_request *request);
 
-/* Writes one line about a client's access, regardless of the logger's level. */
 struct logger_audit {
     struct varve_slice id, target; /* a long target is truncated */
     const char *method, *token, *peer, *outcome;
     unsigned status;
     bool is_refusal; /* a refusal is logged as a warning, anything else as info */
 };
+/* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
 
 #endif

@@ -17,7 +17,7 @@
 struct mailbox {
     struct varve_write_receiver receiver; /* receives the loop's completed write requests */
     _Atomic(struct varve_write_request *) delivered;
-    int wake_fd; /* for poll: readable after a delivery or a signal */
+    int wake_fd; /* for poll: readable after a delivery or mailbox_signal */
     /* writes of this iteration */
     struct varve_db *gathered_db;
     struct varve_write_request *gathered, **gathered_end;

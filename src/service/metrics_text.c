@@ -120,7 +120,7 @@ static void add_stall(struct text *text, const struct varve_stats *stats)
 {
     char labels[64];
     begin_metric(text, "varve_write_stall", GAUGE,
-                 "Write stall state: 1 for the current one, else 0.");
+                 "1 if the state label is the current write stall state, else 0.");
     for (int stall = VARVE_STALL_NONE; stall <= VARVE_STALL_STOPPED; stall++) {
         snprintf(labels, sizeof labels, "{state=\"%s\"}",
                  metrics_stall_name((enum varve_stall)stall));
@@ -475,7 +475,7 @@ static void add_history(struct text *text, uint64_t history)
 {
     char labels[48];
     begin_metric(text, "varve_history_info", GAUGE,
-                 "Always 1. The label changes when the store is restored from a backup.");
+                 "Always 1. The label changes after a restore, a repair or accepted data loss.");
     snprintf(labels, sizeof labels, "{history=\"%016" PRIx64 "\"}", history);
     add_uint(text, "varve_history_info", labels, 1);
 }

@@ -58,7 +58,7 @@ static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exch
            MHD_set_response_options(out, MHD_RF_SEND_KEEP_ALIVE_HEADER, MHD_RO_END) == MHD_YES;
 }
 
-/* Tells caches on which request fields the response depends. */
+/* Adds the Vary header, which lists the request headers that the response depends on. */
 static bool add_vary(struct MHD_Response *out, const struct exchange *exchange)
 {
     bool by_origin = cors_varies(exchange);

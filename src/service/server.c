@@ -67,7 +67,7 @@ struct server {
     struct varve_error open_error;
 };
 
-/* Sets up signals, before any other thread starts. */
+/* Signal setup. Call the next two functions before any other thread starts. */
 
 void server_defer_reloads(void)
 {

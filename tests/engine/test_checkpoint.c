@@ -193,7 +193,7 @@ TEST(test_verify_distinguishes_a_crash_from_damage)
     rotate_without_flush(&f);
     rig_put(f.db, "last", "write", VARVE_SYNC_OFF);
     uint64_t segment = f.db->wal.writer.segment_id, end = f.db->wal.writer.offset;
-    db_abandon(f.db); /* lets the running flush finish */
+    db_abandon(f.db); /* simulates a crash, but the queued job still flushes one memtable */
     f.db = NULL;
     uint64_t first = segment - 2;
     struct env *env = crash_env_env(f.crash);

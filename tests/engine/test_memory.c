@@ -404,7 +404,8 @@ TEST(indexes_larger_than_the_cache)
 
     options.memory_budget_bytes = MIB(4); /* leaves tables no memory beyond the cache */
     db = rig_open(fault_env_env(calls), &options);
-    for (uint64_t i = 0; i < LONG_KEYS; i++) /* many rounds, to reopen evicted tables */
+    for (uint64_t i = 0; i < LONG_KEYS;
+         i++) /* the stride visits each table often, so evicted tables are reopened */
         get_long(db, i * 101 % LONG_KEYS);
     opens = fault_env_calls(calls, FAULT_OPEN);
     get_all_long(db);

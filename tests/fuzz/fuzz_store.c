@@ -183,7 +183,8 @@ static void finding_check(void *context, const struct repair_finding *finding, c
     must(finding->text[0] != 0 && strchr(line, '\n') == NULL);
 }
 
-/* A repair must produce a valid store, unless the files seem to come from a newer version. */
+/* A repair must produce a valid store, unless the files seem to come from a newer version or exceed
+ * a limit. */
 static void copy_repair(struct crash_env *image)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_check};

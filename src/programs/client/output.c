@@ -39,7 +39,7 @@ static enum varve_status write_bytes(struct varve_slice bytes)
     return VARVE_IO;
 }
 
-/* Splits the text into pieces without splitting a character. */
+/* Escapes and writes the text in pieces that end at UTF-8 character boundaries. */
 static enum varve_status write_escaped(struct varve_slice text)
 {
     char line[4 * PIECE_BYTES];
