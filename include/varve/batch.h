@@ -53,21 +53,23 @@ struct varve_check {
     const uint64_t *revisions;
     size_t revision_count;
 };
-/* Copies key and revisions. Fails like varve_batch_put. Also VARVE_INVALID: revision_count is 0.
- * VARVE_TOO_LARGE: it exceeds UINT32_MAX. */
+/* Adds a condition to the batch, copying its key and revisions. VARVE_INVALID: the key is empty, or
+ * revision_count is 0. VARVE_TOO_LARGE: the key is longer than VARVE_KEY_BYTES_MAX, or
+ * revision_count exceeds UINT32_MAX. VARVE_NO_MEMORY. A failure leaves the batch unchanged. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batch *batch,
                                                                const struct varve_check *check);
 VARVE_API size_t varve_batch_check_count(const struct varve_batch *batch);
 
 /* Call it after VARVE_CONFLICT. Returns whether condition `index` held; conditions are numbered in
- * the order they were added. `ret_revision` is the key's revision at that time, 0 if absent. */
+ * the order they were added. `ret_revision` is the key's revision at the time of the check, or 0 if
+ * the key was absent. */
 VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t index,
                                       uint64_t *ret_revision);
 
 /* Lets the caller cancel a write whose conditions need many reads. The callback runs before each
- * read and receives the bytes read so far. If it returns false, the write fails with VARVE_CLOSED.
- * It may run on any thread, must be quick and must not call the store. To remove the callback, pass
- * NULL or call varve_batch_clear. */
+ * read and receives the number of bytes read so far. If it returns false, the write fails with
+ * VARVE_CLOSED. It may run on any thread, must be quick and must not call the store. To remove the
+ * callback, pass NULL or call varve_batch_clear. */
 typedef bool (*varve_check_fn)(void *context, size_t bytes);
 VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on,
                                         void *context);

@@ -58,8 +58,8 @@ struct varve_client_options {
 VARVE_API void varve_client_options_init(struct varve_client_options *options);
 
 /* Creates a client, which connects when it sends its first request. `options` may be NULL
- * (defaults). Caller frees with varve_client_close. VARVE_INVALID (an option), VARVE_NOT_FOUND,
- * VARVE_IO (a file cannot be read), VARVE_NO_MEMORY. */
+ * (defaults). Caller frees with varve_client_close. VARVE_INVALID: a bad option. VARVE_NOT_FOUND,
+ * VARVE_IO: a file named in the options cannot be read. VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_open(const struct varve_client_options *options, struct varve_client **ret_client,
                   struct varve_error *ret_error);
@@ -155,21 +155,23 @@ struct varve_client_range {
     uint64_t *ret_damaged;
 };
 /* Called for each item, which is borrowed until the callback returns. The callback must not use the
- * client. Any status but VARVE_OK ends the range and is returned. */
+ * client. Any status but VARVE_OK ends the scan, and varve_client_range returns that status. */
 typedef enum varve_status (*varve_client_item_fn)(void *context,
                                                   const struct varve_client_item *item);
 /* VARVE_OK: `each` received the whole range, up to its limit. VARVE_CLOSED: the response was cut
- * off. The returned revision (may be NULL) is that of the last snapshot that was read. */
+ * off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_range(struct varve_client *client, const struct varve_client_range *range,
                    varve_client_item_fn each, void *context, uint64_t *ret_revision);
 
-/* Counts the keys in the range. Ignores `limit`, `reverse` and similar fields. */
+/* Counts the keys in the range. Only its `prefix`, `start` and `end` are used. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_count(struct varve_client *client, const struct varve_client_range *range,
                    uint64_t *ret_count);
 
-/* Status and administration of the server. */
+/*
+ * Status and administration of the server.
+ */
 enum varve_client_document {
     VARVE_CLIENT_HEALTH, /* VARVE_BUSY if the server is not ready; the document says why */
     VARVE_CLIENT_STATS,
@@ -189,12 +191,13 @@ struct varve_client_backup {
     uint64_t revision, files, bytes;
     uint64_t tables_damaged; /* 0, except after varve_client_backup_salvage */
 };
-/* Creates a backup in the server's backup folder. The name has 1 to 64 characters of A-Z a-z 0-9 .
- * _ - and does not begin with a dot. VARVE_EXISTS: the name is taken. */
+/* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
+ * [A-Za-z0-9._-] and does not begin with a dot. VARVE_EXISTS: the name is taken. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name,
                     struct varve_client_backup *ret_backup);
-/* The same for a store with damaged tables: see varve_backup_salvage in varve/db.h. */
+/* Like varve_client_backup, for a store with damaged tables: see varve_backup_salvage in
+ * varve/db.h. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup_salvage(struct varve_client *client, const char *name,
                             struct varve_client_backup *ret_backup);

@@ -30,7 +30,7 @@ struct varve_db;
 struct varve_snapshot;
 
 /* Opens the store in the directory `path` and recovers it after a crash. `options` may be NULL
- * (defaults). The store stays in this directory even if it is renamed while open. On a full disk an
+ * (defaults). An open store keeps using its directory even if that is renamed. On a full disk an
  * existing store opens in VARVE_STATE_NO_SPACE and accepts writes again once there is space.
  * `ret_error` (may be NULL) explains a failure. Caller frees with varve_close.
  * VARVE_LOCKED: it is open already. VARVE_NOT_FOUND: no store, and create_if_missing is false.
@@ -71,8 +71,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_delete(struct varve_db *db,
                                                           struct varve_slice key,
                                                           enum varve_sync sync,
                                                           uint64_t *ret_revision);
-/* Borrows the batch until it returns. A batch without operations only checks its conditions, and
- * `ret_revision` is the revision at which they were checked. */
+/* Commits the batch, which is borrowed until the call returns. A batch without operations only
+ * checks its conditions, and `ret_revision` is the revision at which they were checked. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_write(struct varve_db *db,
                                                          struct varve_batch *batch,
                                                          enum varve_sync sync,
@@ -87,7 +87,8 @@ struct varve_write_request;
 
 struct varve_write_receiver {
     /* Receives finished requests, linked by `next` in commit order. Called on a thread of the store
-     * or on another writer's: it must be quick, must not block and must not call the store. */
+     * or on the thread of another writer. It must be quick, must not block and must not call the
+     * store. */
     void (*deliver)(struct varve_write_receiver *receiver, struct varve_write_request *list);
 };
 
@@ -112,9 +113,10 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_write_async(struct varve_db *
                                                                struct varve_write_request *request);
 
 /* Queues a list of requests, linked by `next`, in order. An event loop uses it to submit all writes
- * of one iteration. Never waits for the disk. Each request is delivered, with a failure if
- * varve_write_async would have refused it. VARVE_WOULD_BLOCK: nothing was written, because the keys
- * of its conditions must be read from disk; call varve_write_async on another thread. */
+ * of one iteration. Never waits for the disk. Every request is delivered; one that
+ * varve_write_async would have refused has that failure as its status. A request delivered with
+ * VARVE_WOULD_BLOCK was not written, because the keys of its conditions must be read from disk;
+ * pass it to varve_write_async on another thread. */
 VARVE_API void varve_write_async_list(struct varve_db *db, struct varve_write_request *list);
 
 /* A zero-copy value. It pins the memtables or the block that contain it, so release it soon. */
@@ -157,9 +159,9 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_flush(struct varve_db *db, bo
  * manual compactions are queued. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES,
  * VARVE_IO, VARVE_CORRUPT. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact(struct varve_db *db, bool wait);
-/* The same for the tables that overlap the keys from `start` (inclusive) to `end` (exclusive);
- * empty: no bound. VARVE_INVALID: `start` is not below `end`, or a bound is longer than
- * VARVE_KEY_BYTES_MAX. */
+/* Like varve_compact, but only for the tables that overlap the keys from `start` (inclusive) to
+ * `end` (exclusive). An empty slice means no bound. VARVE_INVALID: `start` is not below `end`, or a
+ * bound is longer than VARVE_KEY_BYTES_MAX. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db *db,
                                                                  struct varve_slice start,
                                                                  struct varve_slice end, bool wait);
@@ -197,9 +199,10 @@ struct varve_level_stats {
     uint64_t runs, tables, bytes, entries;
 };
 
-/* Reasons of compactions: "level0", "runs", "share", "size", "garbage", "idle", "manual". */
+/* The number of reasons for a compaction. varve_compaction_reason_name takes an index below this
+ * number and returns one of: "level0", "runs", "share", "size", "garbage", "idle", "manual". */
 #define VARVE_COMPACTION_REASONS 7u
-VARVE_API const char *varve_compaction_reason_name(size_t reason); /* < VARVE_COMPACTION_REASONS */
+VARVE_API const char *varve_compaction_reason_name(size_t reason);
 
 struct varve_compaction_stats {
     uint64_t count, bytes_read, bytes_written, us;
@@ -220,7 +223,7 @@ struct varve_amplification {
 struct varve_stats {
     enum varve_state state;
     char state_reason[256]; /* empty when OK */
-    /* Now. `writes_failure` is the status with which writes fail, or VARVE_OK. `writes_wait_ms` is
+    /* Now: `writes_failure` is the status with which writes fail, or VARVE_OK. `writes_wait_ms` is
      * a lower bound on how long the oldest unfinished write has been waiting. */
     enum varve_status writes_failure;
     uint64_t writes_wait_ms;
@@ -247,8 +250,9 @@ struct varve_stats {
     uint64_t table_bytes, tables, tables_open;         /* now */
     uint64_t tables_damaged; /* now; reads of some keys return VARVE_CORRUPT */
     /* Now: the estimated size of live data. Counts the largest run, plus the tables of other runs
-     * that lie outside its key range. Entries inside that range probably replace older ones. The
-     * estimate tends to be low. Deleted and expired entries do not count. */
+     * that lie outside its key range. Other tables are left out, because their entries probably
+     * replace older ones. The estimate tends to be low. Deleted and expired entries do not
+     * count. */
     uint64_t live_bytes_estimate;
 
     uint64_t flushes, flush_bytes;
@@ -336,12 +340,12 @@ VARVE_API void varve_latency_buckets(struct varve_db *db, enum varve_latency whi
  * another call is creating it. `ret_error` may be NULL.
  */
 
-/* Creates a new store with the state of this one at *ret_revision (may be NULL). Tables are hard
- * links, or copies on another file system. Writers wait only while the log rotates to a new
- * segment. Open the copy with varve_open; it then has its own history and revisions. VARVE_EXISTS,
- * VARVE_LOCKED, VARVE_NOT_FOUND (no parent), VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY,
- * VARVE_OUTCOME_UNKNOWN (the rotation failed), VARVE_CLOSED (see varve_interrupt), VARVE_IO,
- * VARVE_NO_FILES, VARVE_NO_MEMORY. */
+/* Creates a new store with the current state of `db`; `ret_revision` (may be NULL) receives the
+ * revision of that state. Tables are hard-linked, or copied if `path` is on another file system.
+ * Writers wait only while the log rotates to a new segment. Open the copy with varve_open; it then
+ * has its own history and revisions. VARVE_EXISTS, VARVE_LOCKED, VARVE_NOT_FOUND (no parent),
+ * VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_OUTCOME_UNKNOWN (the rotation failed),
+ * VARVE_CLOSED (see varve_interrupt), VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_checkpoint(struct varve_db *db, const char *path,
                                                               uint64_t *ret_revision);
 
@@ -383,22 +387,22 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_read(const char *path,
                                                                struct varve_error *ret_error);
 
 /* Removes a backup. If a crash interrupts this, the remaining files are never mistaken for a
- * backup. Fails like varve_backup_verify, and with VARVE_EXISTS if there are foreign files, which
- * are kept in `path`.partial. */
+ * backup. Fails like varve_backup_verify, and with VARVE_EXISTS if the directory has files that do
+ * not belong to the backup. Those files are kept in `path`.partial. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_remove(const char *path,
                                                                  struct varve_error *ret_error);
 
 /* Copies a backup to a new store and compares each file with the backup's checksum list.
- * `store_path` must not exist or be an empty directory, such as a mount point. An interrupted
- * restore leaves a directory that varve_open refuses; restore into it again. Fails like
+ * `store_path` must be either a new path or an empty directory, such as a mount point. An
+ * interrupted restore leaves a directory that varve_open refuses; restore into it again. Fails like
  * varve_backup_verify, and with VARVE_EXISTS, VARVE_NO_SPACE or VARVE_LOCKED for `store_path`. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_backup_restore(const char *backup_path, const char *store_path,
                      struct varve_backup_info *ret_info, struct varve_error *ret_error);
 
-/* Deletes what interrupted checkpoints, backups and restores left in the directory `dir`. Those
- * calls do the same in the parent of their `path`. VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_FILES,
- * VARVE_NO_MEMORY. */
+/* Deletes the leftovers of interrupted checkpoints, backups and restores from the directory `dir`.
+ * Each checkpoint, backup and restore also does this in the parent directory of its destination.
+ * VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_clear(const char *dir,
                                                                 uint64_t *ret_count);
 

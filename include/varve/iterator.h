@@ -39,18 +39,19 @@ struct varve_iterator_options {
 };
 
 /* `options` may be NULL: all keys, current state. Seek before anything else: a new iterator is not
- * positioned.
- * Caller frees with varve_iterator_free. VARVE_NO_MEMORY. VARVE_BUSY: the memory budget is exceeded
- * because of iterators that have not moved for long, and values that were not released. */
+ * positioned. Caller frees with varve_iterator_free. VARVE_NO_MEMORY. VARVE_BUSY: the memory budget
+ * is exceeded because of iterators that have been idle for a long time, and values that were not
+ * released. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *options,
                    struct varve_iterator **ret_iterator);
 VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* accepts NULL */
 
-/* Each returns VARVE_OK if the iterator is now on a key, and VARVE_END if there is no further key
- * within the bounds. Any other status is a failure. Every move repeats it until the next seek, so a
- * failed scan cannot be mistaken for a complete one. seek: the first key >= target; seek_for_prev:
- * the last key <= target. next and prev return VARVE_INVALID if the iterator is not on a key. */
+/* These functions move the iterator. Each returns VARVE_OK if the iterator is now on a key, and
+ * VARVE_END if there is no further key within the bounds. VARVE_BUSY: see hidden_max. Any other
+ * status is a failure, which every later move returns again until the next seek, so a failed scan
+ * cannot be mistaken for a complete one. seek: the first key >= target; seek_for_prev: the last key
+ * <= target. next and prev return VARVE_INVALID if the iterator is not on a key. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek_first(struct varve_iterator *it);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek_last(struct varve_iterator *it);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_seek(struct varve_iterator *it,
@@ -61,8 +62,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_next(struct varve_it
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_prev(struct varve_iterator *it);
 
 /* Continues a move that returned VARVE_BUSY because of hidden_max. Returns what that move would
- * have returned, or VARVE_BUSY again. A seek abandons the paused move. VARVE_INVALID: no move is
- * paused. */
+ * have returned, or VARVE_BUSY again. Also restores the position after varve_iterator_pause. A seek
+ * abandons the paused move. VARVE_INVALID: the iterator is not paused. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_resume(struct varve_iterator *it);
 
 /* Call this before you leave an iterator idle, for example while you wait for a slow receiver. The
@@ -71,8 +72,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_resume(struct varve_
  * the iterator is neither on a key nor paused. */
 VARVE_API void varve_iterator_pause(struct varve_iterator *it);
 
-/* The current entry, borrowed until the iterator moves or is freed. The iterator must be on a
- * key. */
+/* The current entry, borrowed until the iterator moves, is paused or is freed. The iterator must be
+ * on a key. */
 VARVE_API struct varve_slice varve_iterator_key(const struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_value(const struct varve_iterator *it);
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);

@@ -32,8 +32,8 @@ enum varve_recovery_mode {
      * If the WAL is damaged, recovery skips the damaged parts, copies them to lost/ and lists them
      * in a report there. The store is then read-only, unless accept_data_loss is set. */
     VARVE_RECOVERY_SALVAGE,
-    /* Also opens a store with a damaged log, but drops everything after the first damage. The
-     * result is the store's state at an earlier time. Tables must not be missing. */
+    /* Like TAIL, and also opens a store with a damaged log, by dropping everything after the first
+     * damage. The result is the store's state at an earlier time. Tables must not be missing. */
     VARVE_RECOVERY_POINT_IN_TIME,
 };
 
@@ -82,8 +82,8 @@ struct varve_options {
      * Indexes and filters may use up to 64 MiB beyond this size, if memory_budget_bytes leaves room
      * after full memtables and a full write queue. An eighth of the cache is always reserved for
      * data blocks. Indexes and filters take about 2 bytes per key with 100-byte values, and 6 with
-     * 1,000-byte values. Any that do not fit are read and cached in partitions of a few KiB, like
-     * data blocks. */
+     * 1,000-byte values. Indexes and filters that do not fit are read and cached in partitions of a
+     * few KiB, like data blocks. */
     size_t block_cache_bytes;
     /* Total memory limit: 4 MiB to 1 TiB, at least block_cache_bytes plus 2 * memtable_bytes.
      * At 90 % the block cache shrinks and memtables are flushed early; at 100 % writes wait for a
@@ -102,10 +102,10 @@ struct varve_options {
     enum varve_compression compression_bottom; /* the last level; default lz4 */
 
     enum varve_compaction compaction;
-    size_t
-        level0_trigger; /* runs in level 0 or a tier that start a compaction, 2 to 64; default 4 */
-    size_t level0_stop; /* level-0 runs at which writes wait, > trigger; default 24 */
-    size_t max_levels;  /* 2 to VARVE_LEVELS_MAX; default 7 */
+    /* A compaction starts when level 0 or a tier has this many runs; 2 to 64; default 4. */
+    size_t level0_trigger;
+    size_t level0_stop;        /* level-0 runs at which writes wait, > level0_trigger; default 24 */
+    size_t max_levels;         /* 2 to VARVE_LEVELS_MAX; default 7 */
     size_t level_multiplier;   /* 2 to 100; default 10 */
     size_t compaction_workers; /* concurrent compactions, 1 to 63, at nice 5; default 1. Flushes
                                 * and the log have workers of their own. */
@@ -113,16 +113,17 @@ struct varve_options {
     varve_log_fn log; /* may be NULL */
     void *log_context;
 
-    /* An environment that the store shares with others (varve/shared.h), and keeps until it is
-     * closed. Its block_cache_bytes and open_tables_max replace those above. NULL (default): the
-     * store has threads and caches of its own. */
+    /* An environment that the store shares with others (varve/shared.h), and keeps until
+     * varve_close. The environment's block_cache_bytes and open_tables_max replace those above.
+     * NULL (default): the store has threads and caches of its own. */
     struct varve_shared *shared;
 };
 
 /* Sets every field to its default. */
 VARVE_API void varve_options_init(struct varve_options *options);
 
-/* VARVE_INVALID names the option in `ret_error` (may be NULL). Thread safe. */
+/* Checks the options. VARVE_INVALID: an option is bad, and `ret_error` (may be NULL) names it.
+ * Thread safe. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_options_check(const struct varve_options *options, struct varve_error *ret_error);
 

@@ -24,7 +24,8 @@ static inline struct varve_slice varve_slice_of(const void *data, size_t size)
 }
 
 #ifndef __cplusplus
-/* The former name, for programs that were written before 0.1.0. In C++ it would hide the struct. */
+/* The former name of varve_slice_of, for programs that were written before 0.1.0. Not defined in
+ * C++, where it would hide the struct. */
 #define varve_slice(data, size) varve_slice_of(data, size)
 #endif
 

@@ -43,8 +43,8 @@ enum varve_status {
 #undef VARVE_STATUS_ENUM
 };
 
-/* The name without its prefix ("NOT_FOUND"), the text, the HTTP status. Static storage; an unknown
- * number gives "UNKNOWN", "unknown status" and 500. */
+/* These return a status's name without the prefix ("NOT_FOUND"), its text, and its HTTP status. The
+ * strings are static. An unknown number gives "UNKNOWN", "unknown status" and 500. */
 VARVE_API const char *varve_status_name(enum varve_status status);
 VARVE_API const char *varve_status_text(enum varve_status status);
 VARVE_API int varve_status_http(enum varve_status status);

@@ -12,13 +12,14 @@
 
 #include "base/status.h"
 
+/* A zeroed struct is an empty buf. */
 struct buf {
     uint8_t *data;
     size_t size;
     size_t capacity;
 };
 
-/* A zeroed struct is an empty buf. */
+/* Frees the memory and leaves the buf empty. */
 void buf_deinit(struct buf *buf);
 static inline void buf_clear(struct buf *buf)
 {
@@ -28,8 +29,8 @@ static inline void buf_clear(struct buf *buf)
 /* The slow path of buf_reserve. */
 MUST_CHECK __attribute__((cold, noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
 
-/* Makes room for `more` bytes after `size`; the capacity grows at least by half. VARVE_NO_MEMORY
- * leaves the buf unchanged. */
+/* Makes room for `more` bytes after `size`; if the capacity must grow, it grows at least by half.
+ * VARVE_NO_MEMORY leaves the buf unchanged. */
 MUST_CHECK static inline enum varve_status buf_reserve(struct buf *buf, size_t more)
 {
     return more <= buf->capacity - buf->size ? VARVE_OK : buf_grow(buf, more);
@@ -49,7 +50,7 @@ MUST_CHECK enum varve_status buf_append_slice(struct buf *buf, struct varve_slic
 MUST_CHECK enum varve_status buf_append_byte(struct buf *buf, uint8_t byte);
 MUST_CHECK enum varve_status buf_append_zeros(struct buf *buf, size_t size);
 MUST_CHECK enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
-    PRINTF_LIKE(2, 3); /* appends a NUL that `size` does not count */
+    PRINTF_LIKE(2, 3); /* ends the text with a NUL that `size` does not count */
 
 /* Replaces the content. */
 MUST_CHECK enum varve_status buf_assign(struct buf *buf, struct varve_slice slice);

@@ -38,7 +38,8 @@ static inline uint64_t fixed64_decode(const uint8_t *at)
 }
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "varve's formats are little-endian");
 
-/* Writes at `at` and returns the end. The caller provides room for the maximum. */
+/* Writes `v` at `at` and returns the position after it. The caller provides room for
+ * VARINT64_BYTES_MAX bytes. */
 static inline uint8_t *varint64_encode(uint8_t *at, uint64_t v)
 {
     while (v >= VARINT_MORE) {
@@ -63,7 +64,8 @@ MUST_CHECK enum varve_status buf_append_varint(struct buf *buf, uint64_t v);
 /* Appends the slice's length as a varint, then its bytes. */
 MUST_CHECK enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s);
 
-/* Pointer forms for hot loops. They return NULL when the varint is malformed or runs past `end`. */
+/* Decoders that take pointers, for hot loops. They return the position after the varint, or NULL if
+ * it is malformed or runs past `end`. */
 const uint8_t *varint32_decode(const uint8_t *at, const uint8_t *end, uint32_t *ret_v);
 static inline const uint8_t *varint64_decode(const uint8_t *at, const uint8_t *end, uint64_t *ret_v)
 {
@@ -84,8 +86,8 @@ static inline const uint8_t *varint64_decode(const uint8_t *at, const uint8_t *e
     return NULL;
 }
 
-/* Slice forms: each consumes a value from the front of `*in`. They return false and consume nothing
- * when the input is malformed or too short. */
+/* Decoders that take a slice: each consumes a value from the front of `*in`. They return false and
+ * consume nothing when the input is malformed or too short. */
 static inline bool slice_take_bytes(struct varve_slice *in, size_t size, struct varve_slice *ret)
 {
     if (size > in->size)

@@ -72,8 +72,8 @@ static uint32_t (*raw_extend)(uint32_t crc, const uint8_t *at, size_t size) = ra
 
 #if CRC_HARDWARE
 
-/* One instruction each. ARM uses inline assembly because compilers differ in the intrinsics that
- * they offer. */
+/* step8 and step1 extend the crc by eight bytes and by one byte, in one instruction each. ARM uses
+ * inline assembly because compilers differ in the intrinsics that they offer. */
 CRC_TARGET static inline uint32_t step8(uint32_t crc, uint64_t word)
 {
 #if defined(__x86_64__)
@@ -107,8 +107,8 @@ static void carry_table_fill(carry_table table, size_t zeros)
     static const uint8_t zero[LANE_LONG];
     for (int i = 0; i < 4; i++) {
         for (uint32_t byte = 0; byte < 256; byte++) {
-            uint32_t low =
-                byte & (byte - 1); /* clears the lowest set bit; that entry is already computed */
+            /* `low` is `byte` without its lowest set bit, so its entry is already computed. */
+            uint32_t low = byte & (byte - 1);
             table[i][byte] = low != 0 ? table[i][low] ^ table[i][byte ^ low]
                                       : raw_software(byte << (8 * i), zero, zeros);
         }

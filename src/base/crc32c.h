@@ -16,7 +16,7 @@ uint32_t crc32c_extend(uint32_t crc, const void *data, size_t size);
  * only in their first four bytes. Returns the XOR of those bytes, as a little-endian number. */
 uint32_t crc32c_trace_back(uint32_t difference, size_t size);
 
-/* The portable implementation on any processor, for tests and benchmarks. */
+/* Like crc32c_extend, but always uses the portable implementation. For tests and benchmarks. */
 uint32_t crc32c_extend_software(uint32_t crc, const void *data, size_t size);
 
 /* Makes crc32c_extend use the portable implementation. Call it before starting threads. */

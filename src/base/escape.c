@@ -31,7 +31,7 @@ static const struct {
     {0xe0000, 0xe0fff}, /* tags */
 };
 
-/* `text` begins with a valid character of `size` bytes. */
+/* Decodes the first character of `text`. That character must be `size` bytes of valid UTF-8. */
 static uint32_t code_point(struct varve_slice text, size_t size)
 {
     static const uint8_t first_bits[] = {0, 0x7f, 0x1f, 0x0f, 0x07};
@@ -54,7 +54,8 @@ size_t escape_plain_size(struct varve_slice text)
     return size;
 }
 
-/* Escapes the first character of `text`, which has `size` bytes, or one invalid byte. */
+/* Escapes the first `size` bytes of `text`, which are one character or one invalid byte. Returns
+ * the length of the result in `ret_text`. */
 static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slice text, size_t size,
                          enum escape_form form)
 {

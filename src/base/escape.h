@@ -12,8 +12,8 @@
 #include <varve/slice.h>
 
 enum escape_form {
-    ESCAPE_TEXT,  /* \xNN for each byte; the backslash is escaped too */
-    ESCAPE_FIELD, /* like ESCAPE_TEXT, and also the space, because it ends a field of a log line */
+    ESCAPE_TEXT,  /* \xNN for each escaped byte; the backslash is escaped too */
+    ESCAPE_FIELD, /* like ESCAPE_TEXT, but also escapes spaces, which separate log fields */
     ESCAPE_JSON,  /* the inside of a JSON string: \uNNNN, also for the quote and the backslash */
 };
 
@@ -21,12 +21,12 @@ enum escape_form {
  * empty text. */
 size_t escape_plain_size(struct varve_slice text);
 
-/* Writes as many whole characters of `text` as fit into `size` bytes and returns the number of
- * bytes written. Adds no terminating NUL. */
+/* Escapes `text` into `out`, and returns the number of bytes written. Stops before the first
+ * character whose output does not fit into the `size` bytes. Adds no terminating NUL. */
 size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape_form form);
 
-/* Shortens and escapes a key for a message. Returns `ret`. */
 #define ESCAPE_SHORT_BYTES 61u
+/* Shortens and escapes a key for a message. Returns `ret`. */
 const char *escape_short(struct varve_slice text, char ret[ESCAPE_SHORT_BYTES]);
 
 #endif

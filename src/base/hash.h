@@ -17,7 +17,7 @@ static inline uint64_t hash_slice(struct varve_slice s)
     return hash_bytes(s.data, s.size);
 }
 
-/* Spreads a number that is not random over all bits (murmur3's finaliser). */
+/* Hashes an integer: each bit of `v` affects all bits of the result (murmur3's finaliser). */
 static inline uint64_t hash_mix(uint64_t v)
 {
     v ^= v >> 33;

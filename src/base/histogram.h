@@ -13,19 +13,20 @@
 #define HISTOGRAM_SUB_BITS 5
 #define HISTOGRAM_BUCKETS ((64 - HISTOGRAM_SUB_BITS + 1) << HISTOGRAM_SUB_BITS)
 
+/* A zeroed struct is an empty histogram. */
 struct histogram {
     _Atomic uint64_t count, sum, max;
     _Atomic uint64_t buckets[HISTOGRAM_BUCKETS];
 };
 
-/* A zeroed struct is an empty histogram. */
 void histogram_record(struct histogram *h, uint64_t value);
 void histogram_merge(struct histogram *into, const struct histogram *from);
 
 /* The value at this percentile (0 to 100), rounded up to the limit of its bucket; 0 when empty. */
 uint64_t histogram_percentile(const struct histogram *h, double percent);
 
-/* The number of values in one bucket, and the greatest value that belongs to it. */
+/* histogram_bucket_count returns the number of values recorded in a bucket. histogram_bucket_top
+ * returns the bucket's inclusive upper limit. */
 uint64_t histogram_bucket_count(const struct histogram *h, size_t bucket);
 uint64_t histogram_bucket_top(size_t bucket);
 

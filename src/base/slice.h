@@ -8,7 +8,7 @@
 
 #include <varve/slice.h>
 
-/* True if the slice contains exactly this text. */
+/* True if the slice equals `text`. */
 static inline bool slice_is(struct varve_slice slice, const char *text)
 {
     return varve_slice_compare(slice, varve_slice_str(text)) == 0;

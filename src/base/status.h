@@ -16,12 +16,14 @@
 /* Returns `status`. */
 enum varve_status status_raise(enum varve_status status);
 
-/* Like status_raise, for a failed system call. Saves the errno `error` for status_reason. */
+/* Like status_raise, for a failed system call. If `status` is VARVE_IO, saves the errno `error` for
+ * status_reason. */
 enum varve_status status_raise_errno(enum varve_status status, int error);
 
-/* Describes this thread's last failure with this status. If a system call failed, returns the errno
- * text ("Permission denied"), with advice for common setup mistakes. Otherwise returns the text of
- * the status. Valid until this thread's next call. */
+/* Returns the reason for a failure, for use in a message. If `status` is VARVE_IO and this thread's
+ * last VARVE_IO came from a system call, the text describes the errno ("Permission denied"), with
+ * advice for common setup mistakes. Otherwise it is varve_status_text(status). The text is valid
+ * until this thread's next call. */
 const char *status_reason(enum varve_status status);
 
 /* Fills `ret_error` and returns `status` through status_raise. `ret_error` and `path` may be NULL.

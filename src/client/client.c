@@ -51,7 +51,8 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     return status;
 }
 
-/* `host` may be followed by a port and a path. The wildcard addresses mean this machine, too. */
+/* True if `host` names this machine. That includes the wildcard addresses 0.0.0.0 and [::]. `host`
+ * may be followed by a port and a path. */
 static bool is_loopback(const char *host)
 {
     size_t size = strcspn(host, ":/");

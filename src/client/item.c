@@ -77,7 +77,8 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
         status = is_document ? buf_append_slice(bytes, value) : base64_decode(value, bytes);
         item.value = varve_slice_of(bytes->data + from, bytes->size - from);
     }
-    if (status == VARVE_OK && item.key.size > VARVE_KEY_BYTES_MAX) /* callers rely on it */
+    /* Reject oversized keys, because callers rely on the size limit. */
+    if (status == VARVE_OK && item.key.size > VARVE_KEY_BYTES_MAX)
         status = status_raise(VARVE_INVALID);
     if (status == VARVE_OK)
         *ret_item = item;

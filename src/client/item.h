@@ -25,23 +25,25 @@ struct item_end {
  * value is not an error. */
 #define ITEM_JSON_FLAGS (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
 
-/* Reads `{"key":…}` or `{"key64":…}` with any members of a struct varve_client_item. `line` is the
- * source text of `object`; a value that is a JSON document is copied from it verbatim. Decoded
- * bytes are stored in `bytes`; the item borrows from `bytes` and `object`. VARVE_INVALID: it is not
- * an item. VARVE_NO_MEMORY. */
+/* Parses `object` into an item. The object needs either "key" or "key64"; the other members of
+ * struct varve_client_item are optional. `line` is the source text of `object`; a value that is a
+ * JSON document is copied from it verbatim. Decoded bytes are stored in `bytes`; the item borrows
+ * from `bytes` and `object`. Fails with VARVE_INVALID if the object is not an item, or with
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
                                        struct varve_client_item *ret_item);
 
-/* Reads a whole number below 2^53, and leaves `ret_number` as it is if there is no such member.
- * Returns false if the member is something else. */
+/* Reads the member `name` into `*ret_number`. Returns false if it is not a whole number from 0 to
+ * 2^53 - 1. If the member is absent, returns true and leaves `*ret_number` unchanged. */
 bool item_read_number(json_t *object, const char *name, uint64_t *ret_number);
 
-/* Returns whether the object is the last line of an export. */
+/* Parses the summary in the last line of an export, or in a range response, into `*ret_end`.
+ * Returns false if the object has no valid summary. */
 bool item_read_end(json_t *object, struct item_end *ret_end);
 
 /* Writes the member "key" or "key64". */
 void item_write_key(struct json_writer *writer, struct varve_slice key);
-/* Writes a complete object. The value is in base64. */
+/* Writes the item as a JSON object. The value is in base64, or is omitted if `keys_only` is set. */
 void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only);
 void item_write_end(struct json_writer *writer, const struct item_end *end);
 

@@ -24,8 +24,8 @@ struct scan {
 static enum varve_status take_item(struct scan *scan, struct varve_slice line, json_t *object)
 {
     struct varve_client_item item = {0};
-    if (scan->limit != 0 &&
-        scan->count == scan->limit) /* callers allocate memory for `limit` items */
+    /* Reject items beyond the limit, because callers allocate memory for only `limit` items. */
+    if (scan->limit != 0 && scan->count == scan->limit)
         return status_raise(VARVE_CORRUPT);
     enum varve_status status = item_read(line, object, &scan->client->bytes, &item);
     if (status == VARVE_INVALID)
@@ -118,7 +118,8 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
     return status;
 }
 
-/* Sets `*ret_page` even on failure. */
+/* Parses the response as one page and passes its items to the scan's callback. The caller must
+ * release `*ret_page`, even on failure. */
 static enum varve_status take_page(struct scan *scan, json_t **ret_page)
 {
     struct buf *response = &scan->client->response;

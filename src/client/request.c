@@ -54,8 +54,8 @@ static uint64_t now_ms(void)
     return env_mono_us(env_posix()) / 1000;
 }
 
-/* Ends a request if no data is transferred for the timeout. A fixed limit for the whole request
- * would be too short for large values. */
+/* Aborts a request that has transferred no data for client->timeout_ms, unless `may_take_long` is
+ * set. A fixed limit for the whole request would be too short for large values. */
 static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
                        curl_off_t up)
 {

@@ -31,19 +31,19 @@ struct varve_client {
     struct varve_client_failure failure;
 };
 
-/* Receives a part of a response with status 200. Any status other than VARVE_OK ends the
- * request. */
+/* Receives the next piece of the body of an HTTP 200 response. Returning anything but VARVE_OK
+ * aborts the request. */
 typedef enum varve_status (*request_part_fn)(void *context, struct varve_slice part);
 
 struct request {
     const char *method;
-    bool writes;                              /* must not be repeated automatically */
+    bool writes;                              /* libcurl must not resend the request */
     bool may_take_long;                       /* the timeout applies only to connecting */
     bool has_body;                            /* the body is client->body */
     const char *headers[REQUEST_HEADERS_MAX]; /* at least one; the others may be NULL */
     request_part_fn part;                     /* NULL: the body is stored in client->response */
     void *context;
-    /* set by request_perform */
+    /* request_perform sets the remaining members. */
     bool begun; /* the server may have received the request */
     uint64_t revision;
     enum varve_status part_status;

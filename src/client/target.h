@@ -7,10 +7,11 @@
 
 #include "client/request.h"
 
-/* `path` may contain a query. */
+/* Starts a new URL: the server's address followed by `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
 
-/* These functions add a parameter to the query. Empty bytes and defaults are omitted. */
+/* These functions add a parameter to the query. They add nothing for empty `bytes` or for
+ * VARVE_CLIENT_SYNC_DEFAULT. */
 MUST_CHECK enum varve_status target_add_bytes(struct varve_client *client, const char *name,
                                               struct varve_slice bytes);
 MUST_CHECK enum varve_status target_add_uint(struct varve_client *client, const char *name,

@@ -26,13 +26,14 @@ struct background_job_state {
     bool again;  /* the job was scheduled while `queued`, so it runs once more */
 };
 
-/* A manual compaction (manual.h). The queue and each caller that waits own a reference. Guarded by
- * background.lock. */
+/* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller
+ * and each running search for it. Guarded by background.lock. */
 struct manual_compaction {
     struct manual_compaction *next;
     unsigned references;
-    struct buf start, end; /* user keys, the end excluded; empty: no bound */
-    /* The compaction excludes writes after this point; otherwise it might never finish. */
+    struct buf start, end; /* the range of user keys [start, end); an empty key is no bound */
+    /* The visible sequence and the store time of the request. The compaction need not cover later
+     * writes; otherwise it might never finish. */
     uint64_t sequence, time_ms;
     uint64_t segment_id; /* the log must be flushed up to this segment first */
     bool for_reads;      /* requested by housekeeping, to drop garbage */
@@ -49,7 +50,7 @@ struct compaction_slot {
 
 struct background {
     struct core *core;
-    /* For background_jobs.c. */
+    /* `room` and `sweep` are for the jobs in background_jobs.c. */
     struct write_room *room;
     struct sweep *sweep;
     struct {
@@ -65,8 +66,8 @@ struct background {
         bool due_deferred; /* running compactions blocked some work in the last search */
         bool closing;      /* no new jobs start, and running compactions stop */
         enum varve_status flush_failure; /* result of the last flush */
-        /* The status of the last due compaction that failed; OK after a later compaction of level
-         * 0. */
+        /* The error of the last automatic compaction that failed. Reset to VARVE_OK when a
+         * compaction of level 0 succeeds, or when a search finds that no work is due. */
         enum varve_status compaction_failure;
         uint64_t retry_at_us; /* monotonic time to retry failed jobs; 0: no retry pending */
         struct manual_compaction *manual; /* a queue, oldest first */
@@ -96,8 +97,9 @@ void background_request_idle_compactions(struct background *background);
  * held. */
 bool background_retry_due(struct background *background);
 
-/* Asserts that background work is pending to end any write stall. The caller must hold wal.lock,
- * because the assertion does not hold between a rotation and the scheduling of its flush. */
+/* Asserts that a job or a retry is pending if memtables wait for a flush or level 0 stalls writes.
+ * The caller must hold wal.lock, because the assertion can be false between a rotation and the
+ * scheduling of its flush. */
 void background_assert_progress(struct background *background);
 
 /* Waits up to `timeout_ms` for the progress counter to differ from `*seen`, then updates `*seen`
@@ -106,8 +108,9 @@ void background_assert_progress(struct background *background);
  * The caller must hold no lock. */
 bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms);
 
-/* Returns the error of the last flush. If there is none and `level0` is set, returns the error of
- * the compactions that level 0 waits for. A later success resets each to VARVE_OK. */
+/* Returns the error of the last flush. If that flush succeeded and `level0` is set, returns the
+ * error of the last failed automatic compaction (mu.compaction_failure). A later success resets
+ * each to VARVE_OK. */
 enum varve_status background_failure(struct background *background, bool level0);
 
 /* True if a manual compaction is running or queued. */

@@ -121,7 +121,8 @@ static bool manual_goes_first_locked(struct background *background)
     return !background->mu.manual_passed;
 }
 
-/* Chooses what to search for, and clears the request for it. */
+/* Chooses between a search for manual work and one for due work, and clears the pending flag of the
+ * chosen kind. For manual work, `*ret_manual` receives a reference to the request. */
 static struct compaction_task task_begin_locked(struct background *background,
                                                 struct manual_compaction **ret_manual)
 {
@@ -155,8 +156,9 @@ struct search {
     enum varve_status status;
 };
 
-/* After a failed due compaction, the next search would find the same one, so it is delayed. After
- * damage the delay is longer, unless there may be other work or writes are waiting. */
+/* Records the failure of a due compaction and delays the next search, which would find the same
+ * compaction. After VARVE_CORRUPT the delay is longer, unless there may be other work or level 0
+ * stalls writes. */
 static void due_failed_locked(struct background *background, enum varve_status status)
 {
     const struct core *core = background->core;
@@ -173,7 +175,7 @@ static void manual_account_locked(struct background *background, const struct se
 {
     enum varve_status status = search->status;
     if (nothing_left && core_state(background->core) == VARVE_STATE_READ_ONLY)
-        status = VARVE_READ_ONLY; /* a read-only store skips the search */
+        status = VARVE_READ_ONLY; /* the search was skipped, so work may remain */
     if (nothing_left || status != VARVE_OK) {
         manual_end_locked(background, search->manual, status);
         background->mu.manual_pending = true; /* search again for the next request */
@@ -197,13 +199,14 @@ static void search_account_locked(struct background *background, const struct se
     if (search->task.mode == COMPACTION_WHEN_IDLE &&
         (search->status != VARVE_OK || nothing_left || !core_is_quiet(background->core)))
         background->mu.idle_compactions = false;
-    if (search->found) { /* this compaction may have blocked others */
+    if (search->found) { /* search again: this compaction may have blocked others */
         background->mu.manual_pending = true;
         background->mu.due_pending = background->mu.due_pending || !due_failed;
     }
 }
 
-/* While a compaction runs, another search may begin in a free slot. */
+/* If a slot is idle, requests another search, to run in parallel with the compaction that is
+ * starting. Returns the slot to submit, or NULL. */
 static struct compaction_slot *search_beside_locked(struct background *background)
 {
     bool free = false;
@@ -228,7 +231,9 @@ static enum varve_status compaction_run(struct background *background,
     if (status != VARVE_NO_SPACE || !sweep_free_space(background->sweep, bytes))
         return status;
     reserve_adapt(reserve);
-    return VARVE_OK; /* the next plan is the same compaction, or a smaller one */
+    /* Space was freed, so report no failure. The next search plans the same compaction again, or a
+     * smaller one. */
+    return VARVE_OK;
 }
 
 static void search_execute(struct background *background, struct search *search,
@@ -293,7 +298,7 @@ void background_stop(struct background *background)
         mutex_lock(&background->mu.lock);
         bool busy = background->mu.flush.queued || background->mu.log.queued ||
                     background_is_compacting_locked(background);
-        /* No job will execute the remaining manual compactions. */
+        /* Once all jobs have ended, fail the queued manual compactions: nothing will run them. */
         while (!busy && background->mu.manual != NULL)
             manual_end_locked(background, background->mu.manual, VARVE_CLOSED);
         busy = busy || background->mu.waiters > 0;

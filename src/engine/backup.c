@@ -42,7 +42,8 @@ static int file_compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Adds the first `bytes` of a file in `dir` to the list, or the whole file if `bytes` is 0. */
+/* Adds an entry for a file in `dir` to the list. The entry's size and checksum cover the first
+ * `bytes` bytes of the file, or the whole file if `bytes` is 0. */
 static enum varve_status list_add(struct env *env, const char *dir, struct backup_list *list,
                                   const struct file_watch *watch, enum file_kind kind, uint64_t id,
                                   uint64_t bytes)
@@ -61,7 +62,8 @@ static enum varve_status list_add(struct env *env, const char *dir, struct backu
     return status == VARVE_OK ? backup_list_add(list, &file) : status;
 }
 
-/* Files of quarantined tables that cannot be read are left out of the list. */
+/* True if `table` may be left out of the list: this is a salvage backup, the table is quarantined,
+ * and `status` says that its file is missing or unreadable. */
 static bool may_be_left_out(const struct checkpoint *checkpoint, const struct table *table,
                             enum varve_status status)
 {
@@ -288,8 +290,8 @@ enum varve_status backup_verify(const char *path, struct env *env,
     return status;
 }
 
-/* Restores all files in the order of the list. CURRENT is the last one. It is renamed when the
- * others are durable, which completes the store. */
+/* Restores all files in the order of the list. CURRENT comes last and is copied under a temporary
+ * name. Once all files are durable, renaming it to CURRENT completes the store. */
 static enum varve_status files_restore(struct env *env, const char *from, const char *to,
                                        const struct backup_list *list,
                                        struct varve_error *ret_error)
@@ -375,7 +377,8 @@ static enum varve_status history_take(void *history, const struct manifest_edit 
     return VARVE_OK;
 }
 
-/* Leaves `*history` unchanged if the backup's manifest has none. */
+/* Reads the store's history id from the backup's manifest. Leaves `*history` unchanged if the
+ * manifest has none. */
 static enum varve_status history_read(const char *dir, const struct backup_list *list,
                                       uint64_t *history, struct varve_error *ret_error)
 {

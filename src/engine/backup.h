@@ -12,7 +12,7 @@
 
 struct write_room;
 
-/* As varve_backup_create, or with `salvages` as varve_backup_salvage. */
+/* Implements varve_backup_create, or varve_backup_salvage if `salvages` is set. */
 MUST_CHECK enum varve_status backup_create(struct write_room *room, const char *path, bool salvages,
                                            struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);

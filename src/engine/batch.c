@@ -71,7 +71,7 @@ static enum varve_status batch_add(struct varve_batch *batch, const struct batch
         return status_raise(VARVE_TOO_LARGE);
     if (batch->count == 0) {
         buf_clear(&batch->bytes);
-        /* One allocation is enough for a batch with one operation. */
+        /* Reserve header and operation together, so a batch of one operation allocates once. */
         status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(op));
         if (status == VARVE_OK)
             status = buf_append_zeros(&batch->bytes, BATCH_HEADER_BYTES);

@@ -10,11 +10,13 @@
 #include "base/buf.h"
 
 struct varve_batch {
-    struct buf bytes;        /* see batch_codec.h; batch_seal sets the count; empty when cleared */
+    /* The encoded batch (batch_codec.h); empty after varve_batch_clear. batch_seal writes the
+     * operation count into its header. */
+    struct buf bytes;
     size_t count;            /* operations added */
     size_t value_bytes_max;  /* the largest value's size */
     size_t user_bytes;       /* total size of the keys and values added */
-    bool distinct;           /* no key occurs twice */
+    bool distinct;           /* the batch is known to have no duplicate keys */
     bool puts;               /* a put was added */
     bool has_given_expiries; /* expiries after `given_offset` need conversion to store time */
     size_t given_offset;
@@ -27,14 +29,14 @@ struct varve_batch {
         varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
-    struct buf scratch; /* for batch_seal, kept for reuse */
+    struct buf scratch; /* temporary space for batch_seal and expiring puts, kept for reuse */
 };
 
 /* What the log and the memtable need to know of a sealed batch. */
 struct batch_sealed {
     struct varve_slice bytes; /* borrowed until the batch changes */
     uint32_t op_count;
-    bool puts;          /* contains more than deletes */
+    bool puts;          /* a put was added to the batch */
     size_t entry_bytes; /* space that its keys and values need in the memtable */
 };
 
@@ -46,7 +48,8 @@ void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_s);
  * operations, and its expiries must be in store time. On VARVE_NO_MEMORY the batch is unchanged. */
 MUST_CHECK enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret_sealed);
 
-/* For a batch that is not on the heap. A zeroed struct is an empty batch. */
+/* Frees the batch's buffers but not the struct, for a batch that does not come from
+ * varve_batch_new. Leaves the struct zeroed, which is a valid empty batch. */
 void batch_deinit(struct varve_batch *batch);
 
 #endif

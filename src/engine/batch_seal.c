@@ -1,5 +1,5 @@
 /*
- * Sealing removes duplicate keys. The operations of a batch with more than one go into an
+ * Sealing removes duplicate keys. If a batch has several operations, their keys go into an
  * open-addressing hash table. When a key repeats, its earlier operation is marked as dropped. The
  * remaining operations are then moved to close the gaps.
  */
@@ -17,7 +17,7 @@ struct sealed_op {
     bool dropped;
 };
 
-/* Marks operations that a later one with the same key replaces, and returns their number. */
+/* Marks all but the last operation on each key as dropped. Returns the number marked. */
 static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table, size_t table_size)
 {
     size_t dropped = 0;

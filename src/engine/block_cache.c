@@ -241,7 +241,7 @@ static void slot_fill_locked(struct block_shard *shard, const struct block_slot 
     shard->slots[at] = *slot;
 }
 
-/* Makes room for another slot. Returns false if there is no memory. */
+/* Doubles the shard's hash table if it is half full. Returns false if there is no memory. */
 static bool grow_locked(struct block_cache *cache, struct block_shard *shard)
 {
     if (shard->block_count < shard->slot_count / 2)
@@ -277,7 +277,7 @@ static void slot_empty_locked(struct block_shard *shard, struct block_slot *slot
     shard->slots[gap] = (struct block_slot){0};
 }
 
-/* Removes an unpinned block from the table and drops the table's reference. */
+/* Removes an unpinned block from the shard and drops the hash table's reference, which frees it. */
 static void remove_locked(struct block_cache *cache, struct block_shard *shard,
                           struct cached_block *block)
 {
@@ -292,8 +292,8 @@ static void remove_locked(struct block_cache *cache, struct block_shard *shard,
     block_unref(cache, block);
 }
 
-/* Evicts blocks until at most `bytes_max` are left or all remaining ones are pinned. Each block
- * gets a second chance at most once, so the loop ends after twice the number of blocks. */
+/* Evicts blocks until the shard holds at most `bytes_max` bytes, or only pinned blocks. An unpinned
+ * block gets at most one second chance, so two passes over the list are enough. */
 static void trim_locked(struct block_cache *cache, struct block_shard *shard, size_t bytes_max)
 {
     assert(mutex_is_held(&shard->lock));
@@ -344,9 +344,9 @@ static bool is_admitted_locked(struct block_shard *shard, size_t bytes_max)
     return shard->bytes <= bytes_max || shard->newcomers++ % ADMISSION_PERIOD == 0;
 }
 
-/* Inserts a newly read block, if it is admitted and there is memory. The caller must hold the only
- * reference. Returns the pinned block to use: `block`, or the copy that another thread inserted
- * first. */
+/* Inserts a newly read block if `keep` is set, the block is admitted and there is memory. The
+ * caller must hold the only reference. Returns the pinned block to use: `block`, or the copy that
+ * another thread inserted first. */
 static struct cached_block *insert(struct block_cache *cache, uint64_t hash,
                                    struct cached_block *block, bool keep)
 {

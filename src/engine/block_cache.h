@@ -19,9 +19,9 @@ struct block_cache_stats {
     uint64_t block_reads, block_read_bytes; /* blocks read from files */
 };
 
-/* `together_bytes` limits blocks plus open tables, and is at least `budget_bytes`. Both are
- * charged to `memory`, which is borrowed until the cache is freed. The cache shrinks when others
- * need that memory, down to a quarter of `budget_bytes`. */
+/* Creates a cache. `together_bytes` limits the total size of blocks and open tables, and is at
+ * least `budget_bytes`. Blocks and open tables are charged to `memory`, which must outlive the
+ * cache. The cache shrinks when others need that memory, down to a quarter of `budget_bytes`. */
 MUST_CHECK enum varve_status block_cache_new(size_t budget_bytes, size_t together_bytes,
                                              struct memory_budget *memory,
                                              struct block_cache **ret_cache);
@@ -31,8 +31,8 @@ void block_cache_free(struct block_cache *cache); /* no block may be pinned; NUL
  * block that does not fit into the budget is still returned, and freed on release. */
 struct block_fetcher *block_cache_fetcher(struct block_cache *cache);
 
-/* The same without blocking: VARVE_WOULD_BLOCK instead of a read from disk. Blocks of one fetcher
- * may be released with the other. */
+/* Like block_cache_fetcher, but this fetcher fails with VARVE_WOULD_BLOCK instead of waiting for
+ * the disk. A block from either fetcher may be released through the other. */
 struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache);
 
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */

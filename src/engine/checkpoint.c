@@ -80,8 +80,9 @@ static enum varve_status segments_keep(struct core *core, const char *dir,
     return status;
 }
 
-/* Takes the consistent cut, which excludes the newly started segment. Segments that cannot be
- * linked are only pinned here, because copying to another disk may take arbitrarily long. */
+/* Fixes the checkpoint's content: copies the manifest state, without the newly started WAL segment,
+ * and hard-links the live segments. If links do not work, only pins the segments; the caller copies
+ * them after unlocking, because copying to another disk may take arbitrarily long. */
 static enum varve_status cut_take_locked(struct write_room *room, const char *dir,
                                          struct checkpoint *checkpoint, struct wal_pin *pin)
 {
@@ -123,7 +124,8 @@ static enum varve_status cut_take(struct write_room *room, const char *dir,
     return status;
 }
 
-/* A table in quarantine may be missing or unreadable. */
+/* Links or copies a table into `dir`. A salvage backup leaves out a quarantined table for which
+ * that fails with VARVE_IO or VARVE_CORRUPT. */
 static enum varve_status table_keep(struct write_room *room, const char *dir,
                                     const struct checkpoint *checkpoint, const struct table *table)
 {

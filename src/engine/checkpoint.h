@@ -25,9 +25,12 @@ struct checkpoint {
     bool salvages;   /* unreadable quarantined tables may be left out */
     struct env *env; /* the environment of the target directory */
 };
-void checkpoint_deinit(struct checkpoint *checkpoint); /* may remove files; call it unlocked */
+/* Releases the checkpoint's manifest state. That may delete obsolete table files of the store, so
+ * the caller must hold no lock. */
+void checkpoint_deinit(struct checkpoint *checkpoint);
 
-/* Removes unfinished copies in the parent directory of `path`, and logs their number. */
+/* Removes unfinished checkpoints and backups from the parent directory of `path`, and logs how many
+ * it removed. */
 void checkpoint_clear_beside(struct core *core, const char *path);
 
 /* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
@@ -39,7 +42,7 @@ MUST_CHECK enum varve_status checkpoint_fill(struct write_room *room,
                                              struct checkpoint *checkpoint,
                                              struct varve_error *ret_error);
 
-/* As varve_checkpoint. */
+/* Implements varve_checkpoint. */
 MUST_CHECK enum varve_status checkpoint_create(struct write_room *room, const char *path,
                                                uint64_t *ret_revision);
 

@@ -1,6 +1,6 @@
 /*
- * The queue is a list of the callers' own requests, so queueing needs no memory. The engine's data
- * per request (struct pending) is in the request's reserved words.
+ * The queue is a list of the callers' own requests, so queueing allocates nothing. The engine's
+ * data per request (struct pending) is in the request's `reserved` member.
  *
  * A request moves from its caller to the queue, to a commit group, and back to its caller. It is
  * requeued instead if the read of its condition keys has become stale. Only the functions of
@@ -104,8 +104,9 @@ static void thread_wake_locked(struct commit *commit)
         scheduler_wake(commit->scheduler, &commit->task, commit->queue.thread_turn ? 0 : IDLE_MS);
 }
 
-/* Ends a turn as leader. `rereads` requests will be queued again. True if the caller remains the
- * leader, because it is the commit thread or the store is stepped. */
+/* Ends a turn as leader, and passes leadership on if requests are queued. `rereads` is the number
+ * of requests that will be requeued after their condition keys are reread. True if the caller
+ * remains the leader: requests are queued, and it is the commit thread or the store is stepped. */
 static bool lead_pass(struct commit *commit, bool is_thread, bool idle_due, size_t rereads)
 {
     struct commit_waiter *next = NULL;
@@ -133,7 +134,7 @@ static bool lead_pass(struct commit *commit, bool is_thread, bool idle_due, size
         thread_wake_locked(commit);
     }
     mutex_unlock(&commit->queue.lock);
-    /* Only the next leader takes the head from the queue, so the waiter still exists. */
+    /* `next` is still valid after unlocking: its request stays queued until its thread leads. */
     if (next != NULL)
         commit_waiter_wake(next, COMMIT_WAITER_LEADS);
     return keep;
@@ -243,8 +244,9 @@ static bool requests_reread(struct commit *commit, struct request_list *again)
     return false;
 }
 
-/* After a synced group: expects another request from each blocking writer that asked for the sync,
- * unless requests of the same size would not fit into the next group. */
+/* Called after a synced group. Records how many requests writers_await should wait for: one from
+ * each blocking writer that asked for the sync, or none if requests of the same size would not fit
+ * into the next group. */
 static void writers_expect(struct commit *commit, const struct commit_group *group)
 {
     const struct varve_options *options = &commit->env->core->options;
@@ -262,8 +264,8 @@ static void writers_expect(struct commit *commit, const struct commit_group *gro
     mutex_unlock(&commit->queue.lock);
 }
 
-/* Before a synced group: waits briefly for the expected requests. A spurious wakeup only shortens
- * the wait. */
+/* Called before a synced group. Waits briefly for the requests that writers_expect predicted, so
+ * that they share the sync. A spurious wakeup only shortens the wait. */
 static void writers_await(struct commit *commit)
 {
     const uint64_t now_us = env_mono_us(commit->env->core->env);
@@ -412,8 +414,8 @@ enum varve_status commit_submit(struct commit *commit, struct varve_write_reques
     return status;
 }
 
-/* request_prepare for an event loop. Also reads the request's condition keys, unless that may block
- * on the disk. */
+/* Calls request_prepare, then reads the request's condition keys without blocking, as an event loop
+ * requires. Fails with VARVE_WOULD_BLOCK if that read needs the disk or is too large. */
 static enum varve_status request_prepare_non_blocking(struct commit *commit,
                                                       struct varve_write_request *request)
 {
@@ -491,7 +493,7 @@ void commit_nudge(struct commit *commit)
     mutex_unlock(&commit->queue.lock);
 }
 
-/* The interval of housekeeping while nothing is to be done. */
+/* Returns the time between housekeeping runs in an idle store. */
 static unsigned sleep_ms(const struct commit *commit)
 {
     bool expires =
@@ -514,7 +516,8 @@ static bool housekeep(struct commit *commit)
     return commit->housekeeping != NULL && commit->housekeeping(commit);
 }
 
-/* Housekeeping goes on even if writes never pause. */
+/* Runs housekeeping between commit groups, at most once per BUSY_HOUSEKEEPING_US, so that it
+ * happens even if writes never pause. */
 static void busy_housekeep(struct commit *commit)
 {
     uint64_t now_us = env_mono_us(commit->env->core->env);
@@ -533,7 +536,7 @@ static void idle_work_locked(struct commit *commit)
     commit_idle(commit);
     bool waits = housekeep(commit);
     mutex_lock(&commit->queue.lock);
-    /* Idle work may have come up meanwhile. */
+    /* Stay awake after a nudge: new idle work may have arrived while the lock was released. */
     commit->queue.thread_sleeps = !waits && !commit->queue.nudged;
 }
 

@@ -1,7 +1,7 @@
 /*
  * engine/commit.h: the write queue and group commit. It touches neither log nor memtable. Read
  * "Write path" in DESIGN.md first. One leader commits for all waiting writers, as in LevelDB;
- * asynchronous requests are delivered in lists.
+ * finished asynchronous requests go back to their receivers in lists.
  */
 #ifndef ENGINE_COMMIT_H
 #define ENGINE_COMMIT_H
@@ -36,24 +36,25 @@ struct commit {
         size_t rereads;              /* requests in `unread`, plus the one being read */
         bool reread_queued;          /* reread_job is queued or running */
         size_t bytes, leading_bytes; /* size of the queue; size of the group being committed */
-        _Atomic size_t held_bytes;   /* their sum, for the memory budget */
+        _Atomic size_t held_bytes;   /* bytes + leading_bytes, for the memory budget */
         uint64_t pushed, taken;      /* total requests enqueued and dequeued */
         uint64_t watched;            /* the value of `pushed` when stall.queued_since_us was set */
         bool led;                    /* there is a leader; always true while requests are queued */
-        bool thread_turn;            /* the commit thread is the leader */
+        bool thread_turn;            /* the commit thread is to take over as leader */
         bool thread_sleeps;          /* the thread sleeps and must be woken for idle work */
         bool nudged;                 /* idle work may have come up since the thread last checked */
         bool closed;                 /* new requests are refused */
         bool stop;                   /* tells the commit thread to exit */
-        bool has_task;               /* `task` is added to the scheduler */
+        bool has_task;               /* `task` is registered with the scheduler */
         bool leader_delays;          /* the leader waits for `arrived` */
-        struct cond arrived;         /* the writers that `delay` expects have queued requests */
+        struct cond arrived;         /* wakes the leader once all expected requests are queued */
         struct commit_delay delay;
     } queue;
     struct thread_job reread_job;
     pthread_t thread;
     bool thread_started;
-    /* If set before commit_start, `task` does the work of the commit thread. */
+    /* If `scheduler` is set before commit_start, no commit thread is started. The scheduler runs
+     * `task` instead. */
     struct scheduler *scheduler;
     struct scheduler_task task;
     uint64_t housekeeping_us; /* monotonic time of the last housekeeping between groups */
@@ -61,7 +62,8 @@ struct commit {
 void commit_init(struct commit *commit, struct commit_env *env, size_t queue_bytes_max);
 void commit_deinit(struct commit *commit);
 
-/* Starts the commit thread. VARVE_IO or VARVE_NO_MEMORY if that fails. */
+/* Starts the commit thread, or the task that replaces it. VARVE_IO or VARVE_NO_MEMORY on
+ * failure. */
 MUST_CHECK enum varve_status commit_start(struct commit *commit);
 
 /* Refuses new requests, waits until all accepted ones are done, and ends the thread. */
@@ -72,7 +74,7 @@ void commit_stop(struct commit *commit);
 MUST_CHECK enum varve_status commit_submit(struct commit *commit,
                                            struct varve_write_request *request);
 
-/* As varve_write_async_list. */
+/* Queues a list of asynchronous requests. See varve_write_async_list for the contract. */
 void commit_submit_list(struct commit *commit, struct varve_write_request *list);
 
 /* Runs the work that is deferred until the queue is idle. Does nothing if there is a leader. */

@@ -6,7 +6,7 @@
 
 #include "base/minmax.h"
 
-/* The delay is at most this fraction of the previous group's duration. */
+/* The delay is at most the previous group's duration divided by this number. */
 #define GROUP_FRACTION 2u
 
 void commit_delay_expect(struct commit_delay *delay, uint64_t expected, uint64_t began_us,

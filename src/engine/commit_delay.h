@@ -1,8 +1,8 @@
 /*
  * engine/commit_delay.h: decides how long a commit leader waits for the writers of the previous
- * group, so that they share its sync. It touches no queue, lock or clock. See "Commit delay" in
- * DESIGN.md. Not thread safe. Times are monotonic; `pushed` is the number of requests queued so
- * far.
+ * group, so that their next writes share one sync. It touches no queue, lock or clock. See "Commit
+ * delay" in DESIGN.md. Not thread safe. Times are monotonic; `pushed` is the number of requests
+ * queued so far.
  */
 #ifndef ENGINE_COMMIT_DELAY_H
 #define ENGINE_COMMIT_DELAY_H
@@ -14,13 +14,14 @@
 #define COMMIT_DELAY_BACKOFF_MAX 255u
 
 struct commit_delay {
-    uint64_t expected;    /* the value of `pushed` once each of those writers has written again */
+    uint64_t expected;    /* `pushed` once the previous group's writers have all written again */
     uint64_t deadline_us; /* no leader waits beyond this time */
     unsigned backoff;     /* how many delays are skipped after a timeout */
-    unsigned skips;       /* how many of them are left */
+    unsigned skips;       /* how many delays are still to be skipped */
 };
 
-/* Records that a synced group ran from `began_us` to `now_us`. */
+/* Sets up the next delay after a synced group that ran from `began_us` to `now_us`. The next leader
+ * may wait for `pushed` to reach `expected`. */
 void commit_delay_expect(struct commit_delay *delay, uint64_t expected, uint64_t began_us,
                          uint64_t now_us);
 

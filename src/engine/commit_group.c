@@ -56,8 +56,8 @@ static enum varve_status group_find_room_locked(struct commit_env *env, struct c
     return group->size.count > 0 ? env->find_room(env, &group->size) : status;
 }
 
-/* Validates the conditions of one request. If the read of its condition keys is stale, they must be
- * read again first. */
+/* Validates the conditions of one request. If the read of its condition keys is stale, the verdict
+ * is COMMIT_AGAIN; after CONDITION_READS_MAX reads, this function rereads the keys itself. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct read_state *read_state,
                                                 uint64_t last_sequence,
@@ -116,7 +116,8 @@ static void results_set(struct commit_group *group, enum varve_status status)
 {
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         enum commit_verdict verdict = pending_of(r)->verdict;
-        /* A conflict with an earlier member only counts if that member was committed. */
+        /* If the group failed, conflicting requests get its error too: the conflict may be with an
+         * earlier member that was never committed. */
         if (verdict == COMMIT_ACCEPTED || (verdict == COMMIT_CONFLICT && status != VARVE_OK))
             r->status = status;
         else if (verdict == COMMIT_CONFLICT)

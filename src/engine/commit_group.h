@@ -53,8 +53,9 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 /* Commits the group, or fails it. Sets the status and revision of every member. */
 void commit_group_run_locked(struct commit_env *env, struct commit_group *group);
 
-/* Removes the asynchronous members whose keys have to be read again, and returns them with their
- * number. Blocking callers check the verdict and queue their requests again themselves. */
+/* Removes and returns the asynchronous requests whose condition keys must be reread. If there are
+ * any, *ret_count is their number. Blocking callers check the verdict and requeue their own
+ * requests. */
 struct request_list commit_group_take_again(struct commit_group *group, size_t *ret_count);
 
 #endif

@@ -161,7 +161,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
 }
 
-/* True if the WAL is synced further than its last frame reports. */
+/* True if the WAL's synced offset is beyond the one recorded in its last frame. */
 static bool sync_marker_is_due(const struct wal_set *wal)
 {
     return wal->marked_offset < wal->writer.synced_offset;

@@ -1,12 +1,12 @@
 /*
- * Each entry hides at most one older entry of its key. The exact number is unknown without a
+ * Each entry hides at most one older entry of its key. How many are hidden is unknown without a
  * compaction, so this file assumes that a table's entries are spread evenly over the older tables
  * in its key range. The estimate counts entries, not bytes, because tombstones are small and hide
  * large entries.
  *
  * A newer table only counts if all its entries are visible to the oldest snapshot, so the entries
- * that it hides can be dropped now. These compactions only move data down. Without new writes they
- * therefore terminate, after rewriting each entry at most once per level.
+ * that it hides can be dropped now. The resulting compactions only move data down. Without new
+ * writes they therefore terminate, after rewriting each entry at most once per level.
  */
 #include "engine/compaction_covered.h"
 

@@ -1,7 +1,7 @@
 /*
  * engine/compaction_covered.h: finds tables in which many entries may be hidden by newer tables. An
- * idle store has no writes to trigger the compaction that would drop those entries. Independent of
- * the style. Pure.
+ * idle store has no writes to trigger the compaction that would drop those entries. Works for both
+ * compaction styles. Pure.
  */
 #ifndef ENGINE_COMPACTION_COVERED_H
 #define ENGINE_COMPACTION_COVERED_H

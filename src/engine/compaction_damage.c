@@ -1,7 +1,7 @@
 /*
- * All inputs are read completely, so one failed compaction finds all damage in them. A damaged
- * block remains damaged. But a failed read may be temporary, so it counts as damage only if reads
- * of the table have failed for some time.
+ * After a compaction fails to read, all its inputs are verified completely, so one failure reveals
+ * all damage in them. A damaged block remains damaged. But a failed read may be temporary, so it
+ * counts as damage only if reads of the table have failed for some time.
  */
 #include "engine/compaction_damage.h"
 
@@ -13,8 +13,8 @@
 
 #define DAMAGE_UNREADABLE_US ((uint64_t)10000000)
 
-/* True if reads of the table, including this one, have failed for long enough. Logs the first
- * failure. */
+/* Call after a failed read. True if reads of the table have been failing for at least
+ * DAMAGE_UNREADABLE_US. Logs the first failure. */
 static bool table_stays_unreadable(struct core *core, struct table *table,
                                    const struct varve_error *error)
 {
@@ -53,7 +53,7 @@ static bool table_is_damaged(struct core *core, struct table *table)
 
 enum varve_status compaction_damage_edit(struct manifest_edit *edit, const struct table *table)
 {
-    struct manifest_table meta = table->meta; /* borrowed: the edit copies it */
+    struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
     meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
     meta.expiry_min_s = meta.expiry_max_s = 0;
     meta.superseded_count = meta.superseded_min = meta.superseded_max = 0;
@@ -135,12 +135,13 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
     return status;
 }
 
-/* Replaces the table's record by one with the counts from its file. */
+/* Records in `edit` that the table leaves quarantine, by restoring the entry counts and expiry
+ * times from the table's file. */
 static enum varve_status edit_restore(struct table_cache *tables, struct manifest_edit *edit,
                                       const struct table *table)
 {
     struct table_handle *handle = NULL;
-    struct manifest_table meta = table->meta; /* borrowed: the edit copies it */
+    struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
     enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
     if (status != VARVE_OK)
         return status;

@@ -23,8 +23,8 @@ void compaction_damage_rescue(struct compactions *compactions);
 MUST_CHECK enum varve_status compaction_damage_recheck(struct compactions *compactions,
                                                        const struct compaction_plan *plan);
 
-/* True if a quarantined table has keys from `start` (inclusive) to `end` (exclusive); empty: no
- * bound. */
+/* True if a quarantined table overlaps the range from `start` (inclusive) to `end` (exclusive). An
+ * empty key means no bound. */
 bool compaction_damage_in(struct version_set *versions, struct varve_slice start,
                           struct varve_slice end);
 

@@ -33,7 +33,8 @@ static void plan_finish(const struct version *version, const struct compaction_p
     (void)plan_complete(policy, plan);
 }
 
-/* Plans to compact the tables of a level in `range` with those that they overlap one level down. */
+/* Plans to compact the tables of `level` that overlap `range`, together with the overlapping tables
+ * of the next level. */
 static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t level,
                                    struct key_range range, struct compaction_plan *plan)
@@ -72,7 +73,8 @@ static enum varve_status plan_next_of_run(const struct version *version,
     return VARVE_OK;
 }
 
-/* Takes one table, so that no compaction needs space for a whole level. */
+/* Plans to compact the level's next table. Taking one table at a time means that no compaction
+ * needs disk space for a whole level. */
 static enum varve_status plan_next_table(const struct version *version,
                                          const struct compaction_policy *policy, size_t level,
                                          struct compaction_plan *plan)
@@ -101,9 +103,9 @@ static double level_score(const struct version *version, const struct compaction
            (double)compaction_level_target(policy, level);
 }
 
-/* For manual compactions: returns the topmost untried level that has wanted tables, or max_levels
- * if there is none. The deepest such level is the destination and is skipped, unless it is level
- * 0. */
+/* For manual compactions: returns the topmost level that has wanted tables and is not marked in
+ * `passed`, or max_levels if there is none. The deepest level with wanted tables is the destination
+ * and is skipped, unless it is level 0. */
 static size_t level_choose_manual(const struct version *version,
                                   const struct compaction_policy *policy, const bool *passed)
 {

@@ -7,8 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Shared output boundaries (see compaction_tiered.c) are on average at least this many minimum-size
- * tables apart. */
+/* The average distance between shared output boundaries (see compaction_tiered.c) is at least this
+ * multiple of the plan's `boundary_bytes`. */
 #define SHARED_BOUNDARY_TABLES 4u
 
 struct table_list key_range_tables(const struct key_range *range, const struct run *run)

@@ -27,7 +27,7 @@ struct key_range level0_range(const struct version *version,
                               const struct compaction_policy *policy);
 
 /* An atomic compaction unit: tables of an upper and a lower level that overlap each other, directly
- * or through others, and nothing else in the two levels. */
+ * or transitively. No other table of the two levels overlaps them. */
 struct unit {
     struct key_range range;
     uint64_t upper_bytes, lower_bytes;
@@ -56,8 +56,9 @@ uint64_t plan_bytes(const struct compaction_plan *plan);
 /* True if the sources do not overlap each other and contain no tombstones. */
 bool plan_is_disjoint(const struct compaction_plan *plan);
 
-/* Completes a plan. False, with an empty plan, if there is nothing to do, if it may not run beside
- * the running compactions, or if it would move newer entries below a quarantined table. */
+/* Sets the plan's key range and checks that the plan may run. Empties the plan and returns false if
+ * it has no inputs, conflicts with a running compaction, or would move newer entries below a
+ * quarantined table. */
 bool plan_complete(const struct compaction_policy *policy, struct compaction_plan *plan);
 
 /* The newest run of a level, including one that a running compaction is about to create; 0 if there
@@ -76,7 +77,7 @@ struct compaction_quarantine {
 };
 /* True if a run, existing or planned, is older than the table. */
 bool run_is_older(uint32_t level, uint64_t run_id, const struct table *table);
-/* True if `run` has a readable table with keys in the range of `table`. */
+/* True if `table` overlaps another table of `run` that is not quarantined. */
 bool run_shares_keys(const struct run *run, const struct table *table);
 /* True if a quarantined table has keys in the range of `table`. */
 bool quarantine_covers(const struct compaction_quarantine *quarantine, const struct table *table);

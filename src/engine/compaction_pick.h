@@ -7,9 +7,10 @@
 
 #include "engine/compaction_plan.h"
 
-/* Tables in quarantine are moved, never merged. A plan may lift older entries above a quarantined
- * table in its output level (quarantine.h). Caller frees with compaction_plan_deinit; the version
- * must outlive the plan. VARVE_NO_MEMORY. */
+/* Plans the next compaction. Quarantined tables are moved, never merged. The output may lie above a
+ * quarantined table of the output level even if some inputs are older than that table; quarantine.h
+ * handles their entries. The caller frees the plan with compaction_plan_deinit; the version must
+ * outlive the plan. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);

@@ -167,8 +167,8 @@ struct compaction_debt compaction_debt_of(const struct version *version,
                                           const struct compaction_policy *policy,
                                           size_t level0_stop)
 {
-    /* Writes are slowed down from this number of runs on. If level0_stop is close to the trigger,
-     * the slowdown begins halfway between the two. */
+    /* `slope` is the number of level-0 runs above which writes are slowed down: twice the trigger,
+     * or halfway between the trigger and level0_stop if that is less. */
     size_t slope = 2 * policy->level0_trigger;
     if (slope > (policy->level0_trigger + level0_stop) / 2)
         slope = (policy->level0_trigger + level0_stop) / 2;
@@ -178,8 +178,8 @@ struct compaction_debt compaction_debt_of(const struct version *version,
     if (policy->style == VARVE_COMPACTION_LEVELED)
         return debt;
 
-    /* The size allowed for the tiers: their share of the last level's size, plus slack for the
-     * output of level-0 compactions. */
+    /* `due` is the size allowed for the tiers: their share of the last level's size, plus slack for
+     * the output of level-0 compactions. */
     size_t last = policy->max_levels - 1;
     uint64_t tiers_bytes = 0;
     uint64_t due = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +

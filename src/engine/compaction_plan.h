@@ -66,9 +66,9 @@ struct compaction_policy {
     /* Limits a manual compaction to tables with user keys from `start` (inclusive) to `end`
      * (exclusive), plus the tables that must be compacted with them. Empty: no bound. */
     struct varve_slice start, end;
-    /* Further limits a manual compaction to tables with entries up to `manual_sequence`, and to
-     * garbage that had expired by `manual_time_ms`, so that it finishes even if writes continue. 0:
-     * no bound. */
+    /* These limits let a manual compaction finish even if writes continue. It wants only tables
+     * that have an entry at or below `manual_sequence`, and counts entries as expired only if they
+     * had expired by `manual_time_ms`. 0 means no limit. */
     uint64_t manual_sequence, manual_time_ms;
     const struct table *only; /* if not NULL, compact only this table and its overlaps */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
@@ -127,27 +127,29 @@ bool compaction_plans_agree(const struct compaction_plan *a, const struct compac
 /* True if a running compaction has a table that the policy wants. */
 bool compaction_runs_wanted(const struct compaction_policy *policy);
 
-/* True if the key may be in a run that is older than the plan's output and not one of its inputs.
- */
+/* True if the key may be in a table of the output level or a deeper level, not counting the plan's
+ * inputs. */
 bool compaction_older_may_hold(const struct version *version, const struct compaction_plan *plan,
                                struct varve_slice user_key);
 
-/* The same, but ignores quarantined tables. The caller checks those with quarantine_may_hold. */
+/* Like compaction_older_may_hold, but ignores quarantined tables. The caller checks those with
+ * quarantine_may_hold. */
 bool compaction_older_readable_may_hold(const struct version *version,
                                         const struct compaction_plan *plan,
                                         struct varve_slice user_key);
 
 /* True if `source` is older than the quarantined `table`, but reads would search the compaction's
- * output first. Keys that the table may contain must then stay out of the output. */
+ * output first. The source's entries for keys that the table may contain must then stay out of the
+ * output. */
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
                       const struct table *table);
 
-/* The number of level-0 runs that a compaction can remove, excluding runs with only quarantined
- * tables. At `level0_trigger` such runs a compaction is always running or due, so writers can
- * safely wait for this number to fall. */
+/* The number of level-0 runs that a compaction can remove: those with a table that is not
+ * quarantined. Once this number reaches `level0_trigger`, a compaction is always running or due, so
+ * writers can safely wait for it to fall. */
 size_t compaction_level0_runs(const struct version *version);
 
-/* How far compactions are behind: from 0 (none is due) to 100 (writes have to wait). */
+/* How far compactions are behind: from 0 (they keep up) to 100 (writes have to wait). */
 struct compaction_debt {
     unsigned level0_percent; /* based on the number of runs in level 0 */
     unsigned tiers_percent;  /* based on the size of the tiers relative to the last level */

@@ -104,7 +104,8 @@ static const struct table *older_in_level(const struct compaction_quarantine *qu
     return NULL;
 }
 
-/* Plans to compact the older tables that overlap `table` in its level into a deeper level. */
+/* Plans to compact into a deeper level those tables of `table`'s level that are older than it and
+ * overlap it. */
 static enum varve_status plan_clear(const struct version *older,
                                     const struct compaction_policy *policy,
                                     const struct table *table, struct compaction_plan *plan)
@@ -116,7 +117,7 @@ static enum varve_status plan_clear(const struct version *older,
     clear.start = entry_user_key(table_smallest(table));
     enum varve_status status = buf_assign(&end, entry_user_key(table_largest(table)));
     if (status == VARVE_OK)
-        status = buf_append_byte(&end, 0); /* the smallest key after it */
+        status = buf_append_byte(&end, 0); /* the smallest key after the table's largest */
     clear.end = buf_slice(&end);
     if (status == VARVE_OK)
         status = compaction_push(older, &clear, table->meta.level, plan);
@@ -224,7 +225,8 @@ static enum varve_status plan_sink(const struct version *version,
     return status;
 }
 
-/* The outputs must be in a newer run than the quarantined tables of their level. */
+/* Sends the outputs to a new run, unless the planned run is already newer than every overlapping
+ * quarantined table of the output level. */
 static void output_run_correct(const struct compaction_quarantine *quarantine,
                                struct compaction_plan *plan)
 {

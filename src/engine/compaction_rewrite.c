@@ -117,8 +117,10 @@ enum varve_status plan_garbage(const struct version *version,
     for (size_t t = 0; run->totals.garbage > 0 && t < run->table_count; t++) {
         if (!table_is_garbage(run->tables[t], policy) || !policy_wants(policy, run->tables[t]))
             continue;
+        /* Skip tables that overlap a quarantined one: a rewrite may have to keep their tombstones,
+         * and would then repeat forever. */
         if (quarantine_covers(policy->quarantine, run->tables[t]))
-            continue; /* a rewrite may have to keep the tombstones, and would repeat forever */
+            continue;
         enum varve_status status = plan_rewrite(version, policy, deepest, run->tables[t], plan);
         if (status != VARVE_OK || plan->source_count > 0) {
             plan->reason = COMPACTION_GARBAGE;

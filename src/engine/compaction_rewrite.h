@@ -9,17 +9,18 @@
 
 /* A table of the deepest level is rewritten if this percentage of its entries can be dropped. */
 #define COMPACTION_GARBAGE_PERCENT 50u
-/* The same with COMPACTION_WHEN_IDLE. */
+/* Replaces COMPACTION_GARBAGE_PERCENT in mode COMPACTION_WHEN_IDLE. */
 #define COMPACTION_IDLE_GARBAGE_PERCENT 20u
 
 /* The next store time after `after_s`, in seconds, at which an idle compaction of a table is
  * worthwhile because enough of its entries have expired; 0: never. */
 uint64_t compaction_garbage_due_s(const struct version *version, uint64_t after_s);
 
-/* True if enough of the table can be dropped now. */
+/* True if enough of the table's entries can be dropped now to justify a rewrite. */
 bool table_is_garbage(const struct table *table, const struct compaction_policy *policy);
 
-/* Plans to rewrite one table of the deepest level that has enough garbage. */
+/* Plans to rewrite one table for which table_is_garbage is true, in the deepest non-empty level.
+ * Plans nothing if that is level 0. */
 MUST_CHECK enum varve_status plan_garbage(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan);

@@ -41,8 +41,8 @@ static bool cancelled(void *context)
     return core_is_closing(compaction->all->core);
 }
 
-/* Iterates over all entries of a source except those that have to stay below a quarantined table.
- */
+/* Opens an iterator over the source's entries, except those that must stay below a quarantined
+ * table. */
 static enum varve_status source_open(const struct compaction *compaction,
                                      const struct compaction_source *source,
                                      struct entry_iterator **ret_iterator)
@@ -105,9 +105,9 @@ static int boundary_compare(const void *a, const void *b)
     return varve_slice_compare(*(const struct varve_slice *)a, *(const struct varve_slice *)b);
 }
 
-/* Returns the sorted largest keys of the input tables that must leave entries below a quarantined
- * table. If `source` is not NULL, only its tables count. Outputs end at these keys; otherwise an
- * output could overlap several such tables and join their compaction units into one. The caller
+/* Returns the largest key of each table of `source`, sorted. If `source` is NULL, uses all sources
+ * that must leave entries below a quarantined table. Outputs end at these keys; otherwise an output
+ * could overlap several of these input tables and join their compaction units into one. The caller
  * frees the array. */
 static enum varve_status boundaries_gather(const struct compaction *compaction,
                                            const struct compaction_source *source,
@@ -283,7 +283,8 @@ static enum varve_status compaction_install(struct compaction *compaction)
     return status;
 }
 
-/* Writes the outputs, and reads their indexes and filters back before the inputs are removed. */
+/* Writes the outputs, verifies them by reading their indexes and filters back, and then installs
+ * them in place of the inputs. */
 static enum varve_status outputs_write(struct compaction *compaction)
 {
     enum varve_status status = compaction_merge(compaction);

@@ -18,11 +18,12 @@ struct compaction_task {
     bool for_reads; /* iterators or sampling found much garbage in the range */
 };
 
-/* Plans a compaction of the current version that may run beside the running ones, and registers it.
- * *ret_compaction is NULL if there is none. In that case *ret_alone is true if no running
+struct compaction;
+
+/* Plans and registers a compaction of the current version that may run beside the running ones. If
+ * no such compaction is found, *ret_compaction is NULL, and *ret_alone is true unless a running
  * compaction blocks the task or holds a table that the task covers. The caller ends the returned
  * compaction with compaction_finish. VARVE_NO_MEMORY. */
-struct compaction;
 MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               const struct compaction_task *task,
                                               struct compaction **ret_compaction, bool *ret_alone);
@@ -36,9 +37,9 @@ uint64_t compaction_input_bytes(const struct compaction *compaction);
 MUST_CHECK enum varve_status compaction_execute(struct compaction *compaction);
 
 /* Ends the compaction after compaction_execute returned `status`: puts damaged inputs in
- * quarantine, removes it from the running ones, reports a failure, and frees it. Returns `status`,
- * or VARVE_OK if inputs were put in quarantine, so that the next plan is a different one. After a
- * failed write the store is read-only. */
+ * quarantine, unregisters the plan, reports any failure, and frees the compaction. Returns
+ * `status`, or VARVE_OK if inputs were put in quarantine, so that the next plan is a different one.
+ * After a failed write the store is read-only. */
 MUST_CHECK enum varve_status compaction_finish(struct compaction *compaction,
                                                enum varve_status status);
 

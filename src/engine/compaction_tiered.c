@@ -29,7 +29,8 @@ struct unit_choice {
     double score;
 };
 
-/* Skips units that contain none of the wanted tables. */
+/* True if the unit has a table in the tier that overlaps `choice->under` or, if that is NULL, a
+ * table in the tier that the policy wants. */
 static bool unit_is_wanted(const struct unit_choice *choice, const struct unit *unit)
 {
     const struct level *tier = &choice->version->levels[choice->tier];
@@ -45,8 +46,9 @@ static bool unit_is_wanted(const struct unit_choice *choice, const struct unit *
     return false;
 }
 
-/* True if no running compaction conflicts with the unit. Their keys may overlap only if one works
- * entirely above the other's levels. Call it only for wanted units, since it sets `blocked`. */
+/* True if no running compaction conflicts with compacting the unit. Two compactions may overlap in
+ * keys only if one works entirely above the other. Call this only for wanted units, because a
+ * conflict sets `*policy->blocked`. */
 static bool unit_is_free(const struct unit_choice *choice, const struct unit *unit)
 {
     for (size_t i = 0; i < choice->policy->running_count; i++) {
@@ -92,8 +94,8 @@ static size_t deeper_tier(const struct version *version, const struct key_range 
     return 0;
 }
 
-/* Plans to compact level 0 into the first tier, or into the last level if nothing there has to be
- * rewritten. */
+/* Plans to compact level 0 into the first tier. The output goes straight to the last level if there
+ * are no tiers, or if the inputs overlap neither the tiers nor the last level's newest run. */
 static enum varve_status plan_level0(const struct version *version,
                                      const struct compaction_policy *policy, size_t last,
                                      struct compaction_plan *plan)
@@ -251,7 +253,8 @@ enum varve_status compaction_plan_tiered(const struct version *version,
     size_t deepest = deepest_wanted(version, policy, 1, last - 1);
     bool over = deepest > 0 && tiers_bytes >= share;
 
-    /* Writes wait for level 0, so it goes first, unless the tiers exceed their share by far. */
+    /* Level 0 goes first, because it can stall writes. The tiers go first only if they have reached
+     * 1.5 times their share and level 0 is below twice its trigger. */
     bool level0_first = !over || tiers_bytes < share + share / 2 || runs >= 2 * trigger;
     enum varve_status status = VARVE_OK;
     if (runs >= trigger && level0_first)

@@ -17,7 +17,7 @@ struct compactions {
     struct mutex lock;
     size_t running_count;
     const struct compaction_plan
-        *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one more for a sweep */
+        *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for sweep.c */
     struct buf cursors[VARVE_LEVELS_MAX]; /* where the last compaction out of each level ended */
 };
 void compactions_init(struct compactions *compactions, struct core *core,

@@ -8,7 +8,8 @@
 
 #include <assert.h>
 
-/* The most value bytes that a non-blocking thread reads; decompressing more takes too long. */
+/* A thread that must not block reads no further condition keys once their values exceed this size,
+ * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
 static struct condition *condition_at(const struct varve_batch *batch, size_t index)
@@ -102,7 +103,8 @@ static enum varve_status may_read_on(const struct varve_batch *batch, size_t byt
     return VARVE_OK;
 }
 
-/* If there are several conditions, `seen` caches the key states, so that each key is read once. */
+/* Reads the state of each condition's key. If there are several conditions, `seen` caches the
+ * states, so that each key is read once. */
 static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
                                      struct read_state *read_state, bool must_not_wait,
                                      struct key_index *seen)

@@ -13,7 +13,8 @@
 #include "engine/read_state.h"
 
 struct condition {
-    size_t offset; /* where its revisions, followed by its key, begin in conditions.bytes */
+    /* Where the condition's data begins in the batch's conditions.bytes: revisions, then key. */
+    size_t offset;
     uint32_t revision_count;
     uint32_t key_bytes;
     bool negated;
@@ -22,9 +23,10 @@ struct condition {
     uint64_t current;          /* the key's revision at validation */
 };
 
-/* Reads the keys of all conditions from one read state. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY,
- * VARVE_NO_FILES, VARVE_CLOSED (see varve_batch_set_check_fn). With `must_not_wait`,
- * VARVE_WOULD_BLOCK if a read needs the disk or much has to be decompressed. */
+/* Reads the keys of all conditions from one read state. Fails with VARVE_IO, VARVE_CORRUPT,
+ * VARVE_NO_MEMORY, VARVE_NO_FILES or VARVE_CLOSED (see varve_batch_set_check_fn). With
+ * `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the disk or there is too much data to
+ * decompress. */
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
                                                 struct varve_batch *batch, bool must_not_wait);
 
@@ -35,9 +37,9 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence);
 
-/* Validates a batch for which conditions_are_covered is true. A key's state comes from `pending`,
- * else from the memtables, else from conditions_observe. The caller holds the lock under which the
- * batch will be committed. */
+/* Validates a batch for which conditions_are_covered is true. A key's state comes from `pending`
+ * (the writes of earlier batches in the commit group), else from the memtables, else from
+ * conditions_observe. The caller holds the lock under which the batch will be committed. */
 MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch,
                                                  const struct read_state *read_state,
                                                  const struct key_index *pending, uint64_t now_ms,

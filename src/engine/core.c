@@ -1,6 +1,5 @@
-/*
- * READ_ONLY is final. NO_SPACE ends when all its causes have ended.
- */
+/* A store stays in state READ_ONLY until it is reopened. It leaves state NO_SPACE when all causes
+ * of that state have been removed. */
 #include "engine/core.h"
 
 #include <stdio.h>

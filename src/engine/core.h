@@ -49,7 +49,7 @@
     X(copies)       /* running checkpoints and backups */                                          \
     X(copied_bytes) /* bytes that they copied or verified */
 
-/* The counters that gets change. They are sharded by processor, so that readers do not contend for
+/* The counters for point lookups. They are sharded by processor, so that readers do not contend for
  * one cache line; varve_stats_read adds up the shards. */
 #define CORE_GET_COUNTERS(X)                                                                       \
     X(gets)                                                                                        \
@@ -61,7 +61,7 @@
     X(bloom_false_positives)
 #define CORE_GET_SHARDS 16u
 
-/* Relaxed counters, since open. */
+/* Counters that start at 0 when the store opens. They are updated with relaxed atomics. */
 struct counters {
 #define DECLARE(name) _Atomic uint64_t name;
     CORE_COUNTERS(DECLARE)
@@ -83,7 +83,8 @@ struct figures {
     /* Figures of the current read state. */
     _Atomic size_t waiting_memtables, level0_runs;
     _Atomic uint64_t tables_bytes;
-    _Atomic uint64_t garbage_due_s; /* store time when the next table becomes garbage; 0: never */
+    /* The next store time at which expired entries make a table worth compacting; 0: never. */
+    _Atomic uint64_t garbage_due_s;
     atomic_bool idle_compaction_pays;
     atomic_bool garbage_changed; /* garbage appeared without a commit; retry idle compactions */
     /* Figures of the write-ahead log. */
@@ -158,8 +159,8 @@ static inline bool core_is_closing(const struct core *core)
     return atomic_load_explicit(&core->closing, memory_order_relaxed);
 }
 
-/* What has run out of disk space (LOG: segments and manifest). The store's state is NO_SPACE while
- * there is any cause. */
+/* What has run out of disk space (LOG covers WAL segments and the manifest). While any cause is
+ * set, the store's state is NO_SPACE, unless it is READ_ONLY. */
 enum core_no_space_cause {
     CORE_NO_SPACE_LOG = 1 << 0,
     CORE_NO_SPACE_TABLES = 1 << 1,
@@ -173,14 +174,14 @@ void core_space_back(struct core *core, enum core_no_space_cause cause);
 /* Makes the store read-only until it is reopened. */
 void core_read_only(struct core *core, enum varve_status cause, const char *what);
 
-/* A store without a commit for this time is idle. */
+/* A store is idle once it has had no commit for this long. */
 #define CORE_IDLE_US ((uint64_t)5000000)
 bool core_is_idle(const struct core *core);
 /* True if the store is idle or its write rate is very low. Idle compactions may then run. */
 bool core_is_quiet(const struct core *core);
 
-/* True if the disk has free space. A write that still failed for lack of space has hit another
- * limit, such as the maximum file size. */
+/* True if the disk has at least 64 MiB free. If a write fails for lack of space even then, it has
+ * hit another limit, such as the maximum file size. */
 bool core_disk_has_space(const struct core *core);
 
 /* Removes a file of the store, and returns true if it did. Logs a failure, unless the file does not

@@ -20,7 +20,7 @@
 /* One worker each for a flush, for work on the log, and for short jobs (removing tables,
  * preallocating memory, rereading the keys of conditions). */
 #define HIGH_PRIORITY_WORKERS 3u
-/* A memtable's filter has 1/64 of its size: 2 bytes per 128-byte entry. */
+/* A memtable's filter takes 1/64 of the memtable's size: 2 bytes per 128-byte entry. */
 #define MEMTABLE_FILTER_FRACTION 64u
 
 static void versions_published(struct version_set *versions, struct compaction_debt debt)
@@ -251,7 +251,8 @@ enum varve_status varve_close(struct varve_db *db)
 {
     if (db == NULL)
         return VARVE_OK;
-    if (core_is_forked(&db->core)) /* freeing it would wait for threads that do not exist here */
+    /* A forked child must not free the store: it would wait for threads of the parent. */
+    if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
     commit_stop(&db->commit);
     db->housekeeping.home_watch.checked_us = 0; /* force a final check */
@@ -261,7 +262,7 @@ enum varve_status varve_close(struct varve_db *db)
     enum varve_status status = manual_flush(&db->room, true);
     background_stop(&db->background);
     if (core_state(&db->core) != VARVE_STATE_READ_ONLY)
-        compaction_damage_rescue(&db->compactions); /* background jobs have stopped */
+        compaction_damage_rescue(&db->compactions); /* no background job can do this any more */
     enum varve_status sealed = wal_finish(&db->wal);
     if (status == VARVE_OK ||
         status == VARVE_NO_SPACE) /* the unflushed entries are still in the log */

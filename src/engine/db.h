@@ -7,8 +7,9 @@
 
 #include "engine/store.h"
 
-/* Like varve_open, with another environment. With `stepped` the store has no threads: a call that
- * would wait for background jobs runs them itself, and db_step runs one job at a time. */
+/* Like varve_open, but uses `env` instead of the POSIX environment. With `stepped` the store has no
+ * threads: a call that would wait for background jobs runs them itself, and db_step runs one job at
+ * a time. */
 MUST_CHECK enum varve_status db_open(const char *path, const struct varve_options *options,
                                      struct env *env, bool stepped, struct varve_db **ret_db,
                                      struct varve_error *ret_error);

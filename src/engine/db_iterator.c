@@ -10,10 +10,10 @@
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
  *
- * There may also be any number of hidden keys. If a limit is set, a move pauses after skipping that
- * many entries. It pauses only before a new key, or before an entry above the visible sequence. The
- * position of the merged iterator is all that is needed to continue. The count starts again after
- * each pause, so each move makes progress.
+ * There may also be any number of hidden keys. If `hidden_max` is set, a move pauses after skipping
+ * that many entries. It pauses only before a new key, or before an entry above the visible
+ * sequence. The position of the merged iterator is all that is needed to continue. The count starts
+ * again after each pause, so each move makes progress.
  *
  * Hidden entries that no snapshot needs are garbage. `garbage` grows with each of them and shrinks
  * with each key that is shown. So it becomes large in a range that is mostly garbage, and the store
@@ -37,7 +37,7 @@
 /* Skipping this many entries takes about 0.1 ms. */
 #define GARBAGE_MIN 1000u
 
-/* Targets that sort before and after all entries of a user key. */
+/* Tags for seek targets that sort before, or after, all entries with the same user key. */
 #define TAG_BEFORE_ALL UINT64_MAX
 #define TAG_BEHIND_ALL UINT64_C(0)
 
@@ -48,7 +48,7 @@ struct varve_iterator {
     uint64_t horizon;
     uint64_t now_seconds;
     int64_t lead_seconds;
-    uint64_t hidden_max; /* 0: none */
+    uint64_t hidden_max; /* 0: no limit */
     struct buf start, end;
     unsigned process; /* the creating process; see core_is_forked */
     bool skips_damage;
@@ -185,7 +185,7 @@ static enum varve_status fail(struct varve_iterator *it, enum varve_status statu
     return status;
 }
 
-/* The merged iterator has reached an end, or failed. */
+/* Ends a move that found no key. Returns the merged iterator's error, or else VARVE_END. */
 static enum varve_status finish(struct varve_iterator *it)
 {
     if (!it->merged->valid && it->merged->status != VARVE_OK)
@@ -279,8 +279,9 @@ static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_ren
     return it->merged == NULL ? renew(it) : VARVE_OK;
 }
 
-/* An iterator that skips damage may miss the newest entry of a key, and must not show an older one.
- * VARVE_NOT_FOUND: the key cannot be read. */
+/* Checks by a point lookup that damage does not hide the key's newest entry, because an older one
+ * must not be shown. If the key cannot be read, counts it as skipped and returns
+ * VARVE_NOT_FOUND. */
 static enum varve_status newest_check(struct varve_iterator *it, struct varve_slice user_key)
 {
     enum varve_status status = it->entries->ops->check(it->entries, user_key, it->sequence);
@@ -290,8 +291,8 @@ static enum varve_status newest_check(struct varve_iterator *it, struct varve_sl
     return VARVE_NOT_FOUND;
 }
 
-/* Decides whether an entry is visible, and removes the expiry from its value. VARVE_NOT_FOUND:
- * deleted or expired. */
+/* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise moves the expiry
+ * time, if any, from the front of *value to it->expires_at. */
 static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kind kind,
                                        struct varve_slice *value)
 {
@@ -315,8 +316,8 @@ static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kin
     return status_raise(VARVE_CORRUPT);
 }
 
-/* Moves forward past all entries of `current`. The merged iterator is at one of them, which is
- * already counted. */
+/* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
+ * entry is not added to `hidden` here. */
 static inline enum varve_status leave_forward(struct varve_iterator *it)
 {
     it->merged->ops->next(it->merged);
@@ -329,8 +330,8 @@ static inline enum varve_status leave_forward(struct varve_iterator *it)
     return VARVE_OK;
 }
 
-/* Moves backward past all entries of `current`. The merged iterator is at one of them, which is
- * already counted. */
+/* Moves backward past the remaining entries of `current`, if any. The entry at which the merged
+ * iterator starts is not added to `hidden` here. */
 static enum varve_status leave_backward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_at_current(it); steps++) {

@@ -44,7 +44,7 @@ struct db_iterator_source {
     struct entry_source *entries;  /* ownership passes to the iterator */
     uint64_t sequence;             /* the highest visible sequence */
     uint64_t horizon;              /* GC horizon: every snapshot sees this sequence */
-    uint64_t now_seconds;          /* current store time; entries expired by then are hidden */
+    uint64_t now_seconds;          /* snapshot's store time; entries expired by then are hidden */
     int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t hidden_max;           /* see struct varve_iterator_options */

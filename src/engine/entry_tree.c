@@ -10,8 +10,8 @@
  * 2. Every entry that a node points to is in the list. The slots in use are ordered. (A reader may
  *    see a mix of old and new slots; it then starts earlier in the list.)
  * 3. A slot only changes to a smaller key, and its fields are written in the order child, entry,
- *    prefix. (An insert shifts slots up, starting with the last. A split leaves the upper half in
- *    place and only reduces the count.)
+ *    prefix. (An insert shifts slots up, starting with the last. A split copies the upper slots
+ *    to a new node, and only reduces the count of the old node.)
  * 4. A node's first slot never changes, and is the node's key in its parent. On the left edge of
  *    the tree it is the list head, which sorts before all entries. So a search that reaches a node
  *    has a target after the node's first slot.
@@ -168,9 +168,9 @@ static inline size_t node_rank(const struct tree_node *node, const struct probe 
     return rank;
 }
 
-/* Returns the last entry before the probe (the head if none), and its successor at that time.
- * Callers must not load the link again, because the writer may since have inserted another entry
- * before the probe. */
+/* Returns the last entry before the probe (the head if none), and sets *ret_behind to the successor
+ * that the search saw. Callers must not reload the returned entry's link, because the writer may
+ * since have inserted another entry before the probe. */
 static struct tree_entry *find_before(const struct tree_base *base, const struct probe *probe,
                                       const struct tree_entry **ret_behind)
 {
@@ -321,8 +321,8 @@ enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
     return VARVE_OK;
 }
 
-/* The memory to reserve for nodes. One insert may split a node on each level and rebuild the first
- * leaf. Many inserts split one leaf per FANOUT / 2 entries, and a few inner nodes. */
+/* The memory to reserve for nodes. A single insert may split a node on each level and rebuild the
+ * first leaf. A series of inserts splits one leaf per FANOUT / 2 entries, and a few inner nodes. */
 static size_t reserve_bytes(const struct entry_tree *tree, size_t entries)
 {
     return (tree->levels + 2 + entries / (FANOUT / 2)) * node_bytes(false);
@@ -330,7 +330,7 @@ static size_t reserve_bytes(const struct entry_tree *tree, size_t entries)
 
 size_t entry_tree_room(const struct entry_tree *tree, size_t entries, size_t bytes)
 {
-    const size_t padding = 7; /* the arena rounds each piece up to 8 */
+    const size_t padding = 7; /* the arena rounds each size up to a multiple of 8 */
     const size_t entry_bytes = offsetof(struct tree_entry, data) + ENTRY_TAG_BYTES + padding;
     return bytes + entries * entry_bytes + reserve_bytes(tree, entries);
 }
@@ -370,8 +370,8 @@ static bool follows_last(const struct entry_tree *tree, const struct probe *prob
     return tree_entry_next(last) == NULL && entry_is_before(last, probe);
 }
 
-/* Follows the list to the last entry before the probe, starting at a leaf's entry or at the last
- * inserted one. */
+/* Follows the list to the last entry before the probe. Starts at `entry`, or at the last inserted
+ * entry if that lies between `entry` and the probe. */
 static struct tree_entry *skip_gap(const struct entry_tree *tree, struct tree_entry *entry,
                                    const struct probe *probe)
 {
@@ -405,8 +405,8 @@ struct varve_slice entry_tree_expected(const struct entry_tree *tree)
     return key_prefix_expect(tree->common, tree->shortest_bytes);
 }
 
-/* True if the keys of the first leaf do not begin with the expected bytes, or all have the same
- * prefix. */
+/* True if some key of the first leaf does not begin with the expected bytes, or if all keys of that
+ * leaf have the same slot prefix. */
 static bool prefixes_are_useless(const struct entry_tree *tree, const struct tree_node *leaf)
 {
     const size_t expected = tree->first.expected.size;

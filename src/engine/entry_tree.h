@@ -23,8 +23,8 @@ struct tree_entry {
     uint8_t data[];
 };
 
-/* The tree's root, and the bytes that most user keys are expected to begin with. Allocated in the
- * arena. */
+/* The tree's root, and the bytes that most user keys are expected to begin with. Both members point
+ * into the arena. */
 struct tree_base {
     struct varve_slice expected;
     _Atomic(struct tree_node *) root;
@@ -52,7 +52,8 @@ struct entry_tree {
 MUST_CHECK enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
                                              struct varve_slice expected);
 
-/* Returns `expected` for the next tree, based on the keys in this one. Writer only. Borrowed. */
+/* Returns the `expected` prefix to initialize the next tree with, based on the keys in this tree.
+ * The bytes are borrowed from the arena. Writer only. */
 struct varve_slice entry_tree_expected(const struct entry_tree *tree);
 
 /* Reserves memory so that the next `entries` inserts cannot fail. `bytes` is the total size of
@@ -62,9 +63,9 @@ MUST_CHECK enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t 
 /* The number of bytes that entry_tree_reserve would reserve in the arena. Writer only. */
 size_t entry_tree_room(const struct entry_tree *tree, size_t entries, size_t bytes);
 
-/* Copies key and value into reserved memory; (user key, tag) must be new. If the key order causes
- * more splits than were reserved for, it allocates more. If that fails, searches only get slower.
- * Writer only. */
+/* Inserts an entry, copying key and value into reserved memory; (user key, tag) must be new. If
+ * splits need more nodes than were reserved, allocates more. If that allocation fails, the entry is
+ * still inserted, but searches get slower. Writer only. */
 void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uint64_t tag,
                        struct varve_slice value);
 

@@ -7,7 +7,7 @@
 
 #define PIECE_BYTES ((size_t)1 << 20)
 
-/* `to` may be NULL. */
+/* Computes the CRC-32C of the first `bytes` of `from`. Also copies them, unless `to` is NULL. */
 static enum varve_status bytes_pass(struct env_file *from, struct env_file *to, uint64_t bytes,
                                     const struct file_watch *watch, uint32_t *ret_crc)
 {

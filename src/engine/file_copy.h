@@ -7,8 +7,8 @@
 
 #include "os/env.h"
 
-/* Called after each chunk of at most 1 MiB was read, or read and written. Any status except OK
- * cancels the operation and is returned. */
+/* A progress callback. `piece` is called after each chunk of at most 1 MiB was checksummed or
+ * copied. If it returns anything but VARVE_OK, the operation stops and returns that status. */
 struct file_watch {
     enum varve_status (*piece)(void *context, uint64_t bytes);
     void *context;

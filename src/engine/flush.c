@@ -94,7 +94,8 @@ static enum varve_status flush_memtable(struct write_room *room, struct memtable
     uint64_t segment_id = memtable_segment_id(memtable);
     struct snapshots_keep keep = version_set_keep(versions);
 
-    enum varve_status status = wal_seal(wal); /* the edit declares the segment obsolete */
+    /* Seal the memtable's segment first, because the manifest edit declares it obsolete. */
+    enum varve_status status = wal_seal(wal);
     if (status == VARVE_OK)
         status = version_set_repair(versions);
     if (status == VARVE_OK)
@@ -138,7 +139,8 @@ enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep, boo
     enum varve_status status = VARVE_OK;
     bool flushed = false;
 
-    /* The read state is released, because it would keep later memtables in memory too. */
+    /* Keep a reference to the oldest memtable only. Holding the read state during the flush would
+     * keep the newer memtables in memory too. */
     struct read_state *read_state =
         read_state_slot_acquire(&room->wal->versions->read_state, &sequence);
     if (read_state->waiting_count > 0) {

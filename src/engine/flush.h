@@ -15,8 +15,9 @@
 MUST_CHECK enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep,
                                           bool *ret_flushed);
 
-/* Writes all entries of `input`, at least one, to a level-0 table in a new run, and adds the table
- * to `edit`. The file and its name are durable on return. On failure the file is removed. */
+/* Writes the entries of `input`, except obsolete ones, to a level-0 table in a new run, and adds
+ * the table to `edit`. The file and its name are durable on return. On failure the file is
+ * removed. */
 MUST_CHECK enum varve_status flush_write_table(struct version_set *versions,
                                                struct entry_iterator *input,
                                                struct snapshots_keep keep,

@@ -44,7 +44,8 @@ bool garbage_sample_pays(const struct version *version, const struct snapshots_k
     return changed;
 }
 
-/* Counts the entry if it is hidden, deleted or expired for the oldest reader. */
+/* Counts the entry as garbage if even the oldest reader sees it as overwritten, deleted or expired.
+ * In that case, also widens the sample's key range to include it. */
 static enum varve_status entry_sample(struct sampler *sampler, struct varve_slice internal_key)
 {
     const struct snapshots_keep *keep = sampler->keep;

@@ -1,6 +1,6 @@
 /*
- * The active WAL segment serves as a canary: whatever removed it has probably
- * removed the others too. A segment may be retired during the check, so a missing file only counts
+ * The active WAL segment serves as a canary: whatever removed it has probably removed the other
+ * segments too. A segment may be retired during the check, so a missing file only counts
  * if the same segment is still active afterwards.
  */
 #include "engine/home_watch.h"
@@ -19,8 +19,8 @@ static bool is_lost(enum varve_status status)
     return status == VARVE_NOT_FOUND || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED;
 }
 
-/* False if the next open would not find this manifest complete. True if the check is
- * inconclusive. */
+/* True if CURRENT names this manifest and the file has the expected size, so that the next open
+ * would find it complete. Also true if the check is inconclusive. */
 static bool manifest_is_in_place_locked(const struct core *core, const struct manifest *manifest)
 {
     const struct manifest_writer *writer = &manifest->mu.writer;
@@ -75,7 +75,7 @@ static void manifest_check(struct home_watch *watch)
     struct core *core = watch->core;
     struct manifest *manifest = watch->manifest;
     enum varve_status status = VARVE_OK;
-    if (!mutex_try_lock(&manifest->mu.lock)) /* the holder may be blocked on the disk */
+    if (!mutex_try_lock(&manifest->mu.lock)) /* do not wait: the holder may be doing I/O */
         return;
     bool in_place = manifest_is_in_place_locked(core, manifest);
     if (in_place)

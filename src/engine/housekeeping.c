@@ -29,7 +29,8 @@
 /* The cap on the measured duration of a read-triggered compaction. */
 #define TOOK_US_MAX ((uint64_t)10000000)
 
-/* A memtable with deletions or a long log is flushed after the store has been quiet this long. */
+/* If the memtable has deletions or the log is long, the memtable is flushed after the store has
+ * been quiet for this long. */
 #define MEMTABLE_FLUSH_US ((uint64_t)15000000)
 
 /* The pause between garbage samples: this time plus a multiple of the last sample's duration. */
@@ -102,7 +103,8 @@ static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
     return segment_id;
 }
 
-/* Starts a flush of the active memtable, if it still belongs to this segment. */
+/* Starts a flush of the active memtable, if its WAL segment is still `segment_id` and no other
+ * memtable is waiting to be flushed. */
 static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
 {
     enum varve_status status = VARVE_OK;
@@ -117,9 +119,9 @@ static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
                   status_reason(status));
 }
 
-/* Flushes the active memtable of a quiet store if it has deletions or the log is long. Otherwise
- * the deleted entries and the log would occupy disk space until other writes fill the memtable.
- * Returns true while the flush is pending. */
+/* Flushes the active memtable of a quiet store if the memtable has deletions or the log is long.
+ * Without this flush, the deleted entries and the log would occupy disk space until other writes
+ * fill the memtable. Returns true while the flush is pending. */
 static bool memtable_flush_when_quiet(struct housekeeping *own)
 {
     uint64_t segment_id = segment_to_flush(own, false), now_us = env_mono_us(own->core->env);
@@ -134,13 +136,13 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
         return true;
     own->deletes_us = now_us; /* delays the retry if this attempt fails */
     if (!core_disk_has_space(own->core))
-        return true; /* keep using the active segment; see "Disk space" */
+        return true; /* keep using the active segment; see "Disk space" in DESIGN.md */
     memtable_flush(own, segment_id);
     return true;
 }
 
-/* Compacts a range with much garbage. Flushes the memtable of `segment_id` first, unless that is 0.
- */
+/* Requests a compaction of the keys from `first` to `last` inclusive. Unless `segment_id` is 0,
+ * first tries to start a flush of that segment's memtable. */
 static void range_compact(struct housekeeping *own, uint64_t segment_id, struct varve_slice first,
                           struct buf *last)
 {
@@ -219,8 +221,9 @@ static void sample_start(struct housekeeping *own)
     thread_pool_submit(own->core->pool, &own->sample.job);
 }
 
-/* The planner counts entries, and so overlooks a few large ones among many small ones. A quiet
- * store therefore samples its tables by size, and compacts the range in which it finds garbage. */
+/* Samples the tables of a quiet store by size, and requests a compaction of the range in which the
+ * sample found much garbage. The compaction planner only counts entries, so it overlooks a few
+ * large garbage entries among many small live ones. */
 static void sampled_garbage_compact(struct housekeeping *own)
 {
     struct garbage_sample *sample = &own->sample.result;
@@ -273,7 +276,7 @@ static bool log_trim(struct housekeeping *own)
     return false;
 }
 
-/* Schedules a compaction when the entries of a table have expired. */
+/* Schedules a compaction when enough entries of a table have expired. */
 static void expired_collect(struct housekeeping *own)
 {
     uint64_t due_s = atomic_load(&own->core->figures.garbage_due_s);

@@ -27,8 +27,8 @@ struct housekeeping {
     uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
     /* The WAL segment of the memtable that awaits an idle flush, and when the wait began. */
     uint64_t deletes_segment, deletes_us;
-    /* The last request for idle compactions: the last commit time and the flush count at that
-     * point, and the time of the request. */
+    /* The last request for idle compactions was made at time `us`. `commit_us` and `flushes` are
+     * the store's last commit time and flush count as of that request. */
     struct {
         uint64_t commit_us, flushes, us;
         bool requested;

@@ -54,7 +54,8 @@ static void snapshot_add(struct version_set *versions, struct varve_snapshot *sn
                   core_store_time_ms(versions->core), snapshot);
 }
 
-/* Entries that only this snapshot needed become garbage, so compactions are planned again. */
+/* Unregisters the snapshot. If entries may have become garbage as a result, and idle compactions
+ * are worthwhile, wakes the commit thread to request them again. */
 static void snapshot_remove(struct version_set *versions, struct varve_snapshot *snapshot)
 {
     struct core *core = versions->core;
@@ -253,7 +254,8 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
                             false, &state, &bytes);
 }
 
-/* Records a garbage range, replacing the previous one. Later scans report that one again. */
+/* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
+ * the commit thread when the total of skipped entries passes `garbage_tolerated`. */
 static void source_found_garbage(struct entry_source *base, struct varve_slice first,
                                  struct varve_slice last, uint64_t count)
 {
@@ -295,7 +297,8 @@ static const struct entry_source_ops source_ops = {
     .found_garbage = source_found_garbage,
 };
 
-/* Detaches the merged iterator and read state from one paused iterator. NULL if none qualifies. */
+/* Detaches and returns the merged iterator and read state of one paused iterator. Unless `all` is
+ * set, its read state must be outdated. Returns NULL if there is no such iterator. */
 static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
                                           struct read_state **ret_read_state)
 {
@@ -347,7 +350,8 @@ static enum varve_status source_new(struct iterators *iterators,
     source->fill = options->fill_cache;
     source->skips_damage = options->skip_damaged;
     source->is_registered = options->snapshot == NULL;
-    if (source->is_registered) /* before the read state is acquired, see DESIGN.md */
+    /* The snapshot must be registered before the read state is acquired; see DESIGN.md. */
+    if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
     COUNT(iterators->versions->core->counters.iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);

@@ -42,7 +42,8 @@ MUST_CHECK enum varve_status iterators_open(struct iterators *iterators,
                                             struct varve_iterator **ret_iterator);
 
 /* Returns the most recently reported range of user keys (inclusive) in which an iterator skipped
- * much garbage, and resets `garbage`. False if there is no such range. */
+ * much garbage, and resets `garbage`. The caller frees both buffers. Returns false if no garbage
+ * was reported since the last call. */
 bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,
                             struct buf *ret_last);
 

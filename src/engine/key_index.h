@@ -27,15 +27,17 @@ struct key_index {
 };
 void key_index_deinit(struct key_index *index);
 
-/* Reserves memory so that key_index_set cannot fail for `more` more keys. VARVE_NO_MEMORY. */
+/* Reserves room for `more` new keys, so that key_index_set cannot fail. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status key_index_reserve(struct key_index *index, size_t more);
 void key_index_set(struct key_index *index, struct varve_slice key, struct key_state state);
 
-/* Sets the keys of an encoded batch that will be committed with `sequence`. VARVE_NO_MEMORY. */
+/* Records the state that each key of an encoded batch will have once the batch is committed with
+ * `sequence`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status key_index_set_batch(struct key_index *index, struct varve_slice batch,
                                                  uint64_t sequence);
 
-/* NULL if the index does not contain the key. Borrowed until the next change. */
+/* Returns the key's state, or NULL if the key is not in the index. The pointer is valid until the
+ * index changes. */
 const struct key_state *key_index_find(const struct key_index *index, struct varve_slice key);
 
 #endif

@@ -28,9 +28,10 @@ static inline uint64_t key_prefix(struct varve_slice user_key)
     return __builtin_bswap64(bytes);
 }
 
-/* Like key_prefix, for keys that mostly begin with `common`: uses the 8 bytes after it. Any other
- * key maps to 0 if it sorts before `common`, and to UINT64_MAX if after. So a smaller key never has
- * a greater number. If the numbers are equal, compare the whole keys. */
+/* Returns the key_prefix of the bytes that follow `common`, with which most keys are expected to
+ * begin. A key that does not begin with `common` maps to 0 if it sorts before `common`, and to
+ * UINT64_MAX if after. So a smaller key never has a greater number. If the numbers are equal,
+ * compare the whole keys. */
 static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve_slice user_key)
 {
     size_t shorter = common.size < user_key.size ? common.size : user_key.size;
@@ -61,7 +62,7 @@ static inline size_t key_common_bytes(struct varve_slice a, struct varve_slice b
     return same;
 }
 
-/* Compares two user keys with equal prefixes. */
+/* Compares two user keys for which key_prefix returns the same number. */
 static inline int key_compare_behind_prefix(struct varve_slice a, struct varve_slice b)
 {
     if (a.size <= KEY_PREFIX_BYTES || b.size <= KEY_PREFIX_BYTES)

@@ -12,8 +12,8 @@
 /* The limit on open tables: `wanted`, capped to fit the process's limit on file descriptors. */
 size_t limits_open_tables(size_t wanted);
 
-/* Reduces the size of a store's memtables, and then their number, until they fit into half of the
- * `shared_bytes` of all stores. */
+/* Reduces the size of a store's memtables, and if necessary their number, until they fit into half
+ * of `shared_bytes`, the memtable memory that all stores share. */
 void limits_fit_memtables(struct varve_options *options, size_t shared_bytes);
 
 /* The memory budget. If none is configured: the sum of the limits of memtables, block cache, open
@@ -32,9 +32,9 @@ size_t limits_chunk_bytes(const struct varve_options *options);
 size_t limits_resting_bytes(const struct varve_options *options,
                             const struct memory_budget *unused);
 
-/* The limit for cached blocks plus the indexes and filters of open tables: the cache's budget plus
- * 64 MiB. It is lower if a configured memory budget would not also hold all memtables and a full
- * queue. */
+/* The limit for cached blocks plus the indexes and filters of open tables: block_cache_bytes plus
+ * 64 MiB. If memory_budget_bytes is set, the 64 MiB are reduced as needed to leave room for all
+ * memtables and a full write queue. */
 size_t limits_cache_bytes(const struct varve_options *options, const struct memory_budget *unused);
 
 #endif

@@ -13,8 +13,8 @@
 #define COPY_LEAP_FRACTION_MIN ((uint64_t)1 << 12)
 #define COPY_LEAP_FRACTION_MAX ((uint64_t)1 << 8)
 
-/* Returns the number of sequences left below LINEAGE_REVISION_LIMIT. A store past that limit
- * continues up to ENTRY_SEQUENCE_MAX. */
+/* Returns the number of sequences left below LINEAGE_REVISION_LIMIT. If the store has already
+ * reached that limit, returns the number left up to ENTRY_SEQUENCE_MAX. */
 static uint64_t left_after(uint64_t last_sequence)
 {
     if (last_sequence < LINEAGE_REVISION_LIMIT)
@@ -27,8 +27,8 @@ uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random)
     uint64_t leap = left_after(last_sequence) / CRASH_LEAP_FRACTION;
     if (leap > CRASH_LEAP)
         leap = CRASH_LEAP;
-    /* Skip a random distance, up to twice the minimum, because the files may be a copy of a store
-     * that is still in use. */
+    /* Skip between `leap` and twice `leap`. The distance is random because the files may be a copy
+     * of a store that is still in use. */
     return last_sequence + leap + (leap > 0 ? random % leap : 0);
 }
 

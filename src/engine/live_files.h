@@ -6,7 +6,7 @@
 #include "engine/manifest.h"
 
 struct live_files {
-    atomic_bool due;         /* tombstones were dropped since LIVE was written */
+    atomic_bool due;         /* LIVE must be rewritten, e.g. after tombstones were dropped */
     uint64_t next_file_id;   /* as recorded by the last durable edit; under manifest.lock */
     struct mutex write_lock; /* held while LIVE is written */
     struct {
@@ -21,10 +21,12 @@ void live_files_deinit(struct live_files *live);
  * called. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status live_files_new_table(struct live_files *live,
                                                   struct manifest *manifest, uint64_t *ret_id);
-void live_files_forget(struct live_files *live, uint64_t file_id); /* any id is allowed */
+/* Removes `file_id` from the pending ids. Does nothing if the id is not pending. */
+void live_files_forget(struct live_files *live, uint64_t file_id);
 
-/* Records a durable edit that was applied to the version `before`. The caller holds manifest.lock,
- * unless there is no other thread yet. */
+/* Records a durable edit that was applied to the version `before`: the added tables are no longer
+ * pending, and `due` is set if the edit reduces the number of tombstones. The caller holds
+ * manifest.lock, unless there is no other thread yet. */
 void live_files_follow(struct live_files *live, const struct version *before,
                        const struct manifest_edit *edit);
 

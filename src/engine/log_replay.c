@@ -64,8 +64,9 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     return VARVE_OK;
 }
 
-/* Reads all frames. *continues becomes false if the segment does not continue where the previous
- * one ended. */
+/* Replays the segment's remaining frames. If the manifest does not list the segment and it does not
+ * begin where the previous one ended, sets *continues to false and reads the frames without
+ * replaying them. */
 static enum varve_status frames_replay(struct log_replay *replay, struct wal_reader *reader,
                                        bool *continues, struct varve_error *ret_error)
 {
@@ -199,7 +200,8 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
     return status;
 }
 
-/* Reads a segment if it is part of the log; reports it if it is missing or should not be there. */
+/* Replays segment `id` if it is part of the log. A missing or unexpected segment is reported as
+ * damage. */
 static enum varve_status segment_visit(struct log_replay *replay, const struct store_files *files,
                                        uint64_t id, struct log_end *ret_end,
                                        struct varve_error *ret_error)
@@ -238,7 +240,7 @@ enum varve_status log_replay_all(struct log_replay *replay, const struct store_f
         uint64_t id = i < segments->count ? segments->ids[i] : UINT64_MAX;
         if (id < next)
             continue;
-        if (id > next && next <= state->last_segment) /* report only the first missing id */
+        if (id > next && next <= state->last_segment) /* report only the first id of a gap */
             status = segment_visit(replay, files, next, &end, ret_error);
         if (status != VARVE_OK || i == segments->count)
             break;

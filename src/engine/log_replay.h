@@ -30,9 +30,9 @@ struct log_replay {
     const struct manifest_state *state;
     log_batch_fn each;     /* NULL: batches are only checked */
     log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
-    bool salvages;         /* reads segments as wal_reader_open_damaged does */
+    bool salvages;         /* open segments with wal_reader_open_damaged */
     void *context;
-    /* The rest starts zeroed. */
+    /* The replay updates the fields below, which must be zero at the start. */
     uint64_t next_sequence; /* expected sequence of the next frame; 0: unknown */
     bool has_gap;           /* frames are missing here, so the next one may have a later sequence */
     uint64_t commit_time_ms; /* the latest commit time of the replayed frames */
@@ -47,8 +47,8 @@ struct log_end {
     uint64_t frames_dropped; /* valid frames in the torn tail */
 };
 
-/* Replays one segment. Call it in ascending order of segment ids. Returns VARVE_CORRUPT on damage,
- * and passes on the errors of `each` and `damaged`. */
+/* Replays one segment. Call it in ascending order of segment ids. Returns VARVE_CORRUPT on damage
+ * if `damaged` is NULL, and passes on the errors of `each` and `damaged`. */
 MUST_CHECK enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
                                                 struct log_end *ret_end,
                                                 struct varve_error *ret_error);

@@ -25,7 +25,8 @@ static enum varve_status lookup_memtables(struct lookup *lookup)
     return status;
 }
 
-/* If `status` says that the filter is damaged, the table is searched without it from now on. */
+/* Handles the `status` of reading a table's filter. If the filter is damaged or unsupported, logs a
+ * warning and makes the reader work without it from now on. Returns any other status unchanged. */
 static enum varve_status lookup_filter_status(const struct lookup *lookup,
                                               struct sstable_reader *reader,
                                               enum varve_status status)
@@ -62,7 +63,8 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
     return status;
 }
 
-/* Pins a table that may contain the key, and prefetches the cache line of its filter. */
+/* Pins a table that may contain the key and appends it to `gathered`. Prefetches the key's cache
+ * line in the table's filter, or loads the filter if necessary. */
 static enum varve_status lookup_gather(struct lookup *lookup, const struct table *table)
 {
     struct table_cache *tables = lookup->env->tables;
@@ -129,8 +131,9 @@ static enum varve_status lookup_tables(struct lookup *lookup)
             enum varve_status failure = lookup_gather(lookup, table);
             if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
                 continue;
-            enum varve_status status =
-                lookup_gathered(lookup); /* these tables are newer than one that failed to open */
+            /* Search the gathered tables even if this table failed to open: they are newer, so
+             * the failure does not matter if one of them has the key. */
+            enum varve_status status = lookup_gathered(lookup);
             if (status != VARVE_NOT_FOUND)
                 return status;
             if (failure != VARVE_OK)

@@ -58,9 +58,10 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
     return varve_slice_of(bytes, key.size + ENTRY_TAG_BYTES);
 }
 
-/* Finds the entry and stores it in `lookup`. `ref` pins the entry; the caller releases it even on
- * failure. VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES;
- * VARVE_WOULD_BLOCK with `must_not_wait`. */
+/* Finds the key's newest entry at or below the sequence in `lookup->target`, and stores it in
+ * `lookup`. `lookup->ref` pins the entry; the caller releases the pin even on failure.
+ * VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES; VARVE_WOULD_BLOCK with
+ * `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the
@@ -71,8 +72,8 @@ MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct varve_slice key, bool must_not_wait,
                                               struct key_state *ret_state, size_t *bytes);
 
-/* Finds the key's newest entry in the memtables of `read_state` if it is newer than `sequence`;
- * otherwise VARVE_NOT_FOUND. */
+/* Reads the revision and expiry of the key's newest entry in the memtables of `read_state`. Returns
+ * VARVE_NOT_FOUND if they hold no entry of the key that is newer than `sequence`. */
 MUST_CHECK enum varve_status lookup_memtables_state(const struct read_state *read_state,
                                                     struct varve_slice key, uint64_t sequence,
                                                     struct key_state *ret_state);

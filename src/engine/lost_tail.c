@@ -51,7 +51,7 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
             status = closed;
         if (status != VARVE_OK) {
             enum varve_status removed = env_remove(lost, path);
-            (void)removed; /* the first error is reported */
+            (void)removed; /* return the error of the copy, not of the removal */
         }
     }
     (void)env_file_close(from); /* it was only read */

@@ -11,7 +11,7 @@
 
 struct core;
 
-/* A range of bytes in a segment that are not valid frames. */
+/* A range of bytes in a segment that recovery discards. */
 struct lost_tail {
     uint64_t segment_id, offset, end_offset;
 };

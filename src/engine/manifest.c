@@ -15,8 +15,8 @@
 
 #include "format/filename.h"
 
-/* A new file is begun when the current one exceeds this size and twice its initial size, so that a
- * large state is not rewritten for every edit. */
+/* A new file is begun when the current one exceeds both this size and twice its initial size. The
+ * second bound keeps a large state from being rewritten for every edit. */
 #define MANIFEST_FILE_BYTES_LEAST ((uint64_t)8 << 20)
 
 enum varve_status manifest_state_init(struct manifest_state *state)
@@ -200,14 +200,15 @@ enum varve_status manifest_create(struct env *env, const char *dir, uint64_t man
         status = env_sync_dir(env, dir);
     if (status != VARVE_OK) {
         manifest_writer_close(&writer);
-        if (status != VARVE_EXISTS) { /* CURRENT does not name it yet */
+        /* Remove the file, unless it existed before. CURRENT does not name it yet. */
+        if (status != VARVE_EXISTS) {
             enum varve_status removed = env_remove(env, path);
             (void)removed;
         }
         return status;
     }
     status = current_replace(env, dir, manifest_id);
-    if (status != VARVE_OK) { /* CURRENT may name it already, so it has to stay */
+    if (status != VARVE_OK) { /* keep the file: CURRENT may already name it */
         manifest_writer_close(&writer);
         return status;
     }
@@ -255,7 +256,7 @@ static bool edit_adds(const struct manifest_edit *edit, uint64_t file_id)
     return false;
 }
 
-/* Marks the tables of `version` that the edit removes and does not add to another level. */
+/* Marks a table of `version` as obsolete if the edit removes it and does not add it again. */
 static void tables_mark_obsolete(const struct version *version, const struct manifest_edit *edit)
 {
     for (size_t i = 0; i < edit->removed_count; i++) {

@@ -23,16 +23,16 @@ struct manifest_state {
     struct manifest_sealed *sealed; /* sealed live segments, sorted by id */
     size_t sealed_count;
     bool clean_shutdown;
-    uint64_t history; /* see lineage.h; 0: the store predates this field */
+    uint64_t history; /* random id of the revision history; 0: the store predates this field */
     bool copy;        /* a checkpoint that has never been opened */
 };
 MUST_CHECK enum varve_status manifest_state_init(struct manifest_state *state);
 void manifest_state_deinit(struct manifest_state *state);
 
-/* An edit is applied in two steps, so that nothing can fail after an edit is durable. prepare
- * creates the version that results from `edit` and reserves space for its sealed segments; apply
- * takes over the version and cannot fail. VARVE_CORRUPT if the edit does not match the state,
- * VARVE_NO_MEMORY. */
+/* An edit is applied in two steps, so that nothing can fail after the edit is durable.
+ * manifest_state_prepare creates the version that results from `edit` and reserves memory for the
+ * edit's sealed segments. It fails with VARVE_NO_MEMORY, or with VARVE_CORRUPT if the edit does not
+ * match the state. manifest_state_apply takes ownership of the version and cannot fail. */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,
                                                     const struct manifest_edit *edit,
                                                     struct table_owner *owner,
@@ -46,7 +46,8 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 MUST_CHECK enum varve_status manifest_state_copy(const struct manifest_state *state,
                                                  struct manifest_state *ret_copy);
 
-/* Encodes the whole state in an empty edit, for a manifest's first record. VARVE_NO_MEMORY. */
+/* Copies the whole state into `edit`, which must be empty. The result is the first record of a new
+ * manifest file. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_state_to_edit(const struct manifest_state *state,
                                                     uint64_t next_file_id,
                                                     struct manifest_edit *edit);

@@ -77,7 +77,8 @@ static int step_compare(const void *a, const void *b)
     return (x->number > y->number) - (x->number < y->number);
 }
 
-/* Applies the sorted steps and collects the remaining tables in `left`, which has room for all. */
+/* Applies the sorted steps and collects the tables that exist at the end in `left->added`, which
+ * must have room for them. */
 static enum varve_status steps_apply(const struct manifest_replay *replay,
                                      struct manifest_edit *left, struct varve_error *ret_error)
 {

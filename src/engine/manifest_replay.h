@@ -20,8 +20,9 @@ struct manifest_replay {
 };
 void manifest_replay_deinit(struct manifest_replay *replay); /* accepts a zeroed struct */
 
-/* Applies the edit except for its table changes, which are copied. `replay` is a struct
- * manifest_replay, so that manifest_read can call this. VARVE_NO_MEMORY. */
+/* Applies the edit, except that its table changes are saved for manifest_replay_end. `replay`
+ * points to a struct manifest_replay; it is a void pointer so that this function can be the
+ * callback of manifest_read. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_replay_edit(void *replay, const struct manifest_edit *edit);
 
 /* Builds the final version and installs it in the state. VARVE_CORRUPT: an edit removes a table

@@ -107,8 +107,8 @@ static enum varve_status manual_wait(struct write_room *room, const struct manua
     }
 }
 
-/* Checks whether all segments up to `segment_id` have been flushed. Returns a failure if they will
- * not be. */
+/* Sets *ret_done to whether all segments up to `segment_id` have been flushed. Returns an error if
+ * waiting is pointless: the flush has failed, or the store is read-only or closing. */
 static enum varve_status flush_is_done(struct write_room *room, uint64_t segment_id, bool *ret_done)
 {
     *ret_done = atomic_load(&room->core->figures.first_live_segment) > segment_id;
@@ -246,7 +246,9 @@ enum varve_status manual_compact(struct write_room *room, struct varve_slice sta
     enum varve_status status = manual_request(room, start, end, wait);
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
-    background_signal_locked(background); /* signal before unlocking: the store may then be freed */
+    /* Wake the waiting threads before unlocking, because the store may be freed right after the
+     * unlock. */
+    background_signal_locked(background);
     mutex_unlock(&background->mu.lock);
     return status;
 }

@@ -26,7 +26,7 @@ enum memory_kind {
 struct memory_budget {
     size_t limit_bytes;
     struct memory_counter {
-        struct memory_meter meter; /* must be first: it is cast to the counter */
+        struct memory_meter meter; /* must be first: a pointer to it is cast to memory_counter */
         _Atomic int64_t bytes;
         const _Atomic size_t *attached;
         char pad[CACHE_LINE_BYTES - sizeof(struct memory_meter) - sizeof(_Atomic int64_t) -
@@ -37,8 +37,8 @@ void memory_budget_init(struct memory_budget *budget, size_t limit_bytes);
 /* Asserts that everything has been given back. A zeroed budget is allowed. */
 void memory_budget_deinit(struct memory_budget *budget);
 
-/* Includes the external counter `*bytes` in the usage of `kind`. Its owner keeps it up to date. At
- * most one per kind; borrowed until deinit. */
+/* Includes the external counter `*bytes` in the usage of `kind`. The counter's owner keeps it up to
+ * date. Each kind can have one such counter, which is borrowed until deinit. */
 void memory_budget_attach(struct memory_budget *budget, enum memory_kind kind,
                           const _Atomic size_t *bytes);
 

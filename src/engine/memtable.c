@@ -1,7 +1,7 @@
 /*
- * A tree of entries and its arena. The writer publishes an entry by linking it into the list. The
- * counters are updated with relaxed stores, because they only serve decisions (is it full?) and
- * statistics.
+ * A tree of entries and its arena. The writer publishes an entry by linking it into the tree's
+ * sorted list. The counters are updated with relaxed stores, because they are only used for
+ * statistics and for decisions such as whether the memtable is full.
  *
  * Most searches are for keys that are not in the memtable, and a search in a large tree costs
  * several cache misses. So a Bloom filter contains the user keys. Each key sets a few bits in one
@@ -28,7 +28,8 @@
 
 #define FILTER_PROBES 4u
 #define FILTER_WORD_BITS_LOG2 6u
-/* A memtable with fewer entries is fast to search, so its filter is left unused and untouched. */
+/* A memtable with fewer entries than this is fast to search, so its filter is not built yet and the
+ * filter's memory stays untouched. */
 #define FILTER_ENTRIES_MIN 1000u
 /* In stores that share memory, a memtable only gets its filter once the entries take this multiple
  * of the filter's size. */
@@ -59,7 +60,7 @@ struct memtable {
     _Atomic uint64_t *filter;
     atomic_bool has_filter; /* the filter is ready and contains all keys */
     _Atomic bool is_flushed;
-    struct entry_tree tree; /* ends with the writer's fields */
+    struct entry_tree tree; /* its last fields are the writer's, next to those below */
     /* These fields change often. */
     _Atomic uint32_t references;
     _Atomic size_t bytes, entries, deletes;
@@ -184,7 +185,8 @@ void memtable_pool_preallocate(struct memtable_pool *pool, struct thread_pool *w
     pool->ahead = (struct thread_job){.run = chunk_preallocate, .priority = THREAD_JOB_HIGH};
 }
 
-/* Gives the arena a free chunk, if there is one. */
+/* Gives the arena a free chunk, if there is one. If the arena already holds data, also lifts the
+ * limit set by memtable_pool_trim_to, and starts a preallocation if no free chunk is left. */
 static void pool_take(struct memtable_pool *pool, struct arena *arena)
 {
     const bool grows = arena->used_bytes > 0;
@@ -421,7 +423,8 @@ static void iterator_stand_on(struct memtable_iterator *it, const struct tree_en
     if (entry != NULL) {
         it->base.key = tree_entry_key(entry);
         it->base.value = tree_entry_value(entry);
-        tree_entry_prefetch(tree_entry_next(entry)); /* while the caller uses this one */
+        /* Prefetch the next entry while the caller uses this one. */
+        tree_entry_prefetch(tree_entry_next(entry));
     }
 }
 

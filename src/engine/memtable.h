@@ -14,11 +14,13 @@
 
 struct memtable;
 
-/* Recycles chunks of freed memtables. Thread safe. Outlives all its memtables. All chunks, free or
- * in use, are charged to `memory`, which is borrowed until the pool is freed; near its limit no
- * free chunks are kept. `filter_bytes` is the size of each memtable's filter. It should be two
- * bytes per entry of a full memtable, otherwise there are many false positives. */
+/* A pool recycles the chunks of freed memtables. It must outlive its memtables. Thread safe. */
 struct memtable_pool;
+
+/* Creates a pool. All chunks, free or in use, are charged to `memory`, which is borrowed until the
+ * pool is freed. When `memory` is near its limit, no free chunks are kept. `filter_bytes` is the
+ * size of each memtable's filter. It should be two bytes per entry of a full memtable, otherwise
+ * there are many false positives. */
 MUST_CHECK enum varve_status memtable_pool_new(size_t chunk_bytes, size_t keep_bytes,
                                                size_t filter_bytes, struct memory_budget *memory,
                                                struct memtable_pool **ret_pool);
@@ -45,7 +47,8 @@ bool memtable_pool_is_trimmed(struct memtable_pool *pool);
 MUST_CHECK enum varve_status memtable_new(struct memtable_pool *pool, uint64_t segment_id,
                                           struct varve_slice expected,
                                           struct memtable **ret_memtable);
-/* See entry_tree_expected. */
+/* Returns the likely common key prefix, `expected`, for the next memtable. See
+ * entry_tree_expected. */
 struct varve_slice memtable_expected(const struct memtable *memtable);
 void memtable_ref(struct memtable *memtable);
 void memtable_unref(struct memtable *memtable); /* NULL is allowed */
@@ -62,19 +65,22 @@ MUST_CHECK enum varve_status memtable_reserve(struct memtable *memtable, size_t 
 /* How many bytes memtable_reserve would allocate from the system; 0 if the memtable or the pool has
  * enough. Writer only. */
 size_t memtable_bytes_needed(const struct memtable *memtable, size_t entries, size_t bytes);
-/* Adds one entry, for which memory is reserved. Writer only. (sequence, key) must be new. */
+/* Adds one entry, using memory from an earlier memtable_reserve. Writer only. (sequence, key) must
+ * be new. */
 void memtable_add(struct memtable *memtable, uint64_t sequence, const struct batch_op *op);
 
-/* False if no visible entry has a user key whose hash_slice is `hash`. Any thread may call it. */
+/* Probes the Bloom filter with `hash`, the hash_slice of a user key. False means that the memtable
+ * has no visible entry of that key. Any thread may call it. */
 bool memtable_may_contain(const struct memtable *memtable, uint64_t hash);
 
-/* Finds the first entry >= the internal key `target` if it has the same user key, else returns
- * VARVE_NOT_FOUND. The value is borrowed until the memtable is freed. */
+/* Finds the first entry at or after the internal key `target`. Returns VARVE_NOT_FOUND unless that
+ * entry has the user key of `target`. The value is borrowed until the memtable is freed. */
 MUST_CHECK enum varve_status memtable_get(struct memtable *memtable, struct varve_slice target,
                                           uint64_t *ret_tag, struct varve_slice *ret_value);
 
-/* The iterator holds a reference, and sees entries that are added later. Its entries are borrowed
- * until the memtable is freed. The caller frees it with entry_iterator_free. */
+/* The iterator holds a reference to the memtable, and sees entries that are added later. The keys
+ * and values that it returns are valid until the memtable is freed. The caller frees the iterator
+ * with entry_iterator_free. */
 MUST_CHECK enum varve_status memtable_iterator_new(struct memtable *memtable,
                                                    struct entry_iterator **ret_iterator);
 
@@ -83,7 +89,7 @@ size_t memtable_bytes(const struct memtable *memtable); /* used by entries, with
 size_t memtable_entries(const struct memtable *memtable);
 size_t memtable_deletes(const struct memtable *memtable); /* number of tombstones */
 uint64_t memtable_segment_id(const struct memtable *memtable);
-/* Both are 0 while it is empty. */
+/* Returns the sequences of the oldest and the newest entry. Both are 0 if the memtable is empty. */
 void memtable_sequences(const struct memtable *memtable, uint64_t *ret_first, uint64_t *ret_last);
 
 #endif

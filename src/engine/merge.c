@@ -49,10 +49,11 @@ void merge_remove_outputs(struct core *core, const struct manifest_edit *edit, s
         merge_remove_table(core, edit->added[i].file_id);
 }
 
-/* A lookup checks the filters of all runs, so their false positives add up. For a given amount of
- * memory the sum is minimal if each rate is proportional to the size of its run (Dayan,
- * Athanassoulis, Idreos: Monkey, 2017). Runs above the last level have a fourth to a fortieth of
- * its keys, so 3 to 8 more bits (1.44 log2 of that) would be ideal. */
+/* Returns the Bloom filter bits per key for an output table. A lookup checks the filters of all
+ * runs, so their false positives add up. For a given amount of memory the sum is minimal if each
+ * rate is proportional to the size of its run (Dayan, Athanassoulis, Idreos: Monkey, 2017). The
+ * last level has 4 to 40 times as many keys as a run above it, so such a run would ideally get 3 to
+ * 8 more bits (1.44 * log2 of the ratio). */
 static size_t filter_bits(const struct varve_options *options, bool last_level)
 {
     size_t bits = options->bloom_bits_per_key;
@@ -138,8 +139,9 @@ static bool entry_has_expired(const struct merge_job *job)
            fixed64_decode(job->input->value.data) <= job->keep.time_ms / 1000;
 }
 
-/* Checks the key order and the size of expiring values, on which the merge relies. A checksum only
- * shows that a block is unchanged since it was written. */
+/* Checks what the merge relies on: the current entry sorts after the previous one, and an expiring
+ * value is long enough to hold its expiry time. A checksum only shows that a block is unchanged
+ * since it was written. */
 static bool entry_is_sound(const struct merge_job *job, const struct merge_key_state *state,
                            int order)
 {
@@ -187,8 +189,9 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
     return VARVE_OK;
 }
 
-/* Counts an entry that a newer entry hides and that is only kept for a snapshot. The newer entry is
- * in the same table: had it been dropped, this entry would have been dropped too. */
+/* Counts an entry that was overwritten at sequence `newer` and is only kept for a snapshot. The
+ * same output table always holds a newer entry of the key: had the newest one been dropped, this
+ * entry would have been dropped too. */
 static void superseded_count(struct merge_output *output, uint64_t newer)
 {
     if (output->superseded_count++ == 0 || newer < output->superseded_min)

@@ -22,7 +22,7 @@ struct merge_job {
     struct snapshots_keep keep;   /* what snapshots needed when the job began */
     uint32_t level;
     uint64_t run_id;
-    uint64_t table_bytes; /* a table ends when it exceeds this; UINT64_MAX: one table */
+    uint64_t table_bytes; /* a table ends once it reaches this size; UINT64_MAX: one table */
     /* Output boundaries (user keys, ascending). A table also ends before the first key above a
      * boundary if the table has reached boundary_bytes, or if merge_boundary_is_shared is true for
      * that boundary. */
@@ -37,8 +37,9 @@ struct merge_job {
     void *context;
 };
 
-/* Selects the boundaries that all compactions share: one in boundary_mask + 1 (a power of two), by
- * the key's hash. A smaller mask also selects all boundaries that a larger one selects. */
+/* True if all compactions end their output tables at `boundary`. The key's hash selects one out of
+ * every boundary_mask + 1 boundaries (a power of two). A smaller mask also selects all boundaries
+ * that a larger one selects. */
 static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_t boundary_mask)
 {
     return (hash_slice(boundary) & boundary_mask) == 0;
@@ -54,7 +55,7 @@ MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manif
 MUST_CHECK enum varve_status merge_outputs_verify(struct core *core,
                                                   const struct manifest_edit *edit);
 
-/* Removes a table's file. If that fails, the next open removes it. */
+/* Removes a table's file. If that fails, the file is removed when the store is next opened. */
 void merge_remove_table(struct core *core, uint64_t file_id);
 
 /* Removes the files of the tables that `edit` adds, from index `from` on. */

@@ -170,8 +170,8 @@ static void child_seek_before(struct entry_iterator *child, struct varve_slice k
         child->ops->prev(child);
 }
 
-/* Changes the direction: moves all children but the winner to the other side of its entry. The
- * winner itself does not move, so its key remains valid. */
+/* Changes the direction: moves each child except the winner to its nearest entry past the current
+ * key, in the new direction. The winner does not move, so the current key remains valid. */
 static void merge_turn(struct merge_iterator *it, bool backward)
 {
     struct varve_slice key = it->base.key;

@@ -64,8 +64,8 @@ static enum varve_status size_check(const char *name, size_t value, size_t least
                      "option %s is %zu; it must be from %zu to %zu", name, value, least, most);
 }
 
-/* The budget must be enough for the block cache and two memtables: one is filled while the other is
- * flushed. */
+/* The budget must be enough for the block cache (unless it is shared) and two memtables: one is
+ * filled while the other is flushed. */
 static enum varve_status memory_check(const struct varve_options *options,
                                       struct varve_error *ret_error)
 {

@@ -10,7 +10,7 @@
 
 #include "format/compress.h"
 
-/* Converts an option to the type of the file format. */
+/* Converts a compression option to the enum that the file format uses. */
 enum compression options_compression(enum varve_compression option);
 
 /* Like varve_options_check, for the shared options. */

@@ -18,8 +18,9 @@ void quarantine_close(struct quarantine *quarantine)
     *quarantine = (struct quarantine){0};
 }
 
-/* Adds a table and loads its whole filter, if readable. Every probe of a key must give the same
- * result. Loading filter partitions on demand would break that after a transient read error. */
+/* Adds a table to the quarantine and loads its whole filter, if readable. Repeated probes for the
+ * same key must agree. If filter partitions were loaded on demand, a transient read error could
+ * change the answer. */
 static void table_add(struct quarantine *quarantine, const struct table *table)
 {
     struct quarantined_table *added = &quarantine->tables[quarantine->count++];
@@ -90,7 +91,7 @@ struct split_iterator {
     const struct quarantine *quarantine;
     const struct compaction_source *source;
     struct entry_iterator *child;
-    bool stays; /* true: returns the entries that stay; false: the others */
+    bool stays; /* the iterator returns only entries for which entry_stays equals this */
 };
 
 /* True if compacting the child's current entry would move it above a quarantined table that may

@@ -1,7 +1,7 @@
 /*
- * engine/quarantine.h: compacts around damaged tables, using their Bloom filters. It does not
- * decide which tables are damaged. Read "Damaged tables" in DESIGN.md first. Belongs to one
- * compaction; not thread safe.
+ * engine/quarantine.h: lets a compaction work around damaged tables, using their Bloom filters. It
+ * does not decide which tables are damaged. Read "Damaged tables" in DESIGN.md first. Each struct
+ * quarantine belongs to one compaction and is not thread safe.
  */
 #ifndef ENGINE_QUARANTINE_H
 #define ENGINE_QUARANTINE_H
@@ -33,11 +33,13 @@ void quarantine_close(struct quarantine *quarantine); /* a zeroed one is allowed
 /* False if the key is definitely in none of the quarantined tables. */
 bool quarantine_may_hold(const struct quarantine *quarantine, struct varve_slice user_key);
 
-/* True if some entries of `source` have to stay in their run while the others are compacted. */
+/* True if the compaction may have to leave some entries of `source` in their run, because a
+ * quarantined table may have newer entries of the same keys. */
 bool quarantine_splits(const struct quarantine *quarantine, const struct compaction_source *source);
 
-/* Returns a forward-only iterator over the entries of `source` that must stay in their run (with
- * `stays`), or over all other entries. The iterator borrows `source`. VARVE_NO_MEMORY. */
+/* Returns a forward-only iterator over part of `source`: the entries that must stay in their run if
+ * `stays` is true, and all other entries if it is false. The iterator borrows `source`.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status quarantine_iterator_new(const struct quarantine *quarantine,
                                                      const struct compaction_source *source,
                                                      bool stays,

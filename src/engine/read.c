@@ -21,7 +21,8 @@ struct value_pin {
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
 
-/* Returns VARVE_NOT_FOUND for a deleted or expired entry, and strips the expiry from the value. */
+/* Returns VARVE_NOT_FOUND if the entry that was found is a tombstone or has expired. Otherwise
+ * moves its expiry time, if any, from the front of lookup->value to lookup->expires_at. */
 static enum varve_status lookup_resolve(struct lookup *lookup,
                                         const struct varve_snapshot *snapshot)
 {
@@ -73,7 +74,7 @@ static void get_account(const struct lookup *lookup, enum varve_status status)
 {
     struct get_counters *counters =
         &lookup->env->core->counters.get_shards[current_processor() % CORE_GET_SHARDS];
-    if (status == VARVE_WOULD_BLOCK) /* the caller repeats it */
+    if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
         return;
     COUNT(counters->gets, 1);
     if (status == VARVE_OK)

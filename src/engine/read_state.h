@@ -1,7 +1,7 @@
 /*
  * engine/read_state.h: the read state references everything that a read needs: the active memtable,
- * the memtables waiting for a flush, and the version. Immutable except for its reference count;
- * each change publishes a new one. This file does not look at their entries.
+ * the memtables waiting for a flush, and the version. A read state is immutable except for its
+ * reference count; each change publishes a new one. This file reads no memtable or table entries.
  */
 #ifndef ENGINE_READ_STATE_H
 #define ENGINE_READ_STATE_H
@@ -57,7 +57,7 @@ void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read sta
 struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
 
 /* Publishes `read_state` and takes over its reference. `change` must be held. Returns the previous
- * read state (NULL at first), which must be dropped without a lock. */
+ * read state (NULL on the first call); the caller must unref it after releasing all locks. */
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
                                            struct read_state *read_state);
 

@@ -25,7 +25,7 @@ struct recovery {
     uint64_t manifest_id; /* 0: a new store */
     uint64_t torn_offset; /* where the manifest's torn record starts; UINT64_MAX: none */
     bool was_clean;
-    bool is_copy;              /* needs a new history: it was copied, or has lost data */
+    bool is_copy;              /* the store was copied or lost data, so needs a new history */
     struct manifest_edit edit; /* adds the tables built from the WAL, and the new segment */
     uint64_t first_segment, last_segment; /* the range to replay; empty if last_segment is 0 */
     uint64_t last_sequence;               /* the highest in the manifest and the replayed WAL */
@@ -176,7 +176,8 @@ static enum varve_status store_load(struct recovery *recovery)
     if (status == VARVE_OK && recovery_may_lose(wal->core))
         status = recovery_loss_find(&recovery->loss, &recovery->files, state_of(recovery),
                                     recovery->manifest_id, recovery->error);
-    /* The data missing from the log may be in tables that only the lost manifest records named. */
+    /* Refuse to open if the log is damaged and the manifest is torn: the data missing from the log
+     * may be in tables that only the lost manifest records named. */
     if (status == VARVE_OK && recovery->loss.count > 0 && recovery->torn_offset != UINT64_MAX)
         return error_set(recovery->error, VARVE_CORRUPT, wal->core->dir, STATUS_NO_OFFSET,
                          "the manifest is truncated, and the log does not match it" REPAIR_ADVICE);
@@ -233,10 +234,11 @@ static uint64_t sequence_gap(const struct recovery *recovery)
     return lineage_after_crash(last, recovery->random) - last;
 }
 
-/* A new store, and a copy that is opened for the first time, get a new history. A copy also skips
- * revisions. Both become durable with the next manifest, before the first write. After a crash
- * before that, the next open chooses again. A store that was cleanly shut down has only sealed
- * segments, so its last sequence may be raised here. */
+/* Chooses a random history id for a new store, or for a copy that is opened for the first time. A
+ * copy also skips revisions: here if it was cleanly shut down, which is safe because all its
+ * segments are sealed, and otherwise after replay (sequence_gap). The id and the skip become
+ * durable with the next manifest, before the first write. If a crash comes first, the next open
+ * chooses again. */
 static enum varve_status lineage_begin(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -269,7 +271,8 @@ static enum varve_status lineage_begin(struct recovery *recovery)
     return VARVE_OK;
 }
 
-/* Tables in levels deeper than max_levels would never be compacted again. */
+/* Raises the option max_levels to include the deepest level that has tables. Otherwise those tables
+ * would never be compacted again. */
 static void levels_follow(struct wal_set *wal, const struct version *version)
 {
     size_t levels = VARVE_LEVELS_MAX;
@@ -373,7 +376,7 @@ static enum varve_status state_commit(struct recovery *recovery)
     return VARVE_OK;
 }
 
-/* Moves a file that a truncated manifest may have named to lost/. */
+/* Moves a file to lost/ instead of removing it, for when manifest records may have been lost. */
 static void file_set_aside(struct wal_set *wal, enum file_kind kind, uint64_t id)
 {
     char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX], dir[FILENAME_BYTES_MAX];
@@ -398,7 +401,8 @@ static void clean_up(struct recovery *recovery, uint64_t manifest_id, uint64_t f
 {
     struct wal_set *wal = recovery->wal;
     const struct store_scan *scan = &recovery->files.scan;
-    /* Keep unlisted files after any reported loss: the manifest may have lost whole records. */
+    /* After a torn manifest or any reported loss, move unlisted tables and the old manifest to
+     * lost/ instead of removing them: the manifest may have lost whole records. */
     bool aside = recovery->torn_offset != UINT64_MAX || recovery->loss.report.size > 0;
 
     for (size_t i = 0; i < scan->tables.count; i++)
@@ -443,8 +447,8 @@ static bool commit_undo(struct recovery *recovery)
     return true;
 }
 
-/* Frees space by removing files that the current manifest does not name. Before that, the manifest
- * and its name must be durable. */
+/* Frees space by removing files that the current manifest does not name. Syncs the manifest and the
+ * directory first, and removes nothing if that fails. */
 static void leftovers_clear(struct recovery *recovery)
 {
     struct wal_set *wal = recovery->wal;
@@ -475,7 +479,7 @@ static enum varve_status log_keep(struct recovery *recovery)
                                              sequence_gap(recovery), &read_state, recovery->error);
     if (status != VARVE_OK)
         return status;
-    manifest->mu.broken = true; /* the next edit begins a new file */
+    manifest->mu.broken = true; /* makes the next edit start a new manifest file */
     if (recovery->torn_offset == UINT64_MAX)
         manifest->mu.writer.manifest_id = recovery->manifest_id;
     read_state_begin(wal, read_state);

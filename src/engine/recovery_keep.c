@@ -1,6 +1,7 @@
 /*
- * Restores the state of a running store: a memtable for each live segment, which the usual jobs
- * flush in order, and an active segment that has to be rotated before the next write.
+ * Rebuilds the in-memory state that a running store would have: a memtable for each live segment,
+ * and an active segment that has to be rotated before the next write. The normal flush jobs later
+ * flush the memtables in order.
  */
 #include "engine/recovery_keep.h"
 
@@ -21,9 +22,10 @@ static void kept_deinit(struct kept_memtables *kept)
         memtable_unref(kept->at[i]);
 }
 
-/* If there are more segments than a read state can hold memtables, the oldest segments share the
- * first memtable. That memtable gets the highest of their ids, because its flush makes all segments
- * up to that id obsolete. */
+/* Appends a memtable for segment `id` to `kept`, unless the segment shares one. A read state holds
+ * a limited number of memtables, so with too many segments the oldest share the first memtable.
+ * That memtable gets the highest of their ids, because its flush makes all segments up to that id
+ * obsolete. */
 static enum varve_status memtable_for(struct wal_set *wal, uint64_t id, uint64_t last,
                                       struct kept_memtables *kept)
 {

@@ -10,9 +10,10 @@
 struct wal_set;
 struct read_state;
 
-/* Replays the already checked segments `first` to `last` into memtables. The last one becomes the
- * active segment, but takes no more frames. Skips `sequence_gap` revisions after the replayed ones.
- * Changes nothing on disk. Returns the read state. On failure `wal` is unchanged. */
+/* Replays the already checked segments `first` to `last` into memtables. The last segment that is
+ * in the manifest or has entries becomes the active one, but takes no more frames. Skips
+ * `sequence_gap` revisions after the replayed ones. Changes nothing on disk. Returns the read
+ * state. On failure `wal` is unchanged. */
 MUST_CHECK enum varve_status recovery_keep(struct wal_set *wal, uint64_t first, uint64_t last,
                                            uint64_t sequence_gap,
                                            struct read_state **ret_read_state,

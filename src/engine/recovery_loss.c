@@ -88,7 +88,7 @@ static enum varve_status log_damaged(void *context, const struct log_damage *dam
                     damage->what->text, revisions);
 }
 
-/* Counts the entries after the first damage. */
+/* Counts the entries after the first damage, and records their key range. */
 static enum varve_status batch_account(void *context, const struct wal_frame *frame,
                                        struct varve_slice batch, uint64_t sequence)
 {
@@ -111,8 +111,8 @@ static enum varve_status batch_account(void *context, const struct wal_frame *fr
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* The report is named after the manifest, so repeated opens overwrite their own report but not
- * older ones. */
+/* Writes the report to lost/. Its name contains the manifest id, so it only overwrites the report
+ * of an earlier open with the same manifest. */
 static enum varve_status report_write(struct recovery_loss *loss, uint64_t manifest_id)
 {
     char dir[FILENAME_BYTES_MAX];
@@ -156,7 +156,7 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
     if (status != VARVE_OK || loss->report.size == 0)
         return status;
     status = report_write(loss, manifest_id);
-    if (status != VARVE_OK) { /* not fatal: the same lines have already been logged */
+    if (status != VARVE_OK) { /* not fatal: line_add has logged each line of the report */
         loss->report_path[0] = '\0';
         log_write(&loss->core->log, VARVE_LOG_WARNING, "cannot write a report to lost/: %s",
                   status_reason(status));

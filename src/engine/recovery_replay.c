@@ -133,7 +133,8 @@ enum varve_status recovery_file_sync(struct env *env, const char *path)
     return status != VARVE_OK ? status : closed;
 }
 
-/* Copies a torn tail to lost/, because recovery does not keep it. */
+/* Logs and counts a torn tail, which recovery drops. Copies it to lost/, except when replaying into
+ * a memtable. The segment file is not changed. In strict mode, fails with VARVE_CORRUPT instead. */
 static enum varve_status tail_truncate(struct recovery_replay *replay, uint64_t id)
 {
     struct wal_set *wal = replay->wal;

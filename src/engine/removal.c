@@ -1,7 +1,7 @@
-/* The job removes the longest-waiting table and queues itself again. If no table is waiting, it
- * clears `queued` under the same lock, so that no id is missed. It runs at high priority, because
- * otherwise the space would not be freed until a running compaction ends. It removes one table at a
- * time, so that a flush does not wait long for a worker. */
+/* The removal job removes the longest-waiting table and queues itself again. If it finds no table
+ * waiting, it clears `queued` before it releases `mu.lock`, so that no id is missed. It runs at
+ * high priority, because otherwise the space would not be freed until a running compaction ends. It
+ * removes one table at a time, so that a flush does not wait long for a worker. */
 #include "engine/removal.h"
 
 #include "base/coding.h"

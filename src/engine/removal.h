@@ -16,9 +16,10 @@
 struct core;
 struct table_cache;
 
-/* `owner.dropped` removes a table from the caches and deletes its file, on a worker. It does so at
- * once in a store without threads (`stepped`), while closing, or if there is no memory. Failures
- * are logged, and the next open removes the file. The caller holds no lock of the engine. */
+/* The queue of tables to remove. The callback `owner.dropped`, whose caller must hold no engine
+ * lock, adds a table. A worker then evicts the table from the caches and deletes its file. The
+ * callback does this work itself in a store without threads (`stepped`), while closing, or when out
+ * of memory. Failures are logged, and the next open removes the file. */
 struct removal {
     struct table_owner owner; /* the owner of all tables */
     struct core *core;
@@ -29,7 +30,7 @@ struct removal {
         struct buf ids; /* table ids (fixed64); those from byte `begin` on are waiting */
         size_t begin;
         bool queued;  /* the job is queued or running */
-        bool closing; /* no more ids are queued */
+        bool closing; /* dropped tables are now removed at once, not queued */
     } mu;
 };
 void removal_init(struct removal *removal, struct core *core);

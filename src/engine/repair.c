@@ -20,7 +20,7 @@ static enum varve_status note(struct repair_job *job, enum file_kind kind, uint6
     return repair_report(job, &(struct repair_finding){.kind = kind, .id = id, .text = text});
 }
 
-/* job->live borrows from `content`. */
+/* Reads the LIVE file into `content` and decodes it into job->live, which points into `content`. */
 static enum varve_status live_read(struct repair_job *job, struct buf *content)
 {
     char path[FILENAME_BYTES_MAX];
@@ -130,7 +130,8 @@ static enum varve_status state_write(struct repair_job *job)
     char path[FILENAME_BYTES_MAX];
 
     repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
-    if (job->time_ms == 0) /* no file has the store time, and at time 0 nothing would expire */
+    /* If no file recorded the store time, use the wall clock: at time 0 nothing would expire. */
+    if (job->time_ms == 0)
         job->time_ms = env_wall_ms(job->env);
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,

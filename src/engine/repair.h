@@ -1,5 +1,6 @@
 /* engine/repair.h: rebuilds a consistent store from the remains of a damaged one, which must not be
- * open. It uses no part of an open store. See "Repair" in DESIGN.md. */
+ * open. A repair works on the files alone, without the structures of an open store. See "Repair" in
+ * DESIGN.md. */
 #ifndef ENGINE_REPAIR_H
 #define ENGINE_REPAIR_H
 

@@ -29,7 +29,8 @@ struct repair_finding {
 
 struct repair_options {
     enum repair_mode mode;
-    /* `line` describes the finding for people. Both are borrowed until the call returns. */
+    /* Called for each finding; `line` describes it for people. `finding` and `line` are valid only
+     * during the call. */
     void (*found)(void *context, const struct repair_finding *finding, const char *line);
     void *context;
 };
@@ -50,7 +51,9 @@ struct repair_job {
     struct buf report;
     uint64_t losses;
 
-    struct manifest_state state;   /* without a manifest, has no tables; last_segment may be 0 */
+    /* The old store's state. Without a usable manifest it lists no tables, and its last_segment may
+     * be 0. */
+    struct manifest_state state;
     uint64_t manifest_id;          /* 0 if no manifest can be used */
     struct manifest_replay replay; /* the manifest's edits, as far as they were readable */
     struct repair_traces traces;   /* filled if the manifest is unusable */
@@ -68,15 +71,15 @@ struct repair_job {
     struct buf last_key;           /* the last user key added to `writer` */
 };
 
-/* Adds the finding to the report. VARVE_NO_MEMORY. */
+/* Adds the finding to the report and passes it to options->found. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status repair_report(struct repair_job *job,
                                            const struct repair_finding *finding);
 
-/* Raises last_sequence and time_ms. */
+/* Raises job->last_sequence to at least `sequence`, and job->time_ms to at least `time_ms`. */
 void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms);
 
-/* Adds an entry to the open table, and begins one if needed. Entries come in order; only the newest
- * one of each key is written. */
+/* Adds the current entry of `at` to the table being written, starting a new table if none is open.
+ * Entries must come in internal-key order; only the newest entry of each user key is written. */
 MUST_CHECK enum varve_status repair_write(struct repair_job *job, const struct entry_iterator *at);
 /* Finishes the open table, if any, and adds it to job->tables with this level and run. */
 MUST_CHECK enum varve_status repair_write_end(struct repair_job *job, uint32_t level,

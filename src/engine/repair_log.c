@@ -27,7 +27,8 @@ static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_
     return buf_append(&log->damage, &damage, sizeof damage);
 }
 
-/* Reports the damage since the last frame, which destroyed the sequences up to `last`. */
+/* Reports the damage found since the previous intact frame. The sequences from log->next_sequence
+ * to `last` are lost; if that range is empty, the damage does not count as a loss. */
 static enum varve_status damage_report(struct log_repair *log, uint64_t last)
 {
     bool is_loss = last >= log->next_sequence;
@@ -66,7 +67,7 @@ static enum varve_status buffer_flush(struct log_repair *log)
                               : status;
 }
 
-/* Adds the operations of a frame to `buffer`, or only checks them if it is NULL. */
+/* Adds the operations of a frame to `buffer`. If `buffer` is NULL, only checks them. */
 static enum varve_status frame_read(const struct wal_frame *frame, struct replay_buffer *buffer)
 {
     struct varve_slice rest = frame->payload, batch = {0};
@@ -134,7 +135,8 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
     if (status == VARVE_OK)
         status = wal_reader_open_damaged(&reader, job->files.env, path, id,
                                          manifest_state_sealed_length(&job->state, id), job->error);
-    /* A segment that the manifest does not name may not have a header yet. */
+    /* A bad header counts as damage only if the manifest names the segment. The header of a newer
+     * segment may not have been written yet. */
     if (status == VARVE_CORRUPT)
         status = id <= job->state.last_segment
                      ? damage_add(log, id, 0, WAL_HEADER_BLOCK_BYTES, "the header is damaged")
@@ -201,8 +203,9 @@ enum varve_status repair_log(struct repair_job *job)
         uint64_t id = segments->ids[i];
         if (id < next)
             continue;
-        /* A segment before a gap in the ids may be an obsolete spare. Replaying its puts could
-         * resurrect keys whose tombstones have been dropped. */
+        /* Without a manifest, a segment before a gap in the ids may be an obsolete spare. Skip its
+         * frames unless they are newer than all tables: replaying old puts could resurrect keys
+         * whose tombstones have been dropped. */
         bool before_gap = segments->ids[segments->count - 1] - id > segments->count - 1 - i;
         log.obsolete_until = before_gap && !has_manifest ? flushed : 0;
         status = segments_miss(&log, next, id);

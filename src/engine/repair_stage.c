@@ -1,6 +1,7 @@
-/* A store under repair is marked by a CURRENT that no version of varve opens. From then on files
- * are only renamed, and the new manifest decides where each one belongs. So an interrupted swap can
- * be resumed at any point. */
+/* A store is marked as under repair by a special CURRENT file, which every version of varve refuses
+ * to open. Once the store is marked, swapping the staged files with the originals takes only
+ * renames, and the new manifest decides where each file belongs. So an interrupted swap can be
+ * resumed at any point. */
 #include "engine/repair_stage.h"
 
 #include <stdio.h>

@@ -16,7 +16,7 @@ struct repair_stage {
     char lost[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
 };
 
-/* Creates the directory if needed. The caller calls repair_stage_close in any case. */
+/* Creates the staging directory if needed. Call repair_stage_close even if this call fails. */
 MUST_CHECK enum varve_status repair_stage_open(struct repair_stage *stage,
                                                const struct store_dir *home);
 /* Removes the directory if it is empty. A zeroed stage is allowed. */
@@ -30,8 +30,9 @@ MUST_CHECK enum varve_status repair_stage_clear(struct repair_stage *stage);
  * the call fails. */
 MUST_CHECK enum varve_status repair_stage_commit(struct repair_stage *stage,
                                                  struct varve_slice report);
-/* Moves the staged files into a store marked as under repair, and the replaced originals to the
- * directory returned in `ret_aside`. Can be repeated until the mark is removed. */
+/* Moves the staged files into the store, which must be marked as under repair. Moves the replaced
+ * originals to the directory returned in `ret_aside`. Finally removes the mark; a call that fails
+ * before that can be repeated. */
 MUST_CHECK enum varve_status repair_stage_install(struct repair_stage *stage,
                                                   char ret_aside[FILENAME_BYTES_MAX],
                                                   struct varve_error *ret_error);

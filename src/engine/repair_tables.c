@@ -156,7 +156,8 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
     return status;
 }
 
-/* `named` is the table's record in the manifest, or NULL. */
+/* Keeps table `id` if it is intact; otherwise salvages what it can and reports the damage. `named`
+ * is the table's record in the manifest, or NULL. */
 static enum varve_status table_repair(struct repair_job *job, uint64_t id,
                                       const struct manifest_table *named)
 {

@@ -70,7 +70,7 @@ static int trace_compare(const void *a, const void *b)
     return by_id != 0 ? by_id : (x->order > y->order) - (x->order < y->order);
 }
 
-/* Keeps the last trace of each table. */
+/* Sorts the traces by file id, and keeps only the last trace of each table. */
 static void tables_sort(struct buf *tables)
 {
     struct table_trace *all = (struct table_trace *)(void *)tables->data;
@@ -93,8 +93,8 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     if (status == VARVE_OK)
         status = manifest_read_around_damage(files->env, path, id, edit_follow, gap_follow,
                                              &reading, NULL);
-    /* Assume a gap at the end if the manifest may be outdated. An unusable manifest without any gap
-     * must be outdated. */
+    /* If the manifest may be outdated, assume that records are lost at its end. A manifest without
+     * gaps is such a case: it is undamaged, so it can only have been rejected as outdated. */
     if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
         gap_follow(&reading, 0, 0);

@@ -13,7 +13,7 @@ struct table_trace {
     size_t gaps;     /* number of gaps before the record */
     size_t table;    /* index in repair_traces.edit.added, unless is_removed */
     bool is_removed; /* the table is obsolete */
-    bool replaces;   /* the record removes tables */
+    bool replaces;   /* the record that added this table also removed tables */
 };
 
 /* A zeroed struct is empty. */
@@ -27,9 +27,9 @@ struct repair_traces {
 };
 void repair_traces_deinit(struct repair_traces *traces);
 
-/* Reads a manifest into zeroed `traces`. Stores its counters and sealed lengths in the empty
- * `state`, and also last_segment if the range of live segments is certain. Damage does not fail the
- * call. VARVE_NO_MEMORY, ... */
+/* Reads manifest `id` into `traces`, which must be zeroed. Stores the manifest's counters and
+ * sealed segment lengths in `state`, which must be empty. state->last_segment is 0 unless the range
+ * of live segments is certain. Damage does not fail the call. VARVE_NO_MEMORY, ... */
 MUST_CHECK enum varve_status repair_traces_read(struct repair_traces *traces,
                                                 const struct store_files *files, uint64_t id,
                                                 struct manifest_state *state);

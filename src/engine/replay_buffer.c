@@ -26,9 +26,9 @@ struct replay_entry {
     uint32_t key_bytes; /* of the internal key */
     uint32_t value_bytes;
     uint32_t value_crc;    /* of a value that stays in the log */
-    uint32_t log;          /* index of its file in buffer->logs */
+    uint32_t log;          /* index in buffer->logs of the file with that value */
     uint64_t value_offset; /* in that file */
-    uint8_t data[];        /* the key, and a value of up to VALUE_BYTES_COPIED_MAX */
+    uint8_t data[];        /* the key, then the value unless it exceeds VALUE_BYTES_COPIED_MAX */
 };
 
 struct replay_item {

@@ -24,16 +24,18 @@ struct replay_buffer {
 /* Frees the content. A zeroed buffer is empty. */
 void replay_buffer_deinit(struct replay_buffer *buffer);
 
-/* Removes all entries. */
+/* Removes all entries, and closes all log files except the current one. */
 void replay_buffer_clear(struct replay_buffer *buffer);
 
-/* Sets the log file that contains the entries added from now on. The file must not change until the
- * buffer has been cleared twice or freed. Fails like env_open. */
+/* Opens the log file that contains the entries added from now on. Large values are read back from
+ * it, so it must not change until its last entry has been cleared or the buffer is freed. Returns
+ * VARVE_NO_MEMORY or the errors of env_open. */
 MUST_CHECK enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *env,
                                                const char *path);
 
-/* Copies an operation whose value is at `value_offset` in the file. Its sequence must not be lower
- * than those before it. VARVE_NO_MEMORY. */
+/* Adds an operation whose value is at `value_offset` in the current log file. Copies the key, and
+ * the value unless it is large. `sequence` must not be lower than in earlier calls.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t sequence,
                                                const struct batch_op *op, uint64_t value_offset);
 

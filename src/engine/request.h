@@ -1,7 +1,8 @@
 /*
  * engine/request.h: write requests inside the engine. The caller allocates each request. A request
- * has one link, `next`, so it can be in one list only, and exactly one party may return it. Only
- * the functions below change lists, and each of them asserts the request's place.
+ * has one link, `next`, so it can be in one list only, and only its current owner may return it to
+ * the caller. Only the functions below change lists, and each of them asserts that the request has
+ * the expected request_place.
  */
 #ifndef ENGINE_REQUEST_H
 #define ENGINE_REQUEST_H
@@ -81,9 +82,10 @@ void request_list_push_first(struct request_list *list, struct varve_write_reque
 /* Detaches the first request, which is then held; NULL if the list is empty. */
 struct varve_write_request *request_list_pop(struct request_list *list);
 
-/* Returns all members to their callers and empties the list: wakes blocking callers, and delivers
- * the others in order, in one list per receiver. There is no other way to return a request that was
- * taken. Call it without locks. The requests may have been freed when it returns. */
+/* Returns all requests in the list to their callers and empties the list. Blocking callers are
+ * woken; asynchronous requests are delivered in order, in one list per receiver. This is the only
+ * way to return a request after request_take. Hold no lock. The requests may be freed before this
+ * call ends. */
 void request_list_return(struct request_list *list);
 
 /* Fails `requests`, which are linked by `next`, with `status` and returns them to their callers.

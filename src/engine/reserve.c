@@ -58,7 +58,7 @@ static uint64_t reserve_wanted(struct reserve *reserve, uint64_t total_bytes)
     return min_u64(bytes, RESERVE_BYTES_MAX) / 4096 * 4096;
 }
 
-/* Writes random bytes to this range. */
+/* Fills the range [from, until) of `file` with random bytes. */
 static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint64_t until)
 {
     uint64_t state = from + 1;
@@ -90,7 +90,7 @@ static bool reserve_remove_locked(struct reserve *reserve)
     return had && removed;
 }
 
-/* Extends the reserve to `bytes`. If there is no space for that, removes it. */
+/* Extends the reserve file to `bytes`. If writing fails, removes the whole file. */
 static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t bytes)
 {
     char path[FILENAME_BYTES_MAX];
@@ -159,7 +159,9 @@ static enum varve_status reserve_restore_locked(struct reserve *reserve)
     if (free_bytes < bytes)
         return VARVE_NO_SPACE;
     status = reserve_write_locked(reserve, bytes);
-    if (status == VARVE_NO_SPACE) /* the reported free space ignores quotas */
+    /* The write can fail despite the check above, because the reported free space ignores quotas.
+     * Delay the next attempt. */
+    if (status == VARVE_NO_SPACE)
         reserve->mu.retry_at_us = env_mono_us(reserve->core->env) + RESTORE_RETRY_US;
     return status;
 }
@@ -222,7 +224,7 @@ void reserve_open(struct reserve *reserve)
     enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
     if (status == VARVE_OK)
         status = env_info(reserve->core->env, path, &info);
-    /* A copy of the file may have holes. */
+    /* Count only allocated bytes: in a copied store, the reserve file may be sparse. */
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
     if (env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes) != VARVE_OK)

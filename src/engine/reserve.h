@@ -33,26 +33,29 @@ struct reserve {
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares);
 void reserve_deinit(struct reserve *reserve);
 
-/* Finds the reserve that an earlier process left. Call it once the read state is set. */
+/* Adopts the reserve that an earlier process left, or tries to create one. Call it once the read
+ * state is set. */
 void reserve_open(struct reserve *reserve);
 
-/* Frees space for deletes and log maintenance that failed on a full disk: removes spare segments,
- * then the reserve. True if another attempt is worthwhile. The caller may hold wal.next.lock and
- * the locks before it in the lock order, but no others. */
+/* Frees space for deletes and log maintenance that failed on a full disk: removes the spare WAL
+ * segments or, if that frees nothing, the reserve. True if another attempt is worthwhile. The
+ * caller may hold wal.next.lock and the locks before it in the lock order, but no others. */
 bool reserve_free_space(struct reserve *reserve);
-/* The same for a flush or a compaction. If the job still fails, jobs of its kind get the reserve
- * again only after some time. */
+/* Like reserve_free_space, for a flush or a compaction. If the job fails even with the reserve,
+ * jobs of its kind get the reserve again only after some time. */
 bool reserve_free_space_for(struct reserve *reserve, enum reserve_job job);
 
 /* Restores the reserve, or else sets the store's state to NO_SPACE. Call it after an operation that
  * may have used the reserve. */
 void reserve_check(struct reserve *reserve);
 
-/* True if puts are allowed: the reserve is complete, or could be restored now. */
+/* Tries to restore the reserve if it was released. Returns false if there is still no space for it;
+ * puts must then be refused. */
 bool reserve_restore(struct reserve *reserve);
 
-/* Both grow the reserve with the store, if there is plenty of space. Call reserve_adapt after a
- * successful flush or compaction, and reserve_grow when only the WAL has grown. */
+/* Both functions enlarge the reserve as the store grows, if there is plenty of space. reserve_adapt
+ * also tries to restore it, and lets all jobs use it again. Call reserve_adapt after a successful
+ * flush or compaction, and reserve_grow when only the WAL has grown. */
 void reserve_adapt(struct reserve *reserve);
 void reserve_grow(struct reserve *reserve);
 

@@ -22,7 +22,7 @@ struct run_iterator {
     bool may_leave;                /* the open table has entries outside the bounds */
     uint64_t *skipped;             /* counts skipped damage; if NULL, damage is an error */
     struct table_handle *handle;
-    struct entry_iterator *child; /* NULL: no table is open, or `at` is to be skipped */
+    struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
 };
 
 static void run_close_table(struct run_iterator *it)
@@ -71,7 +71,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
     return status;
 }
 
-/* True if the open table has no further entry. */
+/* True if the current table has no further entry, or was skipped as damaged. */
 static bool run_table_is_over(const struct run_iterator *it)
 {
     return it->child == NULL || (!it->child->valid && it->child->status == VARVE_OK);
@@ -121,7 +121,7 @@ static void run_skip_forward(struct run_iterator *it)
     run_show(it);
 }
 
-/* While the child is at its end, moves to the last entry of the previous table. */
+/* While the child is exhausted, moves to the last entry of the previous table. */
 static void run_skip_backward(struct run_iterator *it)
 {
     while (run_table_is_over(it)) {

@@ -1,6 +1,6 @@
 /*
- * Choosing the store to flush reads only atomic fields of the stores. The lock keeps the stores
- * from being freed meanwhile, and is never held during I/O.
+ * The store to be flushed is chosen by reading only atomic fields of the stores. The lock keeps the
+ * stores from being freed meanwhile, and is never held during I/O.
  */
 #include "engine/shared_memtables.h"
 

@@ -33,25 +33,26 @@ void snapshots_init(struct snapshots *snapshots);
 void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left */
 
 /* Reads `visible` and registers the caller's snapshot under one lock. The snapshot's time is
- * `time_ms`, raised to the latest time that snapshots_keep has returned. A compaction may already
- * have dropped entries that expired before then. */
+ * `time_ms`, but no earlier than any time given to another snapshot or returned by snapshots_keep:
+ * a compaction may already have dropped entries that expired before then. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
-/* True if compactions can now drop more: the snapshot was the oldest, and removing it advances the
- * GC horizon. */
+/* Unregisters the snapshot. Returns true if compactions can now drop more: the snapshot was the
+ * oldest, has `held_back` set, and removing it advances the GC horizon. */
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot);
 
-/* `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry
- * checks: the oldest snapshot's time, or `now_ms` if there is no snapshot. Both are read under one
- * lock. */
 #define SNAPSHOTS_KEPT_MAX 64u
+
+/* What a flush or compaction must keep for readers; snapshots_keep() fills it in under one lock.
+ * `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry
+ * checks: `now_ms`, or the oldest snapshot's time if that is earlier. */
 struct snapshots_keep {
     uint64_t sequence;
     uint64_t time_ms;
-    /* The sequences that readers above the horizon may use. Future snapshots use `visible` or
-     * higher. The oldest existing snapshots are listed in ascending order; the others are at most
-     * `newest`. */
+    /* The sequences at which readers may read. Future snapshots use `visible` or higher.
+     * `sequences` lists those of existing snapshots in ascending order; any that did not fit lie
+     * between the last one listed and `newest`. */
     uint64_t visible, newest;
     size_t count;
     uint64_t sequences[SNAPSHOTS_KEPT_MAX];

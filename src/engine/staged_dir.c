@@ -152,8 +152,9 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
         status = files_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
         status = env_list(dir->env, dir->partial, foreign_refuse, NULL);
+    /* The mark is removed after the data, because staged_dir_sweep looks for it. */
     if (status == VARVE_OK)
-        status = mark_remove(dir->env, dir->partial); /* after the data: sweeps need it */
+        status = mark_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
         status = filename_path(path, dir->partial, FILE_LOCK, 0);
     if (status == VARVE_OK)
@@ -164,7 +165,7 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     return status;
 }
 
-/* Creates and locks the directory, which must not exist yet. */
+/* Creates, locks and marks NAME.partial. If a crash left one, removes that first. */
 static enum varve_status partial_take(struct staged_dir *dir)
 {
     enum varve_status status = env_make_dir(dir->outer, dir->partial);
@@ -190,7 +191,8 @@ static enum varve_status unfinished_check(struct env *env, const char *path, boo
     return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
 }
 
-/* Uses the directory `path` itself, if it is empty. */
+/* Prepares to fill `dir->path` in place: locks it and writes the placeholder CURRENT. It must be
+ * empty except for the leftovers of an earlier attempt, which are removed. */
 static enum varve_status in_place_take(struct staged_dir *dir)
 {
     char current[FILENAME_BYTES_MAX];
@@ -311,7 +313,7 @@ void staged_dir_end(struct staged_dir *dir)
 {
     char path[FILENAME_BYTES_MAX];
     if (dir->made) {
-        /* What cannot be removed is left to the next call. */
+        /* Errors are ignored: the next attempt to create the directory removes what is left. */
         enum varve_status status = VARVE_OK;
         if (dir->env != NULL)
             status = files_remove(dir->env, dir->partial);

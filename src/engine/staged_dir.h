@@ -17,7 +17,7 @@ struct staged_dir {
     struct env *outer; /* used for operations in the parent directory, such as the rename */
     struct env *env;   /* resolves `partial` to this directory, and follows no links */
     struct env_lock *lock;
-    char path[FILENAME_BYTES_MAX];    /* its final name */
+    char path[FILENAME_BYTES_MAX];    /* the directory's final name */
     char partial[FILENAME_BYTES_MAX]; /* its name until staged_dir_commit */
     bool made;                        /* staged_dir_end has to clean up */
     bool in_place;                    /* an existing directory is filled; both names are the same */
@@ -30,9 +30,10 @@ struct staged_dir {
 MUST_CHECK enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env,
                                               const char *path, struct varve_error *ret_error);
 
-/* The same, but if `path` is an existing empty directory (except for lost+found), it is filled in
- * place, because it may be a mount point. A placeholder CURRENT keeps it from being opened as a
- * store until the real CURRENT is written. If that never happens, the next call starts again. */
+/* Like staged_dir_begin, but if `path` is an existing empty directory (except for lost+found), it
+ * is filled in place, because it may be a mount point. A placeholder CURRENT keeps it from being
+ * opened as a store until the real CURRENT is written. If that never happens, the next call starts
+ * again. */
 MUST_CHECK enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env,
                                                  const char *path, struct varve_error *ret_error);
 
@@ -46,15 +47,16 @@ MUST_CHECK enum varve_status staged_dir_commit(struct staged_dir *dir,
  * exist. */
 MUST_CHECK enum varve_status staged_dir_sweep(struct env *env, const char *parent,
                                               uint64_t *ret_count);
-/* The same for the parent directory of `path`. Failures are ignored; a later call tries again. */
+/* Calls staged_dir_sweep on the parent directory of `path` and returns its count, or 0 on failure.
+ * A later call tries again. */
 uint64_t staged_dir_sweep_beside(struct env *env, const char *path);
 
 /* Removes a complete directory. It is renamed to NAME.partial first, so that staged_dir_sweep can
  * finish the removal after a crash. VARVE_EXISTS: it contains foreign files, which are kept. */
 MUST_CHECK enum varve_status staged_dir_remove(struct env *env, const char *path);
 
-/* Unlocks the directory. Unless it was committed, removes it with all files that were created in
- * it. */
+/* Unlocks the directory. Unless it was committed, first removes the store files in it, and also the
+ * directory itself if it was not filled in place. */
 void staged_dir_end(struct staged_dir *dir);
 
 #endif

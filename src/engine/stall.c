@@ -24,7 +24,8 @@ void stall_deinit(struct stall *stall)
     mutex_deinit(&stall->mu.lock);
 }
 
-/* A refusal without a known cause is reported for this long, or until a write succeeds. */
+/* stall_writes_failure reports a refused write for this long, or until a write succeeds. This
+ * applies to refusals that neither the store's state nor a stall explains. */
 #define REFUSAL_US ((uint64_t)10000000)
 
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)
@@ -46,8 +47,8 @@ enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause caus
     return background_failure(stall->background, cause == VARVE_STALL_BY_LEVEL0);
 }
 
-/* Only the first of many refusals is logged. A refusal with a known cause was already logged
- * together with that cause. */
+/* Logs that writes are refused, unless the previous refusal was less than REFUSAL_US ago. Logs
+ * nothing for VARVE_OK, which the caller passes if the cause was already logged elsewhere. */
 static void refusal_log(struct stall *stall, enum varve_status status, uint64_t now_us)
 {
     uint64_t last_us = atomic_load_explicit(&stall->refused_us, memory_order_relaxed);

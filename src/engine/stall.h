@@ -19,7 +19,7 @@ struct core;
 struct stall {
     struct core *core;
     struct background *background;
-    /* Read without the lock. */
+    /* The atomic fields are read without the lock. */
     _Atomic unsigned debt_percent;
     _Atomic int debt_cause;         /* enum varve_stall_cause */
     _Atomic int stop_cause;         /* why the commit leader waits now, or VARVE_STALL_BY_NOTHING */
@@ -33,7 +33,7 @@ struct stall {
         unsigned stopped;     /* threads between stall_stop and stall_continue */
         bool reported;        /* the beginning of the stall was logged */
         uint64_t reported_us; /* when it was logged */
-        uint64_t quiet_us;    /* when writes last stopped being stalled; 0: still stalled */
+        uint64_t quiet_us;    /* since when writes have run freely; 0: still stalled */
         uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
     } mu;
 };
@@ -47,10 +47,11 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 /* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
  * by the commit leader and for status reports. `must_rotate`: the write needs a new memtable. */
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);
-/* The same for a rotation without a write, which does not wait for level 0. */
+/* Like stall_cause_now, for a memtable rotation without a write. Such a rotation does not wait for
+ * level 0. */
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate);
-/* Returns the background error that keeps the stall from ending, or OK. The write then fails with
- * that error instead of waiting. */
+/* Returns the background error that keeps the stall from ending, or OK. If there is such an error,
+ * the write fails with it instead of waiting. */
 enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
 
 /* Records the result of a commit group. */
@@ -66,8 +67,8 @@ uint64_t stall_writes_wait_ms(struct stall *stall);
 void stall_stop(struct stall *stall, enum varve_stall_cause cause);
 void stall_continue(struct stall *stall);
 
-/* Logs the end of a stall after writes have run freely for a while. Call it regularly; returns true
- * while the end still has to be logged. */
+/* Logs the end of a stall after writes have run freely for a while. Call it regularly. Returns true
+ * if writes run freely again, but not yet for long enough to log that. */
 bool stall_check_end(struct stall *stall);
 
 #endif

@@ -149,7 +149,8 @@ static enum varve_status segment_beyond_check(const struct store_files *files,
 {
     uint64_t last = state->last_segment;
     bool follows = id == last + 1 && manifest_state_sealed_length(state, last) == 0;
-    /* The segment's first frame may be damaged because it did not reach the disk. */
+    /* If the segment `follows`, look beyond its first frame too: that frame may be damaged because
+     * it did not reach the disk. */
     enum varve_status status = segment_has_frame(files, id, follows, ret_in_log, ret_error);
     if (status != VARVE_OK || !*ret_in_log || follows)
         return status;

@@ -2,7 +2,7 @@
  * engine/store_check.h: consistency checks for the files of a store. Recovery and verification
  * share them, and differ only in how they handle damage. Changes nothing on disk.
  *
- * VARVE_CORRUPT is damage, which `ret_error` describes. All calls also return VARVE_UNSUPPORTED,
+ * VARVE_CORRUPT is damage, which `ret_error` describes. Any call may also return VARVE_UNSUPPORTED,
  * VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_IO.
  */
 #ifndef ENGINE_STORE_CHECK_H
@@ -25,8 +25,8 @@ MUST_CHECK enum varve_status store_check_current(const struct store_files *files
                                                  uint64_t *ret_manifest_id,
                                                  struct varve_error *ret_error);
 
-/* Replays a manifest into `replay`, whose state and owner are set. If the file ends in a torn
- * record, *ret_torn_offset is its offset, else UINT64_MAX. */
+/* Replays a manifest into `replay`, whose state and owner the caller must have set. If the file
+ * ends in a torn record, *ret_torn_offset is its offset, else UINT64_MAX. */
 MUST_CHECK enum varve_status store_check_manifest(const struct store_files *files,
                                                   uint64_t manifest_id,
                                                   struct manifest_replay *replay,

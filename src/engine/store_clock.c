@@ -112,7 +112,7 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     return step;
 }
 
-/* Logs the jump; true if it was large enough to be logged. */
+/* If the jump is large enough, logs and counts it, sets `unsaved`, and returns true. */
 static bool step_tell(struct store_clock *clock, struct clock_step step)
 {
     if (step.passed_ms < STEP_TOLD_MS_MIN && llabs(step.set_ms) < STEP_TOLD_MS_MIN)
@@ -133,7 +133,7 @@ static bool step_tell(struct store_clock *clock, struct clock_step step)
     return true;
 }
 
-/* Updates `latest_ms` to the highest time that was returned. */
+/* Raises `latest_ms` to at least `now_ms` and returns it, so that store time never goes back. */
 static uint64_t time_give(struct store_clock *clock, int64_t now_ms)
 {
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
@@ -172,14 +172,15 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
     mutex_unlock(&clock->lock);
 }
 
-/* The time that has passed since the wall clock showed `then_ms` and store time was ahead of it by
- * `lead_ms`, as far as it can be known. */
+/* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
+ * clock seems to have been set in between. `lead_ms` is how far store time was ahead of the wall
+ * clock at `then_ms`. */
 static int64_t passed_since(int64_t then_ms, int64_t lead_ms, int64_t wall_ms)
 {
     int64_t passed_ms = wall_ms - then_ms;
     if (passed_ms < 0 || (then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS))
         return 0;
-    /* The wall clock was behind store time then, so a large jump may be a clock correction. */
+    /* If the wall clock was behind store time, ignore a large jump: it may be a correction. */
     return lead_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
 }
 

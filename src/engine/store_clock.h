@@ -1,7 +1,7 @@
 /*
- * engine/store_clock.h: store time, which determines when keys expire. It never goes back and runs
- * at the speed of real time, whatever happens to the wall clock. See "Store time" in DESIGN.md.
- * Thread safe.
+ * engine/store_clock.h: store time, which determines when keys expire. It runs at the speed of real
+ * time and never goes back, whatever happens to the wall clock. It may follow the wall clock's
+ * forward jumps, though. See "Store time" in DESIGN.md. Thread safe.
  */
 #ifndef ENGINE_STORE_CLOCK_H
 #define ENGINE_STORE_CLOCK_H
@@ -27,7 +27,8 @@ struct store_clock {
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
 void store_clock_deinit(struct store_clock *clock);
 
-/* Sets *ret_stepped if the wall clock has jumped; `unsaved` is then true. */
+/* Returns the current store time. Sets *ret_stepped if the wall clock has jumped; `unsaved` is then
+ * true. */
 uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped);
 
 /* Continues from persisted values: store time, and the wall clock at that moment. */

@@ -32,7 +32,8 @@ static enum varve_status current_peek(const struct store_dir *dir, char ret[CURR
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* The caller frees `path` and `list`, even on failure. */
+/* Reads the directory's backup list into `list`, and puts the file's path in `path`. The caller
+ * frees both, even on failure. */
 static enum varve_status list_read(const struct store_dir *dir, struct buf *path,
                                    struct backup_list *list)
 {
@@ -83,8 +84,9 @@ static enum varve_status kind_check(const struct store_dir *dir, struct varve_er
     return VARVE_OK;
 }
 
-/* The directory entry of a new store must be as durable as its first write. If somebody else
- * created the directory, we may not have the permission to sync its parent. */
+/* Syncs the parent directory of a new store, whose directory entry must be as durable as its first
+ * write. If somebody else created the store's directory (`made` is false), a failed sync is
+ * ignored, because we may lack the permission. */
 static enum varve_status name_sync(const struct store_dir *dir, struct env *env, bool made)
 {
     char path[FILENAME_BYTES_MAX];
@@ -226,8 +228,8 @@ static enum varve_status file_remove(const struct store_dir *dir, enum file_kind
                      status_reason(status));
 }
 
-/* A store that once was a backup may still have its list. A file of that name that cannot be read
- * as a list may be somebody else's, and stays. */
+/* Removes the backup list, which a store that once was a backup may still have. A file of that name
+ * that cannot be read as a list may be somebody else's, and stays. */
 static enum varve_status list_remove(const struct store_dir *dir, struct varve_error *ret_error)
 {
     struct buf path = {0};

@@ -1,6 +1,6 @@
 /*
  * engine/store_dir.h: the directory of an open store. It is accessed by descriptor, so renaming it
- * does no harm, and locked, so that nobody else opens it.
+ * does no harm. It is locked, so that nobody else opens it.
  */
 #ifndef ENGINE_STORE_DIR_H
 #define ENGINE_STORE_DIR_H
@@ -24,8 +24,8 @@ MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *e
                                             struct varve_error *ret_error);
 void store_dir_close(struct store_dir *dir);
 
-/* Creates lost/ if needed, where recovery saves files. In the returned environment, `ret_path`
- * resolves to that directory, never through a symbolic link. The caller releases it with
+/* Opens lost/, where recovery saves files, creating it if needed. In *ret_env, `ret_path` resolves
+ * to that directory, never through a symbolic link. The caller releases *ret_env with
  * env_release_dir. */
 MUST_CHECK enum varve_status store_dir_hold_lost(const struct store_dir *dir,
                                                  char ret_path[FILENAME_BYTES_MAX],

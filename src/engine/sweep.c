@@ -15,8 +15,8 @@
 /* A table is rewritten if that drops at least an eighth of its entries' bytes. */
 #define SWEEP_GAIN_FRACTION 8u
 
-/* After a sweep that freed nothing, the next one is due after deletes of 1/64 of all entries, after
- * this many deletes, or after this delay, whichever comes first. */
+/* After a sweep that freed nothing, the next one is due when the number of new deletes exceeds 1/64
+ * of all entries or reaches SWEEP_DELETES_MOST, or at the latest after SWEEP_RETRY_US. */
 #define SWEEP_DELETES_FRACTION 64u
 #define SWEEP_DELETES_MOST ((uint64_t)1000)
 #define SWEEP_RETRY_US ((uint64_t)10000000)
@@ -25,7 +25,8 @@ struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
     struct snapshots_keep keep;
-    bool memtables; /* the log is sealed, so waiting memtables may hide entries in tables */
+    /* The waiting memtables are durable (wal_seal), so the entries they hide may be dropped. */
+    bool memtables;
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
@@ -272,7 +273,8 @@ static bool enough_is_free(struct sweep *sweep, uint64_t wanted_bytes)
            free_bytes >= wanted_bytes;
 }
 
-/* Sweeps each table once. A table that there was no space to rewrite may fit in a later pass. */
+/* Sweeps each table once, stopping early when `wanted_bytes` are free. Returns true if it freed
+ * space. A table too large to rewrite now may fit in a later pass. */
 static bool sweep_pass(struct sweep *sweep, const struct buf *ids, uint64_t wanted_bytes)
 {
     bool made = false;

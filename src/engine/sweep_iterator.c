@@ -1,4 +1,5 @@
-/* Both iterators move forward together. The newer one steps, or seeks if it is far behind. */
+/* The iterators `table` and `newer` move forward together. `newer` catches up entry by entry, or
+ * with a seek if it is far behind. */
 #include "engine/sweep_iterator.h"
 
 #include <stdlib.h>
@@ -11,7 +12,7 @@ struct sweep_iterator {
     struct entry_iterator base;
     struct entry_iterator *table, *newer;
     struct snapshots_keep keep;
-    struct buf target; /* internal key of the newest entry that could hide the last key */
+    struct buf target; /* seek key for `newer`: the user key last checked, at the GC horizon */
     bool hidden;       /* all entries of that key are hidden */
     uint64_t hidden_bytes;
     bool begun; /* `newer` has a position to continue from */
@@ -40,7 +41,7 @@ static enum varve_status check_if_hidden(struct sweep_iterator *it, struct varve
     return newer->status;
 }
 
-/* Moves to the next entry that a reader may see. */
+/* Advances `table` past hidden entries, if any, and makes its entry the current one. */
 static void skip_hidden(struct sweep_iterator *it)
 {
     struct entry_iterator *table = it->table;

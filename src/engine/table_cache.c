@@ -89,7 +89,7 @@ static struct table_shard *shard_of(struct table_cache *cache, uint64_t hash)
 
 static bool close_one(struct table_cache *cache, bool to_shrink);
 
-/* Called when the process has no file descriptor left. */
+/* Closes one unpinned table. Called when the process has no file descriptor left. */
 static bool close_idle(struct process_fd_cache *fd_cache)
 {
     return close_one(
@@ -154,7 +154,8 @@ static void handle_free(struct table_cache *cache, struct table_handle *handle)
                               memory_order_relaxed);
     atomic_fetch_sub_explicit(&cache->host->open_count, 1, memory_order_relaxed);
     sstable_reader_free(handle->reader);
-    if (handle->owner != cache->host) /* do this last: the guest may then be freed */
+    /* Update the guest's count last: once it is 0, another thread may free the guest. */
+    if (handle->owner != cache->host)
         atomic_fetch_sub(&handle->owner->open_count, 1);
     free(handle);
 }
@@ -239,7 +240,7 @@ void table_cache_free(struct table_cache *cache)
         if (cache->host == cache)
             mutex_deinit(&cache->shards[i].lock);
     }
-    /* Another guest may have evicted a table of this one, and still be closing its file. */
+    /* Wait for tables of this guest that another guest has evicted and is still closing. */
     while (cache->host != cache && atomic_load(&cache->open_count) > 0)
         sleep_us(CLOSE_POLL_US);
     assert(atomic_load(&cache->open_count) == 0);
@@ -305,7 +306,8 @@ static bool close_for_memory(struct table_cache *cache, size_t more_bytes)
     return are_too_large(cache, more_bytes) && close_one(cache, false);
 }
 
-/* Closes at most CLOSED_MOST tables, because other threads may be waiting for the caller. */
+/* Closes tables while too many are open or, with `for_memory`, while memory is short. Stops after
+ * CLOSED_MOST tables, because other threads may be waiting for the caller. */
 static void close_some(struct table_cache *cache, bool for_memory)
 {
     for (size_t left = CLOSED_MOST; left > 0; left--) {
@@ -444,7 +446,8 @@ __attribute__((noinline)) static void promote_if_due(struct table_cache *cache,
     if (uses % (bytes / PROMOTION_BYTES_PER_USE) != 0)
         return;
     if (bytes > resident_room(cache)) {
-        close_some(cache->host, true); /* retry tables that were pinned at the last open */
+        /* Retry eviction: pins may have prevented it when a table was last opened. */
+        close_some(cache->host, true);
         return;
     }
     const uint64_t hash = hash_mix(handle->file_id);
@@ -453,7 +456,7 @@ __attribute__((noinline)) static void promote_if_due(struct table_cache *cache,
     const bool is_cached = *find_locked(shard, hash, cache, handle->file_id) == handle;
     if (is_cached) {
         remove_locked(shard, handle);
-        /* Not the last reference. */
+        /* Drop the shard's reference. It is not the last one, because the caller has a pin. */
         atomic_fetch_sub_explicit(&handle->references, 1, memory_order_acq_rel);
     }
     mutex_unlock(&shard->lock);

@@ -15,7 +15,7 @@
 struct table_cache;
 struct table_handle; /* a pinned open table */
 
-/* `dir`, `env` and `blocks` are borrowed until the cache is freed. */
+/* Creates a cache. `dir` is copied; `env` and `blocks` are borrowed until the cache is freed. */
 MUST_CHECK enum varve_status table_cache_new(struct env *env, const char *dir, size_t open_max,
                                              struct block_cache *blocks,
                                              struct table_cache **ret_cache);
@@ -44,7 +44,8 @@ struct sstable_reader *table_handle_reader(struct table_handle *handle);
 MUST_CHECK enum varve_status table_cache_load_filter(struct table_cache *cache,
                                                      struct table_handle *handle);
 
-/* Closes tables until they are within their memory limit, leaving `more_bytes` for other uses. */
+/* Closes tables until those still open fit their memory limit, leaving `more_bytes` for other uses,
+ * or until no more can be closed. */
 void table_cache_trim(struct table_cache *cache, size_t more_bytes);
 
 /* Closes a removed table once its last pin is released. Also drops its blocks, which would
@@ -75,8 +76,9 @@ struct block_fetcher *table_cache_fetcher(struct table_cache *cache);
  * its content are borrowed until the iterator is freed. `fill`: add the blocks to the cache. */
 MUST_CHECK enum varve_status run_iterator_new(struct table_cache *cache, const struct run *run,
                                               bool fill, struct entry_iterator **ret_iterator);
-/* The same, only for entries from `start` (inclusive) to `end` (exclusive). These are internal
- * keys, borrowed as well; empty: no bound. Nothing outside the bounds stays pinned. */
+/* Like run_iterator_new, but limited to the entries from `start` (inclusive) to `end` (exclusive).
+ * The bounds are internal keys, borrowed until the iterator is freed; an empty key means no bound.
+ * Nothing outside the bounds stays pinned. */
 MUST_CHECK enum varve_status run_iterator_new_within(struct table_cache *cache,
                                                      const struct run *run, bool fill,
                                                      struct varve_slice start,

@@ -6,7 +6,7 @@
 
 #include "format/filename.h"
 
-/* The counts in `meta` are 0 for a table in quarantine. */
+/* The entry count is not compared for a table in quarantine, whose counts in `meta` are 0. */
 bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta)
 {
     return (meta->entry_count == 0 || meta->entry_count == found->entry_count) &&

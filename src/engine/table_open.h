@@ -7,14 +7,16 @@
 #include "format/manifest_edit.h"
 #include "format/sstable_reader.h"
 
-/* As sstable_reader_open. VARVE_CORRUPT also if the file is missing, or is the undamaged file of
- * another table: a file with the same number and size may come from another store, or from an older
- * copy of this one. */
+/* Opens the table that `meta` describes. Returns the errors of sstable_reader_open, but
+ * VARVE_CORRUPT for a missing file. An intact file that holds a different table is VARVE_CORRUPT
+ * too: a file with the same number and size may come from another store, or from an older copy of
+ * this one. */
 MUST_CHECK enum varve_status table_open(struct env *env, const char *dir,
                                         const struct manifest_table *meta,
                                         struct sstable_reader **ret_reader,
                                         struct varve_error *ret_error);
-/* The same with sstable_reader_open_within. */
+/* Like table_open, but may open a partitioned reader if a resident one might need more than
+ * `room_bytes`; see sstable_reader_open_within. */
 MUST_CHECK enum varve_status table_open_within(struct env *env, const char *dir,
                                                const struct manifest_table *meta, size_t room_bytes,
                                                struct sstable_reader **ret_reader,

@@ -13,8 +13,8 @@
 struct core;
 struct table_cache;
 
-/* Locks the store's LOCK file or, failing that, its directory. On file systems that do not support
- * this, such as read-only ones, no lock is taken. VARVE_LOCKED: the store is open. *ret_lock may be
+/* Locks the store's LOCK file or, failing that, its directory. VARVE_LOCKED: the store is open. If
+ * the file system allows neither lock (it may be read-only), returns OK and sets *ret_lock to
  * NULL. */
 MUST_CHECK enum varve_status store_lock_if_any(struct env *env, const char *dir,
                                                struct env_lock **ret_lock,
@@ -25,9 +25,9 @@ MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varv
                                           void *context, struct varve_verify_report *ret_report,
                                           struct varve_error *ret_error);
 
-/* The same for a copy that an open store has just written to `dir`. Reports damaged tables to
- * `tables`, the cache of that store. With `salvages` it skips tables in quarantine. VARVE_CLOSED:
- * the store was interrupted. */
+/* Verifies a copy that an open store has just written to `dir`. Reports damaged tables to `tables`,
+ * that store's table cache. Skips tables in quarantine if `salvages` is set. VARVE_CLOSED: the
+ * store was interrupted. */
 MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_cache *tables,
                                                struct env *env, const char *dir, bool salvages,
                                                struct varve_error *ret_error);

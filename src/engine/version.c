@@ -147,7 +147,8 @@ static int order_by_id(const struct table *a, const struct table *b)
     return (a->meta.file_id > b->meta.file_id) - (a->meta.file_id < b->meta.file_id);
 }
 
-/* All entries of a user key must be in one table of a run. */
+/* Orders tables by their user key ranges. Ranges that share even one user key clash, because a run
+ * must keep all entries of that key in one table. */
 static int order_by_key(const struct table *a, const struct table *b)
 {
     if (varve_slice_compare(entry_user_key(table_largest(a)), entry_user_key(table_smallest(b))) <
@@ -327,7 +328,7 @@ static enum varve_status by_id_build(struct version *version, const struct versi
                      (unsigned long long)clash.b->meta.file_id);
 }
 
-/* Builds `run` by applying the changes to `base`. It stays zeroed if no table remains. */
+/* Builds `run` by applying the changes to `base`. If no table remains, `run` stays zeroed. */
 static enum varve_status run_build(struct run *run, const struct run *base,
                                    const struct changes *changes, struct varve_error *ret_error)
 {

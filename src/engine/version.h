@@ -32,8 +32,10 @@ struct table {
      * that struct is freed too. */
     struct table *before;
     struct table_owner *owner;
-    _Atomic uint64_t unreadable_since_us; /* monotonic; 0: the last read succeeded */
-    struct manifest_table meta;           /* immutable */
+    /* The monotonic time at which verifying the table first failed with an I/O error; 0 if it never
+     * did, or has succeeded since. */
+    _Atomic uint64_t unreadable_since_us;
+    struct manifest_table meta; /* immutable */
 };
 /* Copies `meta`. The caller owns the one reference. */
 MUST_CHECK enum varve_status table_new(const struct manifest_table *meta, struct table_owner *owner,
@@ -57,7 +59,7 @@ static inline bool table_is_quarantined(const struct table *table)
     return table->meta.entry_count == 0;
 }
 
-/* Sums over the tables of a run, so that nobody has to visit them all. */
+/* Totals for the tables of a run, computed once so that callers need not visit every table. */
 struct run_totals {
     uint64_t file_bytes, entries;
     uint64_t expiring;     /* entries with an expiry */

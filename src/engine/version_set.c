@@ -117,8 +117,8 @@ static void log_figures_update(struct version_set *versions)
     atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
 }
 
-/* Fills `read_state` and publishes it; returns the previous one. If `version` is NULL, the current
- * version is kept, and manifest.lock is not held. */
+/* Fills `read_state` and publishes it; returns the previous one. A NULL `version` keeps the current
+ * version. With any other `version`, the caller must hold manifest.lock. */
 static struct read_state *publish_locked(struct version_set *versions,
                                          struct read_state *read_state, struct version *version,
                                          struct memtable *active, const struct memtable *flushed)
@@ -129,7 +129,8 @@ static struct read_state *publish_locked(struct version_set *versions,
     read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
     struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
     if (version != NULL)
-        /* After publishing: a finished flush's table must be visible. */
+        /* These figures tell waiters that a flush has finished, so update them only after its table
+         * has been published. */
         log_figures_update(versions);
     figures_update(versions, read_state);
     return before;
@@ -199,7 +200,8 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
-    if (status == VARVE_OK && edit->removed_count > 0) /* `before` pins the removed files */
+    /* Write LIVE while `before` still keeps the files of the removed tables on disk. */
+    if (status == VARVE_OK && edit->removed_count > 0)
         version_set_write_live(versions);
     read_state_unref(read_state);
     version_unref(version);

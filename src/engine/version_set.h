@@ -36,17 +36,18 @@ static inline struct snapshots_keep version_set_keep(struct version_set *version
 /* Sets the current time in an edit, so that entries that have expired by now stay expired. */
 void version_set_stamp(struct version_set *versions, struct manifest_edit *edit);
 
-/* Sets ids and time in `edit`, makes it durable, and publishes the read state that follows from it.
- * `flushed` (or NULL) is then no longer a waiting memtable. The caller holds no lock except
+/* Sets the next ids and the time in `edit`, makes it durable, and publishes the resulting read
+ * state. `flushed`, if not NULL, is removed from the waiting memtables. The caller may hold only
  * wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CORRUPT (the
  * edit does not match the version): nothing has changed. VARVE_OUTCOME_UNKNOWN: the edit may be on
- * disk, so the files that it names must stay until version_set_repair succeeds. The store's state
- * has been set accordingly. */
+ * disk, so the files that it names must stay until version_set_repair succeeds; the store has been
+ * marked as out of space or read-only. */
 MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
                                                  struct manifest_edit *edit,
                                                  struct memtable *flushed);
 
-/* Writes LIVE if it is due. A failure is logged, and the next compaction tries again. */
+/* Rewrites the LIVE file if that is due (see live_files.h). A failure is logged, and the next
+ * compaction tries again. */
 void version_set_write_live(struct version_set *versions);
 
 /* Publishes a new active memtable. The previous one then waits for its flush. The caller holds

@@ -1,8 +1,8 @@
 /*
- * Recovery relies on two ordering rules. In a rotation, the new file and its directory entry are
- * durable before its first frame is written. Sealing first syncs the previous segment. Then one
- * durable edit records its length and names the new segment. Only after that may frames in the new
- * segment be acknowledged as durable.
+ * Recovery relies on two ordering rules. (1) A new segment's file and directory entry are durable
+ * before its first frame is written. (2) Frames in the new segment are acknowledged as durable only
+ * after the previous segment is sealed. Sealing syncs the previous segment, and then writes one
+ * durable manifest edit that records its length and names the new segment.
  */
 #include "engine/wal.h"
 
@@ -23,7 +23,8 @@
 #define LONG_TABLES_FRACTION 4u
 #define LONG_BYTES_MIN ((uint64_t)4 << 20)
 
-/* Segments that were active for more than LONG_US are only recycled at this write rate or above. */
+/* If a segment was active for LONG_US or longer, spare segments are kept for recycling only if it
+ * was written at least at this rate. */
 #define RECYCLE_BYTES_PER_US 4u
 
 void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,
@@ -49,7 +50,8 @@ void wal_set_deinit(struct wal_set *wal)
     mutex_deinit(&wal->lock);
 }
 
-/* Preallocation only saves time, so on a small disk the space is left to flushes. */
+/* The step shrinks when free space is short: flushes need the space, while preallocation only saves
+ * time. */
 uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes)
 {
     uint64_t step = wal->core->options.memtable_bytes / 4;

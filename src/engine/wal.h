@@ -29,7 +29,7 @@ struct wal_set {
     uint64_t last_sequence;    /* of the last frame */
     uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
     bool must_rotate;          /* the active segment is damaged, or cannot grow */
-    bool must_flush;           /* flush now: the disk has barely enough space for it */
+    bool must_flush;           /* flush now, while the table still fits on the disk */
     bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
     struct {
         struct mutex lock;        /* held while sealing the segment */
@@ -73,19 +73,22 @@ MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
 
 /* Seals the previous segment (`full`), if there is one. If another thread is doing that, waits for
  * it. On OK, every frame before the active segment is durable; hold wal.lock for as long as you
- * rely on that. Returns the errors of wal_rotate_locked, and the segment then stays unsealed. */
+ * rely on that. On failure the segment stays unsealed; the errors are those of
+ * wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
 /* Like wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
  * frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
-/* Syncs the active segment, so that all visible entries survive a power failure. Do not hold
- * wal.lock. VARVE_READ_ONLY, or the failure that made the store read-only. */
+/* Syncs the active segment. To make all visible entries survive a power failure, call wal_seal
+ * afterwards. Do not hold wal.lock. Fails with VARVE_READ_ONLY, or with the sync's error, which
+ * makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
 
-/* Syncs and seals the whole log, and marks the store as cleanly shut down. If the active segment
- * cannot be sealed, because there is no space for the next one, it is synced, and the next open
- * continues it. Returns the errors of wal_rotate_locked. */
+/* Syncs and seals the whole log, and marks the store as cleanly shut down. If `must_rotate` is
+ * still set (for example, there was no space for the next segment), the active segment is only
+ * synced, and the shutdown is not marked as clean. Fails with VARVE_READ_ONLY, or with the error of
+ * a sync, of wal_seal or of version_set_install. */
 MUST_CHECK enum varve_status wal_finish(struct wal_set *wal);
 
 /* For the background job after a rotation: seals the previous segment and creates the next one. If

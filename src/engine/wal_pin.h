@@ -11,8 +11,8 @@
 
 #include "os/sync.h"
 
-/* Pins segments `first` to `last`. Belongs to the caller, and is in the list from wal_pin to
- * wal_unpin. */
+/* A pin on segments `first` to `last`, inclusive. The caller owns the struct; wal_pin links it into
+ * the list of pins, and wal_unpin unlinks it. */
 struct wal_pin {
     struct wal_pin *next;
     uint64_t first, last;
@@ -36,7 +36,8 @@ void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_
  * retire segment *ret_id. */
 bool wal_pins_shrink(struct wal_pins *pins, struct wal_pin *pin, bool *ret_done, uint64_t *ret_id);
 
-/* For wal_retire: true if `id` is pinned. Whoever removes the pin then retires the segment. */
+/* For wal_retire: if segment `id` is pinned, records that its retirement is deferred and returns
+ * true. Whoever removes its last pin then retires it. */
 bool wal_pins_defer(struct wal_pins *pins, uint64_t id);
 
 #endif

@@ -138,7 +138,8 @@ static enum varve_status turn_wait_locked(struct write_room *room)
     return status;
 }
 
-/* Decides how the memtable can grow; see "Memory" in DESIGN.md. The checks only run for groups that
+/* Decides whether the memtable may grow now, or the writer must first rotate it or wait; see
+ * "Memory" in DESIGN.md. Trims the caches if memory is short. The checks only run for groups that
  * need another memtable chunk. */
 static enum memory_need memory_need_locked(struct write_room *room, const struct write_size *size)
 {
@@ -190,7 +191,8 @@ static enum varve_status memory_find_locked(struct write_room *room, const struc
     return status;
 }
 
-/* While the reserve is released, deletes are flushed before their WAL consumes the freed space. */
+/* True if the memtable must be rotated before this group of deletes. While the reserve is released,
+ * deletes must be flushed before their WAL consumes the freed space. */
 static bool deletes_are_due(const struct write_room *room, const struct write_size *size)
 {
     const struct reserve *reserve = room->reserve;
@@ -199,7 +201,7 @@ static bool deletes_are_due(const struct write_room *room, const struct write_si
            room->wal->writer.offset >= WAL_HEADER_BLOCK_BYTES + atomic_load(&reserve->log_bytes);
 }
 
-/* Finds room in a memtable. */
+/* Rotates or stalls until the active memtable has room for the write. */
 static enum varve_status memtable_find_locked(struct write_room *room,
                                               const struct write_size *size)
 {
@@ -281,8 +283,8 @@ void write_room_rotate_for_others(struct write_room *room)
         status = wal_rotate_locked(room->wal);
         COUNT(core->counters.early_flushes, status == VARVE_OK);
     }
-    /* Count it as a failure if no flush is pending. A failed write may have left chunks in an empty
-     * memtable, and no flush frees those. */
+    /* Report the rotation as failed if no flush is pending, even if the memtable was empty: a
+     * failed write may have left chunks in it, and no flush frees those. */
     memtable_share_rotated(&room->share, atomic_load(&core->figures.waiting_memtables) == 0);
     mutex_unlock(&room->wal->lock);
     if (status != VARVE_OK)
@@ -363,8 +365,8 @@ static void flush_space_check_locked(struct wal_set *wal)
                       free_bytes < bytes + bytes / 4 + 2 * step_bytes;
 }
 
-/* Allocates the blocks for the group's frame. If the segment cannot grow although the disk has
- * space, there may be a limit on file sizes: then the next segment is used. */
+/* Allocates disk blocks for the group's frame. If the segment cannot grow although the disk has
+ * space, it may have hit a file size limit, so a rotation is requested. */
 static enum varve_status segment_extend_locked(struct write_room *room,
                                                const struct write_size *size)
 {
@@ -378,7 +380,8 @@ static enum varve_status segment_extend_locked(struct write_room *room,
     }
     if (status == VARVE_OK && wal->writer.written_until != written_until && size->puts &&
         !reserve_restore(room->reserve)) {
-        /* A flush has released the reserve since the puts were admitted. */
+        /* A flush has released the reserve since the puts were admitted. Puts must not use that
+         * space, so give the new blocks back. */
         wal_writer_shrink(&wal->writer, written_until);
         return status_raise(VARVE_NO_SPACE);
     }

@@ -43,8 +43,8 @@ struct write_room {
     uint64_t grow_at_us;    /* earliest retry of write_room_log_grows (monotonic time) */
 };
 
-/* The following functions need wal.lock. Those that wait for flushes or compactions release it
- * meanwhile. */
+/* The *_locked functions below need wal.lock. They release it while they wait for a flush or a
+ * compaction. */
 
 /* Makes room for `size` in the memtable and in the active segment, and seals the previous segment
  * if that is necessary. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_NO_MEMORY,
@@ -61,12 +61,14 @@ void write_room_slow_down_locked(struct write_room *room, const struct write_siz
  * disk. Returns the errors of wal_rotate_locked. */
 MUST_CHECK enum varve_status write_room_rotate_locked(struct write_room *room);
 
-/* Rotates a memtable that contains tombstones when the disk is full and no writes arrive. Flushes
- * and sweeps cannot reclaim deleted data while its tombstones are in the active memtable. */
+/* Rotates the memtable if the disk is full and the memtable contains tombstones. For use when no
+ * writes arrive. Flushes and sweeps cannot reclaim deleted data while its tombstones are in the
+ * active memtable. */
 void write_room_rotate_deletes_locked(struct write_room *room);
 
-/* Tests whether the log can grow, because the reported free space ignores some limits and quotas.
- * After a failure, it returns false for a while without testing again. Do not hold wal.lock. */
+/* Tests whether the log can grow by actually extending it, because the reported free space ignores
+ * some limits and quotas. After a failure, returns false for a while without testing again. Do not
+ * hold wal.lock. */
 bool write_room_log_grows(struct write_room *room);
 
 /* Rotates the memtable if other stores need its memory. Do not hold wal.lock. */

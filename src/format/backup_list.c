@@ -1,5 +1,5 @@
 /*
- * Checks the checksum first. Then it parses leniently, encodes the result and compares that with
+ * The decoder verifies the checksum, parses leniently, re-encodes the result and compares that with
  * the input. So only one encoding is accepted, and only the encoder defines it.
  */
 #include "format/backup_list.h"
@@ -103,7 +103,8 @@ enum varve_status backup_list_encode(const struct backup_list *list, struct buf 
     return status;
 }
 
-/* The last line has this form in every version. */
+/* True if the last line holds the checksum of the text before it. That line has the same form in
+ * every version of the format. */
 static bool crc_holds(struct varve_slice text)
 {
     char expected[CRC_LINE_BYTES + 1];
@@ -115,8 +116,8 @@ static bool crc_holds(struct varve_slice text)
     return memcmp(text.data + covered, expected, CRC_LINE_BYTES) == 0;
 }
 
-/* Terminates the line at `*rest` with a NUL and moves on to the next one. NULL when there is
- * none. */
+/* Returns the line at `*rest`, terminated by a NUL, and advances `*rest` past it. Returns NULL if
+ * no complete line is left. */
 static char *line_take(char **rest)
 {
     char *line = *rest, *end = strchr(line, '\n');

@@ -10,8 +10,8 @@
  *
  * One line per file: name, size in bytes, plain crc32c of these bytes as 8 hexadecimal digits.
  * Tables come first, in order of their ids, then WAL segments (up to their sealed lengths), the
- * manifest and CURRENT. A restore copies in this order, so the copy becomes a store with its last
- * file. The last line is the crc of all lines before it. Every line ends with a line feed. A list
+ * manifest and CURRENT. A restore copies in this order, so the copy is not a store until CURRENT
+ * exists. The last line is the crc of all lines before it. Every line ends with a line feed. A list
  * has exactly one encoding; anything else is rejected.
  */
 #ifndef FORMAT_BACKUP_LIST_H
@@ -40,7 +40,7 @@ struct backup_list {
 };
 void backup_list_deinit(struct backup_list *list);
 
-/* VARVE_NO_MEMORY. */
+/* Appends a copy of `file` to the list. Fails with VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status backup_list_add(struct backup_list *list,
                                              const struct backup_file *file);
 

@@ -32,7 +32,8 @@ struct batch_reader {
     uint32_t count;
     uint32_t at; /* operations read so far */
 };
-/* VARVE_CORRUPT when the header is short or the count is 0. `batch` must outlive the reader. */
+/* VARVE_CORRUPT if the header is truncated, or the count is 0 or too large for the batch's size.
+ * `batch` must outlive the reader. */
 MUST_CHECK enum varve_status batch_reader_init(struct batch_reader *reader,
                                                struct varve_slice batch);
 /* VARVE_OK; VARVE_END after the last operation; VARVE_CORRUPT for trailing bytes, sizes out of

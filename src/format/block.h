@@ -35,7 +35,8 @@ size_t block_builder_bytes(const struct block_builder *builder); /* size once fi
 MUST_CHECK enum varve_status block_builder_finish(struct block_builder *builder,
                                                   struct varve_slice *ret_block);
 
-/* Decodes the sizes of the entry at `at`. NULL unless its key and value end at or before `end`. */
+/* Decodes the sizes of the entry at `at`, and returns a pointer to the unshared part of its key.
+ * Returns NULL if the sizes are malformed or the entry extends beyond `end`. */
 static inline const uint8_t *block_entry_sizes(const uint8_t *at, const uint8_t *end,
                                                uint32_t *ret_shared, uint32_t *ret_own,
                                                uint32_t *ret_value)
@@ -70,7 +71,8 @@ struct block_iterator {
     uint32_t at, next_at; /* offsets of this entry and the next */
     struct buf key;       /* room for BLOCK_KEY_ROOM_BYTES is reserved at init */
 };
-/* Short keys are copied in blocks of fixed size, which may write this many bytes beyond the key. */
+/* A short key suffix is copied with a fixed-size memcpy, which may write up to this many bytes
+ * beyond the key. */
 #define BLOCK_KEY_SLACK_BYTES 16u
 #define BLOCK_KEY_ROOM_BYTES (ENTRY_KEY_BYTES_MAX + BLOCK_KEY_SLACK_BYTES)
 

@@ -39,7 +39,7 @@ static size_t shared_prefix(struct varve_slice a, struct varve_slice b)
     return i;
 }
 
-/* Remembers the key for the next entry. Its first `shared` bytes are already there. */
+/* Stores `key` in `last_key`, which already holds its first `shared` bytes. */
 static enum varve_status last_key_set(struct block_builder *builder, struct varve_slice key,
                                       size_t shared)
 {

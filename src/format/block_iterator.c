@@ -10,8 +10,9 @@
 
 #define COPY_PIECE_BYTES BLOCK_KEY_SLACK_BYTES
 #define WALK_PREFETCHED_BYTES 1024u
-#define RESTARTS_PREFETCHED                                                                        \
-    8u /* the restart points of a 4 KiB block; a core can load this many lines in parallel */
+/* The number of restart points in a typical 4 KiB block. A CPU core can load this many cache lines
+ * in parallel. */
+#define RESTARTS_PREFETCHED 8u
 
 enum varve_status block_iterator_init(struct block_iterator *it, struct varve_slice block)
 {
@@ -101,7 +102,7 @@ static bool restart_load(struct block_iterator *it, uint32_t restart)
     return entry_load(it, offset);
 }
 
-/* The key at a restart point, in place; false when damaged. */
+/* Points *ret_key at a restart point's key inside the block. False if the entry is damaged. */
 static bool restart_key(const struct block_iterator *it, uint32_t restart,
                         struct varve_slice *ret_key)
 {
@@ -166,8 +167,8 @@ void block_iterator_seek_last(struct block_iterator *it)
         forward_to(it, it->restarts_offset);
 }
 
-/* Prefetches the keys of all restart points in parallel. Otherwise the binary search would take one
- * cache miss after another. */
+/* Prefetches the keys of all restart points in parallel, so that the binary search does not take
+ * one cache miss after another. Does nothing if there are more than RESTARTS_PREFETCHED. */
 static void restarts_prefetch(const struct block_iterator *it)
 {
     if (it->restart_count > RESTARTS_PREFETCHED)

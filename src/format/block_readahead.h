@@ -22,8 +22,8 @@ static inline bool block_readahead_holds(const struct block_readahead *readahead
            handle.offset >= readahead->begin;
 }
 
-/* Replaces the content by the `bytes` of data blocks at offset `begin`. After a failure the buffer
- * is empty. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY. */
+/* Refills the buffer with data blocks: reads `bytes` bytes at file offset `begin`. After a failure
+ * the buffer is empty. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status block_readahead_read(struct block_readahead *readahead,
                                                   struct sstable_reader *reader, uint64_t begin,
                                                   size_t bytes);

@@ -7,7 +7,7 @@
  *
  * Layout 1: the line is (upper 32 bits of the hash) * (number of lines) / 2^32. The bits within the
  * line come from hash * 0x9e3779b97f4a7c15: seven probes of 9 bits each, from the top bit down.
- * More than seven probes multiply that product by the same constant again. Bit b of a line is bit b
+ * Probes 8 to 14 come from that product times the same constant again. Bit b of a line is bit b
  * mod 8 of its byte b / 8.
  */
 #ifndef FORMAT_BLOOM_H
@@ -23,8 +23,7 @@
 
 /* Appends a filter over `count` hashes of user keys (base/hash.h); duplicates are allowed.
  * bits_per_key is 1 to BLOOM_BITS_PER_KEY_MAX. VARVE_NO_MEMORY, VARVE_TOO_LARGE (over 2^32 - 1
- * lines).
- *  */
+ * lines). */
 MUST_CHECK enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_per_key,
                                          struct buf *out);
 /* True when the size and the trailer are those of a filter. */
@@ -35,7 +34,8 @@ bool bloom_may_contain(struct varve_slice filter, uint64_t hash);
 bool bloom_pass_all(uint8_t *data, size_t size);
 void bloom_prefetch(struct varve_slice filter, uint64_t hash);
 
-/* For readers that have only a part of a filter of `size` bytes. */
+/* The functions below support readers that keep only a part of a filter in memory. `size` is the
+ * size of the whole filter in bytes. */
 uint8_t bloom_probes(struct varve_slice filter);
 bool bloom_shape_is_valid(uint64_t size, unsigned probes);
 size_t bloom_line_offset(uint64_t size, uint64_t hash);

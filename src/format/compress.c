@@ -43,7 +43,7 @@ static void context_release(ZSTD_DCtx *context)
     (void)ZSTD_freeDCtx(context);
 }
 
-/* Runs when the library is unloaded. */
+/* Runs when the process exits or libvarve is unloaded. */
 __attribute__((destructor)) static void spare_contexts_free(void)
 {
     for (size_t i = 0; i < SPARE_CONTEXTS_MAX; i++)

@@ -22,7 +22,8 @@ enum entry_kind {
     ENTRY_PUT = 1,
     ENTRY_PUT_EXPIRING = 2, /* the value begins with its expiry (fixed64, store time in seconds) */
     ENTRY_KIND_MAX = ENTRY_PUT_EXPIRING,
-    ENTRY_KIND_SEEK = 0xff, /* sorts before every entry with its sequence; never stored */
+    /* For seek targets, never stored: sorts before all entries of the same key and sequence. */
+    ENTRY_KIND_SEEK = 0xff,
 };
 
 #define ENTRY_TAG_BYTES 8u
@@ -43,8 +44,8 @@ static inline enum entry_kind entry_tag_kind(uint64_t tag)
     return (enum entry_kind)(tag & 0xff);
 }
 
-/* The parts of an internal key. It must have at least ENTRY_TAG_BYTES + 1 bytes, which decoders
- * check. */
+/* The next two functions return the parts of an internal key. The key must have at least
+ * ENTRY_TAG_BYTES + 1 bytes; decoders check that. */
 static inline struct varve_slice entry_user_key(struct varve_slice internal_key)
 {
     assert(internal_key.size >= ENTRY_TAG_BYTES);
@@ -55,8 +56,8 @@ static inline uint64_t entry_key_tag(struct varve_slice internal_key)
     assert(internal_key.size >= ENTRY_TAG_BYTES);
     return fixed64_decode(internal_key.data + internal_key.size - ENTRY_TAG_BYTES);
 }
-/* Orders keys like varve_slice_compare. Most keys differ in their first two words, and comparing
- * these costs less than calling memcmp. */
+/* Orders keys like varve_slice_compare. Most keys differ in their first 16 bytes, and comparing
+ * these as two integers costs less than calling memcmp. */
 static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
 {
     const size_t word = sizeof(uint64_t);
@@ -97,7 +98,7 @@ struct entry_iterator;
 struct entry_iterator_ops {
     void (*seek_first)(struct entry_iterator *it);
     void (*seek_last)(struct entry_iterator *it);
-    /* The first entry >= internal_key; not valid when there is none. */
+    /* Moves to the first entry >= internal_key. If there is none, `valid` becomes false. */
     void (*seek)(struct entry_iterator *it, struct varve_slice internal_key);
     void (*next)(struct entry_iterator *it); /* only when valid */
     void (*prev)(struct entry_iterator *it); /* only when valid */

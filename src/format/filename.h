@@ -46,7 +46,8 @@ void filename_parent(char *ret_parent, const char *path);
 bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id);
 
 /* The content of CURRENT is one line, "varve 1 manifest-000001 crc32c=0a1b2c3d\n". The crc covers
- * the text before it. Decode: VARVE_CORRUPT, VARVE_UNSUPPORTED (another version). */
+ * the text before it. current_decode fails with VARVE_CORRUPT, or with VARVE_UNSUPPORTED for
+ * another format version. */
 #define CURRENT_BYTES_MAX 128
 /* The content of CURRENT while a restore is running, and after it was interrupted. */
 #define CURRENT_UNFINISHED "unfinished restore of a varve backup\n"

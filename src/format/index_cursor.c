@@ -1,6 +1,6 @@
 /*
- * A partition often serves a single get, so it is searched as it is stored, and a handle is decoded
- * and validated only when it is used.
+ * An index partition is often read for just one lookup. So the cursor searches it in its stored
+ * form, and decodes and validates only the handles that it uses.
  */
 #include "format/index_cursor.h"
 
@@ -54,7 +54,8 @@ enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
     return status;
 }
 
-/* The data blocks end where the filter begins. */
+/* Decodes the handle of block `at`. False if the handle is malformed, has size 0, or reaches beyond
+ * the data blocks, which end where the filter begins. */
 static bool handle_of(const struct index_cursor *cursor, size_t at, struct block_handle *ret_handle)
 {
     return block_handle_decode(entry_of(cursor, at).handle, ret_handle) && ret_handle->size != 0 &&

@@ -41,7 +41,7 @@ static inline void index_cursor_release(struct index_cursor *cursor)
     cursor->first = cursor->end = 0;
 }
 
-/* The slow paths of the two functions below. */
+/* The slow paths of index_cursor_find and index_cursor_handle, for a partitioned index. */
 MUST_CHECK enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
                                                            struct varve_slice target,
                                                            size_t *ret_at);

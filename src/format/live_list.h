@@ -1,6 +1,6 @@
 /*
- * format/live_list.h: the content of the file LIVE, which tells a repair without a manifest which
- * files are obsolete. See FORMAT.md. Not thread safe.
+ * format/live_list.h: the content of the file LIVE. A repair that has no manifest uses it to find
+ * out which files are obsolete. See FORMAT.md. Not thread safe.
  */
 #ifndef FORMAT_LIVE_LIST_H
 #define FORMAT_LIVE_LIST_H
@@ -17,7 +17,7 @@ struct live_list {
 
 /* Replaces the content of `out`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status live_list_encode(const struct live_list *list, struct buf *out);
-/* The list borrows from `bytes`. VARVE_CORRUPT leaves it unchanged. */
+/* ret_list->tables points into `bytes`. On VARVE_CORRUPT, *ret_list is unchanged. */
 MUST_CHECK enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *ret_list);
 
 /* True if the table was obsolete when the list was written. */

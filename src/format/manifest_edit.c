@@ -19,11 +19,11 @@ enum edit_tag {
     TAG_FIRST_LIVE_SEGMENT = 5,
     TAG_LAST_SEGMENT = 6,
     TAG_CLEAN_SHUTDOWN = 7,
-    TAG_SEALED = 8, /* tags from here on may be repeated */
+    TAG_SEALED = 8, /* tags 8 to 11 may be repeated */
     TAG_REMOVED = 9,
     TAG_ADDED = 10,
     TAG_COMPRESSION = 11,
-    TAG_HISTORY = 12, /* tags from here on occur at most once */
+    TAG_HISTORY = 12, /* tags 12 to 15 occur at most once */
     TAG_COPY = 13,
     TAG_WALL_TIME = 14,
     TAG_BORN = 15,
@@ -234,7 +234,8 @@ static bool id_is_valid(uint64_t id)
     return id != 0 && id <= ID_MAX;
 }
 
-/* The keys are returned as slices; those of *ret_table stay empty. */
+/* Parses and validates an added table, and advances `in` past it. Its smallest and largest key are
+ * returned as slices of the input; the key buffers of *ret_table stay empty. */
 static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                        struct varve_slice *ret_smallest, struct varve_slice *ret_largest)
 {
@@ -279,8 +280,8 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
     return status;
 }
 
-/* For each kind of per-table field, the first added table that it may still refer to. These fields
- * are in the same order as the tables. */
+/* The index in edit->added at which to start searching for the table of the next TAG_COMPRESSION or
+ * TAG_SUPERSEDED field. The fields of each tag are in the same order as the added tables. */
 struct next_tables {
     size_t compression, superseded;
 };

@@ -12,7 +12,8 @@
  *           latest time ms, smallest and largest internal key (each varint length, bytes)
  *    11* compression of an added table: file id, kind (compress.h); uncompressed tables
  *           have no such field, the others are in the order of the added tables
- *    12 to 15: see TAG_HISTORY and the next ones in manifest_edit.c
+ *    12 history id        13 copied store (1 byte, 0 or 1)            14 wall clock ms
+ *    15 creation time of the manifest's file, ns
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
  *           the newer entries; tables without any have no such field, the others ordered as in 11
  *   Numbers are varints. All fields of an edit take effect together, in one step.
@@ -41,9 +42,11 @@ struct manifest_table {
      * oldest snapshot sees its replacement. All 0 if there are none. */
     uint64_t superseded_count, superseded_min, superseded_max;
     uint64_t sequence_min, sequence_max;
-    uint64_t time_min_ms, time_max_ms; /* store time of the oldest and newest source flush */
-    enum compression compression;      /* as requested; single blocks may be uncompressed */
-    struct buf smallest, largest;      /* internal keys */
+    /* Store times of the oldest and the newest flush that the table's entries came from. */
+    uint64_t time_min_ms, time_max_ms;
+    /* The compression that the table was written with. Some blocks may still be uncompressed. */
+    enum compression compression;
+    struct buf smallest, largest; /* internal keys */
 };
 void manifest_table_deinit(struct manifest_table *table);
 
@@ -56,7 +59,8 @@ struct manifest_sealed {
     uint64_t length;
 };
 
-/* Every field is optional: has_* or a count of 0. A zeroed struct is an empty edit. */
+/* Every field is optional: it is absent if its has_* flag is false or its count is 0. A zeroed
+ * struct is an empty edit. */
 struct manifest_edit {
     bool has_next_file_id, has_last_sequence, has_store_time, has_first_live_segment;
     bool has_last_segment, has_clean_shutdown, has_next_run_id;
@@ -99,6 +103,6 @@ MUST_CHECK enum varve_status manifest_edit_encode(const struct manifest_edit *ed
 MUST_CHECK enum varve_status manifest_edit_decode(struct varve_slice payload,
                                                   struct manifest_edit *ret_edit);
 
-#include "format/manifest_log.h" /* for users that need both */
+#include "format/manifest_log.h" /* for code that needs both edits and the manifest file */
 
 #endif

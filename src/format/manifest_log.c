@@ -22,7 +22,7 @@ enum record_field {
     RECORD_NUMBER = 8,
 };
 
-/* The crc of the record at `at`, whose size includes its header. */
+/* The crc of the record at `at`. `record_bytes` includes the record's header. */
 static uint32_t record_crc(uint64_t manifest_id, const uint8_t *at, size_t record_bytes)
 {
     uint8_t id[8];
@@ -125,9 +125,9 @@ static bool record_take(uint64_t manifest_id, struct varve_slice at, uint64_t nu
     return true;
 }
 
-/* Searches for a valid record after a bad one. Every record has at least a header, which limits how
- * many can lie in between and so which numbers are plausible. Returns the record's offset, or
- * content.size if there is none. */
+/* Returns the offset of the first valid record after a bad one, or content.size if there is none.
+ * Every record is at least as long as a record header, so a candidate's distance from the bad
+ * record limits how far its number can exceed `bad_number`. */
 static size_t find_valid_record(uint64_t manifest_id, struct varve_slice content, size_t bad_offset,
                                 uint64_t bad_number)
 {

@@ -39,23 +39,26 @@ void manifest_writer_close(struct manifest_writer *writer); /* a zeroed writer i
 MUST_CHECK enum varve_status manifest_writer_append(struct manifest_writer *writer,
                                                     const struct manifest_edit *edit, bool sync);
 
-/* Reads a whole manifest into memory and calls `each` for every edit in order. The edit is valid
- * until `each` returns; a status other than VARVE_OK stops the reading and is returned. A bad
- * record (short, wrong crc or wrong number) also stops it, with VARVE_OK: *ret_bad_offset is then
- * the record's offset, else UINT64_MAX, and *ret_valid_follows tells whether a valid later record
- * follows. If one does, the manifest is damaged, else its tail is torn. VARVE_CORRUPT: a bad
- * header, or a record with a valid crc but invalid content. VARVE_NOT_FOUND, VARVE_UNSUPPORTED,
- * VARVE_NO_MEMORY, VARVE_IO, ... */
 typedef enum varve_status (*manifest_edit_fn)(void *context, const struct manifest_edit *edit);
+/* Reads a whole manifest into memory and calls `each` for every edit in order. The edit is valid
+ * until `each` returns. If `each` does not return VARVE_OK, reading stops with that status.
+ *
+ * Reading also stops at a bad record (short, wrong crc or wrong number), but returns VARVE_OK.
+ * *ret_bad_offset is that record's offset, or UINT64_MAX if no record is bad. *ret_valid_follows is
+ * true if a valid record follows the bad one: the manifest is then damaged, not just torn at its
+ * tail.
+ *
+ * VARVE_CORRUPT: a bad header, or a record with a valid crc but invalid content. VARVE_NOT_FOUND,
+ * VARVE_UNSUPPORTED, VARVE_NO_MEMORY, VARVE_IO, ... */
 MUST_CHECK enum varve_status manifest_read(struct env *env, const char *path, uint64_t manifest_id,
                                            manifest_edit_fn each, void *context,
                                            uint64_t *ret_bad_offset, bool *ret_valid_follows,
                                            struct varve_error *ret_error);
 
-/* For examining a damaged manifest, never for opening a store: continues after bad records, and
- * after a bad header if there is a valid record. Calls `damaged` with the place of each gap.
- * Otherwise as manifest_read. */
 typedef void (*manifest_damage_fn)(void *context, uint64_t offset, uint64_t size);
+/* Calls `each` for every edit like manifest_read, but skips bad records. Also skips a bad header if
+ * the file has a valid record. Calls `damaged` with the offset and size of each skipped range. Use
+ * it to examine a damaged manifest, never to open a store. */
 MUST_CHECK enum varve_status manifest_read_around_damage(struct env *env, const char *path,
                                                          uint64_t manifest_id,
                                                          manifest_edit_fn each,

@@ -1,10 +1,11 @@
 /*
- * Index entries share no key bytes, and a filter's lines are independent. So any range of entries
- * or lines is usable alone, and needs only a checksum of its own.
+ * Index keys are not prefix-compressed, and a filter's lines are independent. So any range of
+ * entries or lines is usable alone, and needs only a checksum of its own.
  *
  *   map:    number of index partitions (fixed32), probes (1 byte), a record per index partition,
  *           a masked crc per partition (fixed32), the last separator of each index partition
- *   record: where the partition ends, in three units (enum end), fixed32 each
+ *   record: where the partition ends (enum end), fixed32 each: as an offset in the index block,
+ *           as a count of data blocks, and as an offset in the map's separators
  */
 #include "format/partition_map.h"
 
@@ -20,7 +21,8 @@
 enum end { END_OFFSET, END_BLOCK, END_KEY, END_COUNT };
 #define RECORD_BYTES (END_COUNT * sizeof(uint32_t))
 
-/* Returns the end of the entry at `at`; NULL if it is malformed or does not end by `end`. */
+/* Decodes the index entry at `at` and returns a pointer past it; NULL if the entry is malformed or
+ * extends beyond `end`. */
 static inline const uint8_t *entry_decode(const uint8_t *at, const uint8_t *end,
                                           struct index_entry *ret_entry)
 {
@@ -109,7 +111,8 @@ static inline size_t begin_of(const struct partition_map *map, size_t at, enum e
     return at != 0 ? end_of(map, at - 1, unit) : 0;
 }
 
-/* Underflows to a huge value if a corrupt map has decreasing ends. */
+/* The size of index partition `at` in `unit`. Wraps around to a huge value if a corrupt map makes
+ * the partition end before it begins. */
 static inline size_t size_of(const struct partition_map *map, size_t at, enum end unit)
 {
     return end_of(map, at, unit) - begin_of(map, at, unit);

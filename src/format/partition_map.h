@@ -12,7 +12,8 @@
 
 #define PARTITION_FILTER_BYTES 2048u
 
-/* Smaller indexes and filters are always read as a whole, and their tables have no map. */
+/* True if index and filter together are large enough to be partitioned. If not, they are always
+ * read as a whole, and the table has no map. */
 static inline bool partition_map_pays(uint64_t index_bytes, uint64_t filter_bytes)
 {
     return index_bytes + filter_bytes > 8192;
@@ -30,8 +31,8 @@ struct partition_map {
     const uint8_t *records, *crcs, *keys;
 };
 
-/* Validates the bounds in `properties->partition_map`, which must outlive the map. The order of the
- * keys is not checked. VARVE_CORRUPT. */
+/* Initializes `map` to point into `properties->partition_map`, which must outlive it. Validates
+ * sizes and offsets, but not the order of the keys. VARVE_CORRUPT. */
 MUST_CHECK enum varve_status partition_map_init(struct partition_map *map,
                                                 const struct sstable_properties *properties,
                                                 struct block_handle index,
@@ -47,7 +48,8 @@ size_t partition_map_at(const struct partition_map *map, struct block_handle han
 size_t partition_map_find(const struct partition_map *map, struct varve_slice target);
 /* The index partition that has the entry of a data block. */
 size_t partition_map_find_block(const struct partition_map *map, size_t block);
-/* The number of data blocks before index partition `at` <= index_count. */
+/* The number of data blocks that the index partitions before `at` cover. `at` may be up to and
+ * including index_count. */
 size_t partition_map_first_block(const struct partition_map *map, size_t at);
 
 /* The size of a partition in memory. For an index partition it includes the offsets of its

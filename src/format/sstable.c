@@ -29,7 +29,7 @@ void sstable_properties_deinit(struct sstable_properties *properties)
     buf_deinit(&properties->partition_map);
 }
 
-/* The field for a tag; NULL for a tag that is not a number. */
+/* The numeric field that `tag` names; NULL if the property is unknown or not a number. */
 static uint64_t *property_number(struct sstable_properties *p, uint64_t tag)
 {
     switch (tag) {

@@ -1,7 +1,7 @@
 /*
  * A binary search in an index block would spend most of its time on cache misses: each step reads
- * the offset of a separator in one place and its bytes in another. This index searches an array of
- * numbers instead, which is a fraction of the index's size, and without branches. A number holds 8
+ * the offset of a separator in one place and its bytes in another. This index instead does a
+ * branchless search in an array of numbers, a fraction of the index's size. Each number holds 8
  * bytes of a separator's user key. Bytes that all separators have in common are stored once and
  * skipped, so keys with a long common prefix still get different numbers. Only separators whose
  * number equals the target's are compared further, by their tails: what follows the 8 bytes.
@@ -28,8 +28,8 @@ static inline uint64_t big_endian(const uint8_t *at)
     return __builtin_bswap64(bytes);
 }
 
-/* Up to 8 bytes of the user key after the first `skipped` ones, as a big-endian number, padded with
- * zeros. So a smaller number means a smaller key. */
+/* Returns up to 8 bytes of the user key, from offset `skipped` on, as a big-endian number padded
+ * with zeros. Among keys that share the skipped bytes, a smaller number means a smaller key. */
 static inline uint64_t prefix_of(struct varve_slice user_key, size_t skipped)
 {
     const size_t size = user_key.size - skipped;
@@ -249,9 +249,9 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
            offset_bytes + index->common_bytes + index->tail_ends[index->count - 1];
 }
 
-/* The upper bound holds because only keys vary in size, and a key is no larger in memory than in
- * the index block. If `far` is used, its 4 extra bytes per entry match the block's restart
- * offsets. */
+/* `max` is an upper bound because only keys vary in size, and a key is no larger in memory than in
+ * the index block. `far` needs 4 more bytes per entry, but `block_bytes` covers these: it includes
+ * a 4-byte restart offset per entry, which is not kept in memory. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes)
 {
@@ -306,7 +306,7 @@ bool sstable_index_user_key_is(const struct sstable_index *index, size_t at,
            tail_compare(index, at, user_key) == 0;
 }
 
-/* The first number between `begin` and `end` that is >= `prefix`; `end` if there is none. */
+/* The first position in [begin, end) whose number is >= `prefix`; `end` if there is none. */
 static inline size_t prefix_lower_bound(const uint64_t *prefixes, size_t begin, size_t end,
                                         uint64_t prefix)
 {

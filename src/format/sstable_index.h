@@ -13,7 +13,7 @@ struct sstable_index {
     uint64_t *prefixes;  /* the next 8 bytes of each separator's user key, as a number */
     uint32_t *offsets;   /* the offset of each block, then the end of the last block */
     uint64_t *far;       /* replaces `offsets` when the data blocks end beyond 4 GiB */
-    uint32_t *tail_ends; /* the end of each separator's tail, in `common` */
+    uint32_t *tail_ends; /* where each separator's tail ends, counted from the first tail */
     uint8_t *common;     /* the shared prefix, then all tails */
 };
 
@@ -37,7 +37,7 @@ struct size_estimate sstable_index_memory_estimate(const struct sstable_properti
 /* The first block whose separator is >= the internal key `target`; `count` if there is none. */
 size_t sstable_index_find(const struct sstable_index *index, struct varve_slice target);
 
-/* True when the separator of block `at` < count has this user key. */
+/* True when the separator of block `at` (< count) has this user key. */
 bool sstable_index_user_key_is(const struct sstable_index *index, size_t at,
                                struct varve_slice user_key);
 

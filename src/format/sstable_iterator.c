@@ -25,8 +25,9 @@ struct sstable_iterator {
     struct entry_iterator base;
     uint64_t *skipped; /* counts skipped damaged blocks; if NULL, damage is an error */
     struct index_cursor index;
-    size_t pinned_at;     /* number of the pinned block; index.count if there is none */
-    struct block_ref pin; /* the current block; if pin.pin is NULL, it is in `readahead` */
+    size_t pinned_at; /* number of the pinned block; index.count if there is none */
+    /* The current block. If pin.pin is NULL, the block's bytes are in `readahead`. */
+    struct block_ref pin;
     struct block_readahead readahead;
     struct block_iterator data;
     struct {
@@ -139,7 +140,9 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
     return true;
 }
 
-/* Publishes the current entry of the block iterator. False at the end of the block. */
+/* Makes the block iterator's entry the current one, or invalidates the iterator on an error.
+ * Returns true in both cases, and false only if the block iterator has run off either end of the
+ * block. */
 static inline bool entry_show(struct sstable_iterator *it)
 {
     const struct entry_iterator *data = &it->data.base;
@@ -214,7 +217,9 @@ static void seek(struct entry_iterator *base, struct varve_slice internal_key)
     if (entered)
         block_iterator_seek(&it->data, internal_key);
     if ((entered && !entry_show(it)) || is_to_skip(it))
-        go_first_of_block(it, at + 1); /* the target is between the last key and the separator */
+        /* The target is between the block's last key and its separator, or the block was skipped as
+         * damaged. */
+        go_first_of_block(it, at + 1);
 }
 
 static void next(struct entry_iterator *base)
@@ -265,7 +270,8 @@ static const struct entry_iterator_ops sstable_iterator_ops = {
 enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct block_fetcher *fetcher,
                                        bool fill, struct entry_iterator **ret_iterator)
 {
-    struct sstable_iterator *it = malloc(sizeof *it); /* calloc bypasses glibc's thread cache */
+    /* Uses malloc because calloc bypasses glibc's thread cache. */
+    struct sstable_iterator *it = malloc(sizeof *it);
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     *it = (struct sstable_iterator){.base.ops = &sstable_iterator_ops};

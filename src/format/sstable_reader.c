@@ -59,9 +59,9 @@ static inline enum varve_status bytes_read(const struct sstable_reader *reader, 
     return status == VARVE_OK && got != bytes ? status_raise(VARVE_CORRUPT) : status;
 }
 
-/* Reads and verifies a block as stored, with its trailer. The caller frees a data block with
- * buffer_free (os/pages.h). `is_part` selects a meta block (filter, index or properties), which is
- * aligned to a cache line and freed with free(). */
+/* Reads and verifies a block as stored, with its trailer. If `is_part`, it is a meta block (filter,
+ * index or properties): the buffer is aligned to a cache line, and the caller frees it with free().
+ * Otherwise it is a data block, which the caller frees with buffer_free (os/pages.h). */
 static enum varve_status block_read(const struct sstable_reader *reader, struct block_handle handle,
                                     bool is_part, bool may_wait, uint8_t **ret_data)
 {
@@ -539,7 +539,8 @@ enum varve_status sstable_reader_fetch_partition(struct sstable_reader *reader,
         fetcher->fetch(fetcher, reader, partition_map_handle(&reader->map, at), fill, ret);
     if (status != VARVE_OK || ret->data.size == partition_bytes(&reader->map, at))
         return status;
-    fetcher->release(fetcher, ret); /* stale: the file was replaced after this was cached */
+    /* The wrong size means a stale partition: the file was replaced after it was cached. */
+    fetcher->release(fetcher, ret);
     return status_raise(VARVE_CORRUPT);
 }
 

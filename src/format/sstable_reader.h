@@ -70,10 +70,10 @@ uint64_t sstable_reader_cache_id(const struct sstable_reader *reader);
 void sstable_reader_set_cache_id(struct sstable_reader *reader, uint64_t cache_id);
 const char *sstable_reader_path(const struct sstable_reader *reader);
 struct env_file *sstable_reader_file(const struct sstable_reader *reader);
-/* Memory of the index, the filter (loaded or not) and the reader itself. A partitioned reader
- * counts its map instead, and the filter only once it is loaded. */
+/* The memory of the reader itself, its index and its filter (loaded or not). A partitioned reader
+ * counts its map instead of the index, and the filter only once it is loaded. */
 size_t sstable_reader_memory_bytes(const struct sstable_reader *reader);
-/* The memory that the reader would use if the table were resident. */
+/* Estimates the memory that a resident reader of this table would use. */
 struct size_estimate sstable_reader_resident_bytes(const struct sstable_reader *reader);
 bool sstable_reader_can_partition(const struct sstable_reader *reader); /* false for small tables */
 bool sstable_reader_has_filter(const struct sstable_reader *reader);
@@ -87,9 +87,11 @@ MUST_CHECK enum varve_status sstable_reader_load_filter(struct sstable_reader *r
 /* Replaces a damaged filter by one that matches every key. Lookups stay correct, but are slower.
  * VARVE_NO_MEMORY, VARVE_CORRUPT (the filter block has an invalid size). */
 MUST_CHECK enum varve_status sstable_reader_do_without_filter(struct sstable_reader *reader);
-/* `hash` is hash_slice of the user key. True for a table without a filter. */
+/* False if the filter, which must be loaded, rules out the key. `hash` is hash_slice of the user
+ * key. Always true for a table without a filter. */
 bool sstable_reader_may_contain(const struct sstable_reader *reader, uint64_t hash);
-/* Prefetches for sstable_reader_probe. Returns false if the filter must be loaded first. */
+/* If the filter is loaded, prefetches its line for `hash` into the CPU cache. Returns false if the
+ * caller must load the filter before it calls sstable_reader_probe. */
 bool sstable_reader_prefetch_filter(const struct sstable_reader *reader, uint64_t hash);
 /* Probes the filter if it is loaded, otherwise one filter partition. Returns VARVE_OK if the table
  * may contain the key, VARVE_NOT_FOUND if it does not, VARVE_CORRUPT if the filter is damaged, or
@@ -118,9 +120,10 @@ MUST_CHECK enum varve_status sstable_reader_verify_map(const struct sstable_read
 MUST_CHECK enum varve_status sstable_reader_read_block(struct sstable_reader *reader,
                                                        struct block_handle handle,
                                                        uint8_t **ret_data, size_t *ret_size);
-/* The non-blocking variant, which reads from the page cache only. VARVE_WOULD_BLOCK when the block
- * is not there, or is larger than SSTABLE_INLINE_BLOCK_BYTES, stored or uncompressed. */
 #define SSTABLE_INLINE_BLOCK_BYTES (256u << 10)
+/* Like sstable_reader_read_block, but reads only from the page cache and does not block.
+ * VARVE_WOULD_BLOCK if the block is not there, or if its stored or uncompressed size exceeds
+ * SSTABLE_INLINE_BLOCK_BYTES. */
 MUST_CHECK enum varve_status sstable_reader_read_cached_block(struct sstable_reader *reader,
                                                               struct block_handle handle,
                                                               uint8_t **ret_data, size_t *ret_size);
@@ -157,8 +160,8 @@ MUST_CHECK enum varve_status sstable_reader_get(struct sstable_reader *reader,
 MUST_CHECK enum varve_status sstable_iterator_new(struct sstable_reader *reader,
                                                   struct block_fetcher *fetcher, bool fill,
                                                   struct entry_iterator **ret_iterator);
-/* Makes the iterator skip blocks that cannot be read instead of failing, and count them in
- * `skipped`, which must outlive it. */
+/* Makes the iterator skip unreadable blocks instead of failing. It counts them in *skipped, which
+ * must outlive the iterator. */
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped);
 
 #endif

@@ -11,7 +11,8 @@
 #include "format/compress.h"
 #include "os/pages.h"
 
-/* The largest offset at which an entry can begin in a block, for any value of block_bytes. */
+/* The largest offset at which an entry can begin in a block, for any setting of the block_bytes
+ * option. */
 #define ENTRY_OFFSET_MAX ((size_t)1 << 20)
 
 void sstable_search_deinit(struct sstable_search *search)
@@ -52,9 +53,10 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
     return 0;
 }
 
-/* VARVE_CORRUPT unless the block is a data block. An index block is recognized by its keys, which
- * do not sort after the last data key. After a damaged range that test can fail, so an index block
- * is also recognized by its values, which are handles of consecutive blocks. */
+/* Validates the entries of search->block and updates search->last_key. VARVE_CORRUPT unless it is a
+ * data block. An index block is recognized by its keys, which do not sort after the last data key.
+ * After a damaged range that test can miss it, so an index block is also recognized by its values,
+ * which are handles of consecutive blocks. */
 static enum varve_status entries_check(struct sstable_search *search)
 {
     struct block_iterator it = {0};

@@ -1,5 +1,5 @@
 /*
- * format/sstable_search.h: finds the data blocks of a table without its index and footer. A block's
+ * format/sstable_search.h: finds a table's data blocks without using index or footer. A block's
  * checksum also covers the table's id and the block's offset, so a match identifies a block
  * reliably. Treats all input as untrusted. Not thread safe.
  */
@@ -11,7 +11,8 @@
 struct sstable_search {
     uint64_t file_id;
     struct varve_slice file; /* borrowed: the table's bytes, starting at offset 0 */
-    /* The caller zeroes the other fields. Results are valid until the next call. */
+    /* The caller sets the two fields above and zeroes those below. The results in them are valid
+     * until the next call of sstable_search_next. */
     size_t offset;            /* offset of the block found; after VARVE_END, the file size */
     struct varve_slice block; /* uncompressed; entries are valid and sort after earlier blocks */
     size_t gap_bytes;         /* damaged bytes before `offset` that may have held entries */

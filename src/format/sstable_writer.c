@@ -35,7 +35,7 @@ struct sstable_writer {
     size_t metered_bytes;
 };
 
-/* Reports the memory that the buffers hold, plus `more_bytes`. */
+/* Updates the memory meter to the size of the writer and its buffers, plus `more_bytes`. */
 static void memory_tell(struct sstable_writer *writer, size_t more_bytes)
 {
     size_t bytes = sizeof *writer + writer->out.capacity + writer->data.data.capacity +
@@ -153,9 +153,9 @@ static enum varve_status data_block_end(struct sstable_writer *writer)
     return VARVE_OK;
 }
 
-/* Finds the shortest prefix that separates the user keys last < next and returns its size. It is a
- * prefix of `next`, or with *ret_raise a prefix of `last` whose last byte is incremented. Returns 0
- * when no prefix is shorter than `last`. */
+/* Returns the size of the shortest separator of the user keys `last` < `next`, or 0 if none is
+ * shorter than `last`. If *ret_raise is true, the separator is a prefix of `last` with its final
+ * byte incremented. Otherwise it is a prefix of `next`. */
 static size_t separator_size(struct varve_slice last, struct varve_slice next, bool *ret_raise)
 {
     size_t same = 0;
@@ -219,7 +219,8 @@ static enum varve_status index_add_pending(struct sstable_writer *writer, struct
     return VARVE_OK;
 }
 
-/* Skips repeated hashes, which would set the same bits again. */
+/* Records the key's hash for the filter. Skips a hash that equals the previous one, because it
+ * would set the same bits again. */
 static enum varve_status hash_add(struct sstable_writer *writer, struct varve_slice user_key)
 {
     if (writer->options.bloom_bits_per_key == 0)

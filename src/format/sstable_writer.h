@@ -26,7 +26,8 @@ struct sstable_writer_options {
 MUST_CHECK enum varve_status sstable_writer_new(struct env *env, const char *path,
                                                 const struct sstable_writer_options *options,
                                                 struct sstable_writer **ret_writer);
-/* Closes the file. If finish was not called, the caller removes the incomplete file. */
+/* Closes the file and frees the writer. Unless sstable_writer_finish has succeeded, the caller
+ * removes the incomplete file. */
 void sstable_writer_free(struct sstable_writer *writer);
 
 /* Internal keys must be in strictly ascending order (asserted). After a failure the writer can only

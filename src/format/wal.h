@@ -15,9 +15,10 @@
  * Batch i of a frame has the sequence first + i. A frame without batches is a sync marker: it only
  * records synced_offset, and its first sequence is the one that the next batch will get.
  *
- * The header's crc covers the salt (8 bytes, little-endian) and the 40 bytes between the two crcs.
- * The frame's crc covers the salt and everything after its own field, the padding included. A user
- * does not know the salt, so no value can contain bytes that pass for a frame.
+ * A frame has two crcs. The first covers the salt (8 bytes, little-endian) and the rest of the
+ * frame, padding included. The second, the frame header's crc, covers the salt and the 40 bytes
+ * between the two crcs. A user does not know the salt, so no value can contain bytes that pass for
+ * a frame.
  */
 #ifndef FORMAT_WAL_H
 #define FORMAT_WAL_H

@@ -210,7 +210,8 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
     return true;
 }
 
-/* Loads the frame at `offset` into the window. *ret_valid is false when there is none. */
+/* Loads the frame at `offset` into the window. *ret_valid is false if no valid frame begins
+ * there. */
 static enum varve_status frame_load(struct wal_reader *reader, uint64_t offset, bool *ret_valid,
                                     struct wal_frame *ret_frame)
 {
@@ -292,8 +293,8 @@ static enum varve_status frame_crc_stream(struct wal_reader *reader,
     return VARVE_OK;
 }
 
-/* Searches the window for a valid header from `from` on. Returns its offset, or the offset from
- * which the next window has to be searched. */
+/* Returns the file offset of the first valid frame header in the window at or after `from`, and
+ * sets *ret_found. If there is none, returns the offset at which the search must continue. */
 static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
                               uint64_t next_sequence, bool *ret_found, struct frame_header *ret)
 {
@@ -434,7 +435,8 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
     reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
     if (status == VARVE_OK && (status = header_read(reader, ret_error)) == VARVE_IO)
         status = error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
-    /* Do not use the salt of a zeroed header: a value may contain forged frames that match it. */
+    /* Replace a salt of all zeros or all ones by a random one. Such a salt can be guessed, so a
+     * user's value may contain forged frames that match it. */
     enum varve_status recovered = VARVE_OK;
     if (status == VARVE_CORRUPT && (reader->salt == 0 || reader->salt == UINT64_MAX))
         recovered = env_random(env, &reader->salt, sizeof reader->salt);

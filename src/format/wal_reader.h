@@ -15,7 +15,7 @@ struct wal_frame {
     uint64_t commit_time_ms;
     uint64_t synced_offset;
     uint32_t batch_count;
-    struct varve_slice payload; /* valid until the next call */
+    struct varve_slice payload; /* valid until the next call on the reader */
 };
 
 struct wal_reader {
@@ -50,18 +50,18 @@ MUST_CHECK enum varve_status wal_reader_open_damaged(struct wal_reader *reader, 
                                                      struct varve_error *ret_error);
 void wal_reader_close(struct wal_reader *reader);
 
-/* A frame is valid if it has this segment's id, both crcs match with the salt, it ends within the
- * limit, its sequences are between next_sequence and ENTRY_SEQUENCE_MAX, and its synced_offset is
- * not beyond its own offset. `next_sequence` begins at 0; the caller may raise it before the first
- * frame.
+/* Reads the next frame; the caller still has to check its batches. A sealed segment gives VARVE_END
+ * at its sealed length, and VARVE_CORRUPT if its valid frames do not end exactly there. An unsealed
+ * segment gives VARVE_END when the next frame is missing or invalid; then call
+ * wal_reader_classify_tail.
  *
- * Reads the next frame. VARVE_END at the sealed length, or where there is no valid frame; then call
- * wal_reader_classify_tail. VARVE_CORRUPT when the frames of a sealed segment do not end exactly at
- * its length. The caller still has to check the batches of a valid frame. */
+ * A frame is valid if it has this segment's id, both salted crcs match, it ends within `limit`, its
+ * sequences are between `next_sequence` and ENTRY_SEQUENCE_MAX, and its synced_offset is not beyond
+ * its own offset. `next_sequence` begins at 0; the caller may raise it before the first frame. */
 MUST_CHECK enum varve_status wal_reader_next(struct wal_reader *reader,
                                              struct wal_frame *ret_frame);
 
-/* The offset in the segment of a slice of the frame's payload; 0 for an empty slice. */
+/* Returns where `piece`, a part of the frame's payload, begins in the segment; 0 if it is empty. */
 static inline uint64_t wal_frame_offset_of(const struct wal_frame *frame, struct varve_slice piece)
 {
     if (piece.size == 0)
@@ -73,11 +73,9 @@ static inline uint64_t wal_frame_offset_of(const struct wal_frame *frame, struct
 MUST_CHECK enum varve_status wal_frame_next_batch(struct varve_slice *payload_rest,
                                                   struct varve_slice *ret_batch);
 
-/* After VARVE_END on an unsealed segment: classifies what follows the last valid frame. It searches
- * every 8-byte aligned offset up to the end of the file for frames with this segment's salt and id
- * and a sequence of at least next_sequence. Memory use is bounded. */
+/* The tail is what follows the last valid frame that was read. It begins at the "bad offset". */
 enum wal_tail_kind {
-    WAL_TAIL_CLEAN,   /* nothing of a further frame follows the last valid one */
+    WAL_TAIL_CLEAN,   /* the tail has no trace of a frame of this segment */
     WAL_TAIL_TORN,    /* a header with this segment's id at the bad offset, or valid frames after
                          it, but none of them says that the bad offset had been synced */
     WAL_TAIL_DAMAGED, /* a later valid frame says that the bad offset had been synced */
@@ -90,11 +88,14 @@ struct wal_tail {
     uint64_t frames_dropped; /* valid frames after the bad offset */
     uint64_t synced_offset;  /* the largest synced_offset of all valid frames, even dropped ones */
 };
+/* Classifies the tail of an unsealed segment after wal_reader_next has returned VARVE_END. Searches
+ * every 8-byte aligned offset up to the end of the file for frames with this segment's salt and id
+ * and a sequence of at least next_sequence. Memory use is bounded. */
 MUST_CHECK enum varve_status wal_reader_classify_tail(struct wal_reader *reader,
                                                       struct wal_tail *ret_tail);
 
-/* After damage: moves to the next valid frame, whose first sequence is *ret_sequence. VARVE_END:
- * there is none, and the reader is at the end of the segment. */
+/* After damage: moves to the next valid frame, and sets *ret_sequence to its first sequence.
+ * VARVE_END: there is none, and the reader is at the end of the segment. */
 MUST_CHECK enum varve_status wal_reader_skip_damage(struct wal_reader *reader,
                                                     uint64_t *ret_sequence);
 
@@ -109,9 +110,9 @@ static inline bool wal_sequence_follows(const struct wal_frame *frame, uint64_t 
             frame->first_sequence > next);
 }
 
-/* Sets *ret_has to whether the segment begins with a valid frame. With `thorough`, the remains of a
- * frame anywhere in the file also count, and the file is searched even if its segment header is
- * invalid. A missing file has no frames. VARVE_UNSUPPORTED, VARVE_IO, ... */
+/* Sets *ret_has to whether the segment begins with a valid frame. With `thorough`, a torn first
+ * frame or a valid frame anywhere in the file also counts, and the file is searched even if its
+ * segment header is invalid. A missing file has no frames. VARVE_UNSUPPORTED, VARVE_IO, ... */
 MUST_CHECK enum varve_status wal_segment_has_frame(struct env *env, const char *path,
                                                    uint64_t segment_id, bool thorough,
                                                    bool *ret_has);

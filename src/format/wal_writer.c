@@ -16,7 +16,7 @@
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
 #define STORE_AFTER_FRAMES 64u                  /* frames without a sync before mmap is used */
-#define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger buffer is freed after its frame */
+#define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger frame buffer is freed, not reused */
 
 static const uint8_t zeros[ZERO_PIECE_BYTES];
 
@@ -211,7 +211,7 @@ static void frame_finish(struct wal_writer *writer)
     fixed32_encode(at + WAL_FRAME_CRC, crc32c_mask(crc));
 }
 
-/* Uses the mmap append window only if frames are rarely synced, because it makes syncs slower. */
+/* Writes the frame. Uses mmap only if frames are rarely synced, because mmap makes syncs slower. */
 static enum varve_status frame_write(struct wal_writer *writer)
 {
     struct varve_slice frame = buf_slice(&writer->frame);

@@ -49,9 +49,10 @@ MUST_CHECK enum varve_status wal_writer_take_up(struct wal_writer *writer, struc
  * commit can then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite
  * existing ones (copy on write). */
 MUST_CHECK enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_bytes);
-/* Frees the preallocated space from `until` on; frames must end before it. */
+/* Frees the preallocated space from `until` on; no frame may extend past `until`. */
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until);
-/* Frees all preallocated space that no frame uses, down to a segment's minimum size. */
+/* Frees unused preallocated space: truncates the file to the end of its frames, rounded up to a
+ * multiple of WAL_BYTES_LEAST. Does nothing if the writer is closed or damaged. */
 void wal_writer_trim(struct wal_writer *writer);
 
 /* begin and add build a frame in memory, and commit writes it. If begin or add returns

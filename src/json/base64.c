@@ -1,8 +1,9 @@
 /*
- * Whole groups of three bytes, or of four characters, are coded here. libb64 processes every byte
- * in a state machine, which for a small response would cost as much as the rest of its JSON. It is
- * used only for the last, incomplete group and its padding. libb64 is lenient where this interface
- * is strict, so every character is checked here. tests/show/codecs.sh compares both.
+ * This file encodes and decodes whole groups (three bytes, four characters) itself, and uses libb64
+ * only for the last, incomplete group and its padding. libb64 processes every byte in a state
+ * machine, which for a small response would cost as much as the rest of its JSON. libb64 is lenient
+ * where this interface is strict, so every character is checked here. tests/show/codecs.sh compares
+ * this code with libb64.
  */
 #include "json/base64.h"
 
@@ -46,7 +47,8 @@ static const uint8_t digit_values[256] = {
     ['+'] = IN_STANDARD | 62, ['/'] = IN_STANDARD | 63, ['-'] = IN_URL | 62, ['_'] = IN_URL | 63,
 };
 
-/* Checks the end of the text and sets `*ret_body` to the text without padding. */
+/* Checks the length, padding and unused bits of the last group, and sets `*ret_body` to the text
+ * without padding. */
 static bool check_end(struct varve_slice text, uint8_t alphabet, struct varve_slice *ret_body)
 {
     struct varve_slice body = text;
@@ -79,7 +81,8 @@ static void encode_groups(const uint8_t *from, size_t count, char *to)
     }
 }
 
-/* Encodes an incomplete group with its padding. libb64 adds a line break, which is not counted. */
+/* Encodes an incomplete group with its padding. libb64 adds a line break, which the returned length
+ * does not include. */
 static size_t encode_rest(const uint8_t *from, size_t size, char *to)
 {
     base64_encodestate state;

@@ -19,13 +19,14 @@ static inline size_t base64_encoded_size(size_t size)
     return (size + 2) / 3 * 4;
 }
 
-/* Append the encoded text. VARVE_NO_MEMORY: `out` is unchanged. */
+/* Both functions append the encoded text to `out`. VARVE_NO_MEMORY: `out` is unchanged. */
 MUST_CHECK enum varve_status base64_encode(struct varve_slice bytes, struct buf *out);
 MUST_CHECK enum varve_status base64url_encode(struct varve_slice bytes, struct buf *out);
 
-/* Append the decoded bytes. Both functions reserve BASE64_DECODE_SLACK bytes more than they append.
- * VARVE_INVALID, VARVE_NO_MEMORY: `out` is unchanged. */
+/* The decoders reserve this many bytes more than they append. */
 #define BASE64_DECODE_SLACK 4
+/* Both functions append the decoded bytes to `out`. VARVE_INVALID, VARVE_NO_MEMORY: `out` is
+ * unchanged. */
 MUST_CHECK enum varve_status base64_decode(struct varve_slice text, struct buf *out);
 MUST_CHECK enum varve_status base64url_decode(struct varve_slice text, struct buf *out);
 

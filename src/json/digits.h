@@ -32,7 +32,7 @@ static inline void hex_digits_write(uint64_t number, char ret_digits[HEX_DIGITS_
         ret_digits[i] = "0123456789abcdef"[number & 0xf];
 }
 
-/* Returns the value of a hexadecimal digit in either case; -1 for any other character. */
+/* Returns the value of a hexadecimal digit (upper or lower case); -1 for any other character. */
 static inline int hex_digit_value(uint8_t c)
 {
     if (c >= '0' && c <= '9')

@@ -1,7 +1,7 @@
 /*
  * json/json_cursor.h: finds where values begin and end in JSON text, without building a tree. It
- * does not check their content. The functions are inline, because a batch calls them dozens of
- * times per operation. Thread safe.
+ * does not check their content. The small functions are inline, because parsing a batch request
+ * calls them dozens of times per operation. Thread safe.
  */
 #ifndef JSON_JSON_CURSOR_H
 #define JSON_JSON_CURSOR_H
@@ -29,14 +29,14 @@ static inline void json_skip_blanks(struct json_cursor *cursor)
         cursor->at++;
 }
 
-/* Returns whether the next character after white space is `byte`. */
+/* Skips white space and returns whether the next character is `byte`. */
 static inline bool json_is_next(struct json_cursor *cursor, uint8_t byte)
 {
     json_skip_blanks(cursor);
     return cursor->at < cursor->end && *cursor->at == byte;
 }
 
-/* Skips `byte` if it is the next character. */
+/* Skips white space, then `byte` if it comes next. Returns whether `byte` was skipped. */
 static inline bool json_take(struct json_cursor *cursor, uint8_t byte)
 {
     bool is_next = json_is_next(cursor, byte);

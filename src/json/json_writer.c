@@ -129,7 +129,8 @@ static void append_escape(struct json_writer *writer, uint8_t byte)
     append(writer, text, (size_t)size);
 }
 
-/* Writes the text without quotes. Runs of characters that need no escape are copied at once. */
+/* Escapes and appends the text, without enclosing quotes. Runs of characters that need no escape
+ * are copied at once. */
 static void append_escaped(struct json_writer *writer, struct varve_slice utf8)
 {
     size_t at = 0;

@@ -27,7 +27,7 @@ struct json_writer {
     bool comma; /* the next name or value needs a comma before it */
 };
 
-/* Appends to `out`, which is borrowed as long as the writer is used. */
+/* Sets up a writer that appends to `out`. The buffer is borrowed as long as the writer is used. */
 void json_writer_init(struct json_writer *writer, struct buf *out);
 
 /* Like json_writer_init, but continues an array or object. `comma`: it already has a member. */
@@ -40,23 +40,24 @@ void json_write_object_begin(struct json_writer *writer);
 void json_write_object_end(struct json_writer *writer);
 void json_write_array_begin(struct json_writer *writer);
 void json_write_array_end(struct json_writer *writer);
-void json_write_name(struct json_writer *writer, const char *name); /* must not need escapes */
+/* Writes a member's name, which must have no characters that need escaping. */
+void json_write_name(struct json_writer *writer, const char *name);
 
 /* Writes a string. The text must be valid UTF-8 (utf8_is_valid). */
 void json_write_string(struct json_writer *writer, struct varve_slice utf8);
 void json_write_text(struct json_writer *writer, const char *utf8);
-/* Writes any bytes for people to read. Invalid UTF-8 becomes U+FFFD, and control characters are
- * escaped visibly. */
+/* Writes arbitrary bytes as a string for people to read. Invalid UTF-8 becomes U+FFFD, and control
+ * characters are escaped visibly. */
 void json_write_bytes_lossy(struct json_writer *writer, struct varve_slice bytes);
 void json_write_base64(struct json_writer *writer, struct varve_slice bytes);
 void json_write_base64url(struct json_writer *writer, struct varve_slice bytes);
 void json_write_uint(struct json_writer *writer, uint64_t number);
-/* Writes up to 15 digits, or null if the number is not finite. */
+/* Writes the number with up to 15 significant digits, or null if it is not finite. */
 void json_write_double(struct json_writer *writer, double number);
 void json_write_bool(struct json_writer *writer, bool value);
 void json_write_null(struct json_writer *writer);
-/* Write a string in parts. Text may be split anywhere, base64 only after a multiple of three
- * bytes. */
+/* The next four functions write a string in parts. Text may be split anywhere. Bytes for base64 may
+ * be split only after a multiple of three. */
 void json_write_string_begin(struct json_writer *writer);
 void json_write_string_part(struct json_writer *writer, struct varve_slice utf8);
 void json_write_base64_part(struct json_writer *writer, struct varve_slice bytes);
@@ -64,7 +65,7 @@ void json_write_string_end(struct json_writer *writer);
 /* Writes a value that is already encoded as JSON. */
 void json_write_raw(struct json_writer *writer, struct varve_slice json);
 
-/* Write a member of an object: its name, and its value as the functions above do. */
+/* Each json_member_X writes an object member: the name, then the value with json_write_X. */
 static inline void json_member_uint(struct json_writer *writer, const char *name, uint64_t number)
 {
     json_write_name(writer, name);

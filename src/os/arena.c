@@ -58,7 +58,8 @@ static void chunk_free(struct arena_chunk *chunk)
 /* The smallest page size of any system. */
 #define PAGE_BYTES_LEAST 4096u
 
-/* The system may ignore the advice; the chunk then uses small pages. */
+/* Turns huge pages on or off for a chunk whose total size is a multiple of the huge page size. The
+ * system may ignore the advice and use small pages anyway. */
 static void pages_advise(struct arena_chunk *chunk, size_t whole, bool huge)
 {
     if (whole % PAGES_HUGE_BYTES == 0)
@@ -162,7 +163,7 @@ enum varve_status arena_reserve(struct arena *arena, size_t size)
     return VARVE_OK;
 }
 
-/* Makes a chunk with room for `size` the current one. */
+/* Switches to a spare or new chunk that has room for `size` bytes. False when out of memory. */
 static bool arena_open_chunk(struct arena *arena, size_t size)
 {
     struct arena_chunk *chunk = NULL;
@@ -179,7 +180,7 @@ static bool arena_open_chunk(struct arena *arena, size_t size)
     return true;
 }
 
-/* A chunk for a single allocation is linked after the current chunk, which stays in use. */
+/* Gives one allocation a chunk of its own, linked after the current chunk, which stays in use. */
 static void *arena_alloc_own(struct arena *arena, size_t size)
 {
     struct arena_chunk *chunk = chunk_new(arena, size);

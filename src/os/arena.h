@@ -47,18 +47,19 @@ void arena_init(struct arena *arena, size_t chunk_bytes);
  * it is not NULL. */
 void arena_deinit(struct arena *arena, struct arena_chunks *keep, size_t keep_max);
 
-/* Reserves `size` bytes in total (each allocation is rounded up to 8), so that the following
- * allocations cannot fail. Replaces the previous reservation. VARVE_NO_MEMORY. */
+/* Reserves `size` bytes in total (each allocation is rounded up to a multiple of 8), so that the
+ * following allocations cannot fail. Replaces the previous reservation. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status arena_reserve(struct arena *arena, size_t size);
 
 /* True if reserving `size` bytes needs memory from the system. */
 bool arena_needs_memory(const struct arena *arena, size_t size);
 
-/* Takes one chunk of the regular size from `from`, if it has one. */
+/* Moves the first chunk of `from` to the arena's spare chunks, if it has the regular size. */
 void arena_take_chunk(struct arena *arena, struct arena_chunks *from);
 
 /* Returns memory aligned to 8, or NULL when out of memory. Uses reserved memory first. Without a
- * reservation, allocations larger than a quarter of a chunk get their own chunk. */
+ * reservation, allocations larger than a quarter of a chunk get their own chunk if they do not fit
+ * into the current one. */
 void *arena_alloc(struct arena *arena, size_t size);
 
 /* Like arena_alloc, but does not use reserved memory. */

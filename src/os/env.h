@@ -8,9 +8,9 @@
  * status_reason then has the system's error text.
  *
  * Only calls that look up a name return VARVE_NOT_FOUND: env_open without ENV_OPEN_CREATE,
- * env_list, env_make_dir (no parent), env_remove, env_remove_dir and env_info. In all other calls a
- * missing file or directory is VARVE_IO. So a store whose directory has vanished never reports that
- * a key does not exist.
+ * env_list, env_make_dir (no parent), env_remove, env_remove_dir, env_info and env_hold_dir. In all
+ * other calls a missing file or directory is VARVE_IO. So a store whose directory has vanished
+ * never reports that a key does not exist.
  *
  * Interrupted calls are repeated; short reads and writes are completed.
  */
@@ -48,8 +48,8 @@ struct env_file_info {
     bool is_directory;
 };
 
-/* Called for each name (without the path, "." and ".."), in any order. A status other than VARVE_OK
- * stops the listing and is returned. */
+/* Called for each directory entry except "." and "..", in any order; `name` has no directory part.
+ * A status other than VARVE_OK stops the listing and is returned. */
 typedef enum varve_status (*env_list_fn)(void *context, const char *name);
 
 struct env_file_ops {
@@ -71,8 +71,8 @@ struct env_file_ops {
     /* Starts writeback, because the data will be synced soon. May block until the disk accepts it.
      * May be NULL. */
     void (*will_sync)(struct env_file *file, uint64_t offset, uint64_t size);
-    /* Makes the data and the metadata that is needed to read it durable (fdatasync). Never repeat
-     * it after a failure. */
+    /* Makes the data durable, along with the metadata needed to read it (fdatasync). Never retry a
+     * failed sync. */
     enum varve_status (*sync)(struct env_file *file);
     enum varve_status (*size)(struct env_file *file, uint64_t *ret_bytes);
     enum varve_status (*truncate)(struct env_file *file, uint64_t bytes);
@@ -127,7 +127,8 @@ enum env_hold_flags {
 /* Returns an environment like `env` in which `path` and all names below it keep referring to the
  * directory that `path` names now, even if it is renamed or replaced or if the process changes its
  * working directory. Paths are compared as text. `env` and `path` must stay valid until
- * env_release_dir, which also accepts `env` itself. VARVE_NOT_FOUND. */
+ * env_release_dir is called on the result. That call is also safe if the result is `env` itself.
+ * VARVE_NOT_FOUND: there is no such directory. */
 static inline MUST_CHECK enum varve_status env_hold_dir(struct env *env, const char *path,
                                                         unsigned flags, struct env **ret_env)
 {
@@ -270,12 +271,12 @@ static inline enum varve_status env_file_close(struct env_file *file)
 }
 #undef ENV_CALL
 
-/* Read and replace small files. Files larger than `max_bytes` are VARVE_TOO_LARGE. The new content
- * is written to a temporary file, synced and renamed to `path`; then the directory `dir` is
- * synced. */
 struct buf;
+/* Reads a whole small file into `ret`. VARVE_TOO_LARGE if it is larger than `max_bytes`. */
 MUST_CHECK enum varve_status env_read_file(struct env *env, const char *path, size_t max_bytes,
                                            struct buf *ret);
+/* Replaces a small file atomically: writes `content` to a temporary file, syncs that file, renames
+ * it to `path`, and syncs the directory `dir`. */
 MUST_CHECK enum varve_status env_replace_file(struct env *env, const char *dir, const char *path,
                                               struct varve_slice content);
 

@@ -48,8 +48,8 @@ struct posix_env {
 
 static struct posix_env process_env;
 
-/* Returns `env` as a held directory, or NULL if it is not one. Tests copy these functions into
- * their own env_ops tables, so the check compares the table's address. */
+/* Returns `env` as a held directory, or NULL if it is not one. Tests copy this file's functions
+ * into their own env_ops tables, so the check compares the table's address. */
 static const struct posix_env *held_env(const struct env *env)
 {
     return env->ops == process_env.env.ops && env != &process_env.env
@@ -70,7 +70,7 @@ struct posix_name posix_name_of(const struct env *env, const char *path)
     return (struct posix_name){.dir_fd = AT_FDCWD, .name = path};
 }
 
-/* EINTR does not occur here: interrupted calls are repeated. */
+/* Maps an errno value to a status. EINTR needs no case, because interrupted calls are repeated. */
 enum varve_status posix_status(int error)
 {
     switch (error) {
@@ -111,7 +111,7 @@ int posix_open_at(const struct posix_name *at, int flags)
     return process_move_fd(fd);
 }
 
-/* A new file in a held directory stays accessible to everybody who may write to the directory:
+/* Keeps a new file in a held directory accessible to everybody who may write to the directory:
  *
  * - Files that root creates get the directory's owner. Otherwise that user could not open it
  *   any more after root has run a tool or the server once.
@@ -184,9 +184,10 @@ static enum varve_status file_read(struct env_file *file, uint64_t offset, void 
     return VARVE_OK;
 }
 
-/* Systems without non-blocking reads report that with various errors. A short read may have stopped
- * at a page that is not cached, or at the end of the file. In all these cases the caller repeats
- * the read in blocking mode, which also reports real errors. */
+/* Returns VARVE_WOULD_BLOCK for every error and every short read. Systems that lack non-blocking
+ * reads fail with various errors, and a short read may have stopped at an uncached page or at the
+ * end of the file. In all these cases the caller repeats the read in blocking mode, which also
+ * reports real errors. */
 static enum varve_status file_read_cached(struct env_file *file, uint64_t offset, void *data,
                                           size_t size, size_t *ret_size)
 {
@@ -271,7 +272,7 @@ static enum varve_status file_truncate(struct env_file *file, uint64_t bytes)
     return status_of_result(result);
 }
 
-/* Linux releases the descriptor even if close is interrupted. */
+/* Treats EINTR as success: Linux releases the descriptor even if close is interrupted. */
 static enum varve_status file_close(struct env_file *file)
 {
     mmap_window_close(&posix_file(file)->window);
@@ -379,7 +380,7 @@ static enum varve_status posix_sync_dir(struct env *env, const char *path)
     while (result != 0 && errno == EINTR);
     error = errno;
     close(fd);
-    /* EINVAL: file systems such as CIFS do not need or support syncing directories. */
+    /* Ignore EINVAL: file systems such as CIFS do not need or support syncing directories. */
     return result == 0 || error == EINVAL ? VARVE_OK : posix_status(error);
 }
 

@@ -16,8 +16,9 @@ void heap_set_up(void);
  * other threads may wait for memory. For programs only. */
 void heap_trim(void);
 
-/* Like calloc, for small short-lived objects: before glibc 2.41, calloc bypasses the thread cache.
- * Uses explicit_bzero because the compiler would turn malloc and memset back into calloc. */
+/* Like calloc, but faster for small short-lived objects: before glibc 2.41, calloc bypasses the
+ * thread cache. Uses explicit_bzero because the compiler would turn malloc and memset back into
+ * calloc. */
 static inline void *heap_zalloc(size_t bytes)
 {
     void *memory = malloc(bytes);

@@ -17,7 +17,7 @@
 #define WINDOW_BYTES ((size_t)1 << 20)
 #define PAGE_BYTES_MOST ((uint64_t)65536) /* a multiple of all page sizes */
 
-/* Describes the memcpy into a window that this thread is executing, for the SIGBUS handler. */
+/* Tells the SIGBUS handler which part of a window this thread is copying into. */
 struct guarded_copy {
     sigjmp_buf failed;
     const uint8_t *to;
@@ -34,7 +34,8 @@ static void pass_on(int number, siginfo_t *info, void *context)
     } else if (before.sa_handler != SIG_DFL && before.sa_handler != SIG_IGN) {
         before.sa_handler(number);
     } else {
-        /* Restores the default action, which applies when this handler returns. */
+        /* Restores the previous action (SIG_DFL or SIG_IGN) and raises the signal again. It is
+         * delivered when this handler returns. */
         sigaction(SIGBUS, &before, NULL);
         raise(number);
     }
@@ -60,7 +61,8 @@ static void on_bus_error(int number, siginfo_t *info, void *context)
     pass_on(number, info, context);
 }
 
-/* Uses the alternative stack if the thread has one: its normal stack may be too small. */
+/* Installs the SIGBUS handler. The handler runs on the thread's alternate signal stack if there is
+ * one, because the normal stack may be too small. */
 static void install_guard(void)
 {
     struct sigaction action = {.sa_sigaction = on_bus_error, .sa_flags = SA_SIGINFO | SA_ONSTACK};
@@ -92,8 +94,8 @@ static bool window_holds(const struct mmap_window *window, uint64_t offset, size
            size <= window->size - (size_t)(offset - window->offset);
 }
 
-/* Maps WINDOW_BYTES starting at the page of `offset`, or more if `size` needs it, but never past
- * the end of the file. */
+/* Moves the window to `offset`, rounded down to a multiple of PAGE_BYTES_MOST. Maps WINDOW_BYTES,
+ * or more if needed to reach offset + size, but never past the end of the file. */
 static enum varve_status window_move(struct mmap_window *window, int fd, uint64_t offset,
                                      size_t size)
 {

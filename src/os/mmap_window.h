@@ -5,11 +5,12 @@
  *
  * A mapping cannot return an error. If the kernel cannot provide a page (the disk fails, the file
  * was truncated) it sends SIGBUS. Therefore a window's pages are populated before use, which does
- * report errors. If a copy still fails, it ends with VARVE_IO: the first window of a process
- * installs a SIGBUS handler. Signals that do not come from a copy into a window go on to the
- * previous handler.
+ * report errors. If a copy still faults, a SIGBUS handler makes the write return VARVE_IO. The
+ * handler is installed when the process maps its first window. Signals that do not come from a copy
+ * into a window go on to the previous handler.
  *
- * Not thread safe: the caller serializes writes to a file anyway. A zeroed window is closed.
+ * Not thread safe: the caller serializes writes to a file anyway. A zeroed struct is a closed
+ * window.
  */
 #ifndef OS_MMAP_WINDOW_H
 #define OS_MMAP_WINDOW_H

@@ -78,8 +78,8 @@ static enum varve_status dir_lock(struct env_lock *lock, const struct posix_name
     return lock->dir_locked || errno != EWOULDBLOCK ? VARVE_OK : status_raise(VARVE_LOCKED);
 }
 
-/* Sets *ret_again if the file was removed before it was locked. Such a lock excludes nobody, so the
- * caller must retry. */
+/* Opens or creates the file and locks it. Sets *ret_again if the file was removed or replaced
+ * before it was locked. Such a lock excludes nobody, so the caller must retry. */
 static enum varve_status file_lock(struct env_lock *lock, const struct posix_name *at,
                                    bool *ret_again)
 {

@@ -1,6 +1,7 @@
 /*
  * The list of descriptors is locked during a fork, so that the child finds it consistent. The child
- * closes its copies. This releases no lock, because the parent's descriptors keep the file open.
+ * closes its copies. This releases no file lock, because the parent's descriptors keep the file
+ * open.
  */
 #include "os/process.h"
 
@@ -36,7 +37,7 @@ static void in_child(void)
         close(own->fd);
         own->fd = -1;
     }
-    fd_caches = NULL; /* they belong to the parent, and their locks may be held forever */
+    fd_caches = NULL; /* forget the parent's caches: their mutexes may stay locked forever */
     pthread_mutex_unlock(&list_lock);
 }
 

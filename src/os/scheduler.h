@@ -16,7 +16,7 @@ struct scheduler;
 /* The caller embeds this struct in its own object and sets `run`. The other fields are private to
  * the scheduler. */
 struct scheduler_task {
-    /* Returns after how many milliseconds the task is due again. */
+    /* Runs the task. Returns the delay in milliseconds until it is due again. */
     unsigned (*run)(struct scheduler_task *task);
     uint64_t due_us;
     size_t index;
@@ -27,7 +27,7 @@ struct scheduler_task {
  * VARVE_NO_MEMORY, VARVE_IO (cannot create a thread). */
 MUST_CHECK enum varve_status scheduler_new(const char *name, size_t threads,
                                            struct scheduler **ret_scheduler);
-void scheduler_free(struct scheduler *scheduler); /* remove all tasks first; accepts NULL */
+void scheduler_free(struct scheduler *scheduler); /* must have no tasks left; accepts NULL */
 
 /* Adds a task, due after `delay_ms`. It is borrowed until it is removed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scheduler_add(struct scheduler *scheduler, struct scheduler_task *task,

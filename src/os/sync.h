@@ -1,7 +1,7 @@
 /*
  * os/sync.h: mutex, condition variable and read-write lock. A mutex knows its owner, so functions
- * named _locked can assert that it is held. The underlying calls fail only because of bugs, and
- * then abort.
+ * named _locked can assert that it is held. The pthread calls fail only because of bugs, so these
+ * wrappers abort on a failure.
  */
 #ifndef OS_SYNC_H
 #define OS_SYNC_H

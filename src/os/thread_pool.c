@@ -3,10 +3,10 @@
  * compaction, which may run for minutes, never delays a flush, and its thread can permanently run
  * at a lower scheduling priority (raising it again would need privileges).
  *
- * Each submission wakes one worker of that priority. Workers check their queue again after each
- * job, so a wake-up without a waiting worker is not lost. A job may submit one of the other
- * priority. So when the pool stops, all workers stay until no job of either priority is left; the
- * worker that finishes the last job wakes the others.
+ * Each submission wakes one worker of the job's priority. Workers check their queue again after
+ * each job, so a job that is submitted while all are busy still runs. A job may submit a job of the
+ * other priority. So when the pool stops, all workers stay until no job of either priority is left;
+ * the worker that finishes the last job wakes the others.
  *
  * In an on-demand pool, a submission also starts a thread if more jobs are queued than workers are
  * idle. An exited worker is joined when its slot is reused. Threads are created under the lock,
@@ -41,7 +41,7 @@ struct job_queue {
 
 struct worker {
     struct thread_job turn; /* must be first; used only in guest pools */
-    uint64_t busy_since_ms; /* start of its job, 0 if idle; guarded by the pool's lock */
+    uint64_t busy_since_ms; /* when its job started, 0 if idle; guarded by the pool's lock */
     struct thread_pool *pool;
     enum thread_job_priority priority;
     enum { WORKER_NONE, WORKER_RUNS, WORKER_ENDED } state; /* guarded by the pool's lock */
@@ -120,7 +120,8 @@ static void pool_wake_all_locked(struct thread_pool *pool)
         cond_broadcast(&pool->mu.queues[i].wake);
 }
 
-/* Must not access the job after `run` has begun: its owner may reuse it. */
+/* Runs the job with the lock released. The pool must not access the job after `run` has begun,
+ * because the job's owner may reuse it. */
 static void pool_run_locked(struct thread_pool *pool, struct thread_job *job)
 {
     assert(mutex_is_held(&pool->mu.lock));
@@ -226,7 +227,8 @@ static bool step_locked(struct thread_pool *pool)
     return job != NULL;
 }
 
-/* Runs the queued jobs on this thread, because other guests may occupy the host for long. */
+/* Runs a guest's queued jobs on this thread, because other guests may keep the host busy for a long
+ * time. Then cancels the guest's queued turns and waits for its running ones. */
 static void guest_finish_locked(struct thread_pool *pool)
 {
     for (;;) {
@@ -238,8 +240,8 @@ static void guest_finish_locked(struct thread_pool *pool)
     }
 }
 
-/* Workers block signals, which belong to the program's own threads. SIGBUS stays unblocked, because
- * a job may write to a mapped file (mmap_window.h). */
+/* Starts the worker's thread with signals blocked, so that the program's own threads receive them.
+ * SIGBUS stays unblocked, because a job may write to a mapped file (mmap_window.h). */
 static enum varve_status worker_start_locked(struct worker *worker)
 {
     sigset_t blocked, before;
@@ -363,7 +365,7 @@ void thread_pool_submit(struct thread_pool *pool, struct thread_job *job)
     queue_push(queue, job);
     pool->mu.unfinished++;
     if (pool->mu.stopping)
-        pool_wake_all_locked(pool); /* a single signal might wake only thread_pool_free */
+        pool_wake_all_locked(pool); /* cond_signal might wake only thread_pool_free */
     else
         cond_signal(&queue->wake);
     if (pool->on_demand)

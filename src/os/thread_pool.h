@@ -54,7 +54,7 @@ MUST_CHECK enum varve_status thread_pool_new(const struct thread_pool_options *o
 /* Runs all queued jobs, waits for running ones and stops the threads. Accepts NULL. */
 void thread_pool_free(struct thread_pool *pool);
 
-/* Never fails and allocates nothing. */
+/* Queues the job, which needs no allocation. Never fails. */
 void thread_pool_submit(struct thread_pool *pool, struct thread_job *job);
 
 /* The running time of the oldest high-priority job in progress; 0: there is none. */

@@ -1,4 +1,4 @@
-/* Compares keys in their escaped form, so that only the value that is found has to be decoded. */
+/* Keys are compared in their escaped form, so only the values of matching lines are decoded. */
 #include "programs/line_log.h"
 
 #include <errno.h>

@@ -1,8 +1,8 @@
 /*
- * programs/line_log.h: the simplest possible store: a file of lines `key,value` to which new lines
- * are appended. To find a key, the whole file is read, and the key's last line counts. A line
- * without a comma deletes its key. Line feeds, backslashes and commas in keys are escaped (\n, \\,
- * \c), so keys and values may contain any bytes. Only one process may write at a time; not thread
+ * programs/line_log.h: the simplest possible store: an append-only file of `key,value` lines. To
+ * find a key, the whole file is read, and the key's last line wins. A line without a comma deletes
+ * its key. Line feeds and backslashes are escaped (\n, \\), and in keys so are commas (\c). Keys
+ * and values may therefore contain any bytes. Only one process may write at a time; not thread
  * safe.
  */
 #ifndef PROGRAMS_LINE_LOG_H
@@ -23,7 +23,8 @@ MUST_CHECK enum varve_status line_log_open(const char *path, bool create, int *r
 MUST_CHECK enum varve_status line_log_set(int fd, struct varve_slice key,
                                           const struct varve_slice *value, bool sync);
 
-/* Replaces the content of `ret_value`. VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY. */
+/* Replaces the content of `ret_value` with the key's newest value. VARVE_NOT_FOUND, VARVE_IO,
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status line_log_get(int fd, struct varve_slice key, struct buf *ret_value);
 
 #endif

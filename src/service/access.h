@@ -17,8 +17,11 @@ struct access {
     char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
 };
 
-/* Finds the token of the request. Without `tokens` every client has all scopes. 401 unauthorized:
- * the request has no token. 401 invalid_token: its token is not in the list. */
+/*
+ * Looks up the request's token in `tokens` and sets `ret_access`. If `tokens` is NULL, every client
+ * has all scopes. Fails with 401 unauthorized if the request has no token, and with 401
+ * invalid_token if its token is not in the list.
+ */
 MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
                                              const struct fields *fields, struct access *ret_access,
                                              struct problem *ret_problem);

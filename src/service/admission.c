@@ -29,8 +29,10 @@ static enum varve_status check_connection(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* Refuses requests that a browser sends for a web page of another origin. `is_open`: the path needs
- * no token. */
+/*
+ * Checks the request's Host and origin, to refuse requests from foreign web pages. `is_open`: the
+ * path needs no token.
+ */
 static enum varve_status check_page(struct exchange *exchange, bool is_open)
 {
     const struct settings *settings = exchange->loop->settings;

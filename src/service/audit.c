@@ -1,7 +1,7 @@
 /*
  * The text of a refused token is untrusted and may be a mistyped password, so the log line has the
  * client's address but no part of the token. Any client can cause refusals, so the rate of their
- * log lines is limited separately for each reason. Accepted requests are always logged.
+ * log lines is limited separately for each reason. Accepted /admin requests are always logged.
  */
 #include "service/audit.h"
 

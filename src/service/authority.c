@@ -41,7 +41,7 @@ static bool is_name(struct varve_slice text)
     return text.size > 0;
 }
 
-/* Parses ":" and digits, or an empty text. */
+/* Parses the ":port" after a host. If `text` is empty or only ":", the port is 0. */
 static bool parse_port(struct varve_slice text, uint16_t *ret_port)
 {
     uint32_t port = 0;

@@ -18,8 +18,10 @@ struct authority {
     bool is_loopback;        /* a loopback address or localhost */
 };
 
-/* Returns false if the text is malformed: empty, with user information, or followed by other
- * text. */
+/*
+ * Parses host[:port]. Returns false if the text is malformed, for example if it is empty, begins
+ * with "user@" or continues after the port.
+ */
 bool authority_parse(struct varve_slice text, struct authority *ret_authority);
 
 /* Returns whether both have the same host and port. `default_port` is the port if none is given. */

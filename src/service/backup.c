@@ -1,8 +1,9 @@
 /*
  * A worker makes the backup, because that reads the whole store and may take long. The folder is
  * always the configured one: the name in a request has no slash and no leading dot, so it cannot
- * leave the folder. Names with the suffix of an unfinished backup are refused, because the engine
- * would remove such a backup. Details of folder errors go to the log, not to the client.
+ * refer to a path outside the folder. Names with the suffix of an unfinished backup are refused,
+ * because the engine would remove such a backup. Details of folder errors go to the log, not to the
+ * client.
  */
 #include "service/backup.h"
 

@@ -1,7 +1,7 @@
 /*
- * Only workers access the folder, because it may be on a disk that does not respond. The newest
- * backup of this store decides when the next one is due, even if a client requested it. So a
- * restart neither delays the next backup nor causes one.
+ * Only workers access the folder, because it may be on a disk that does not respond. The backup
+ * interval counts from this store's newest backup, whether that was scheduled or requested by a
+ * client. So a restart neither delays the next backup nor causes one.
  */
 #include "service/backup_folder.h"
 
@@ -260,7 +260,8 @@ static void run_opening(struct thread_job *job)
     else if (count > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
                      "removed %" PRIu64 " incomplete backups from %s", count, dir);
-    uint64_t none = 0; /* keeps newest_ms if a client has made a backup meanwhile */
+    /* Set newest_ms only if it is still 0: a client may have made a newer backup meanwhile. */
+    uint64_t none = 0;
     atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
     buf_deinit(&content.own);
     atomic_store(&service->backups.is_busy, false);
@@ -279,7 +280,7 @@ void backup_folder_tick(struct service *service)
         atomic_load(&service->backups.is_busy) ||
         event_loop_clock_ms() < service->backups.rest_until_ms)
         return;
-    /* If the newest backup is from the future, the clock was set back. */
+    /* A backup is also due if the newest one is dated in the future: the clock was set back. */
     uint64_t newest_ms = atomic_load(&service->backups.newest_ms), now_ms = wall_ms();
     if (newest_ms > now_ms || now_ms - newest_ms >= interval_ms)
         submit(service, run_due);

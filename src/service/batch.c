@@ -1,7 +1,7 @@
 /*
- * Gets run before the commit, so that a batch whose response would be too large is refused before
- * anything is written. They read from one snapshot and from the batch's own earlier writes. If the
- * batch has gets, a hash table tracks the latest write of each key.
+ * Get operations run before the commit, so that a batch whose response would be too large is
+ * refused before anything is written. They read from one snapshot and from the batch's own earlier
+ * writes. If the batch has gets, a hash table tracks the latest write of each key.
  *
  * If the batch writes, the keys it read must be unchanged at commit time. So each key read from the
  * store adds a hidden condition to the commit, after the client's explicit checks. A failed check
@@ -29,8 +29,10 @@
 #include "service/json_response.h"
 #include "service/limits.h"
 
-/* A hash table with open addressing. An entry is the number of an operation, counted from 1, or 0
- * if it is empty. */
+/*
+ * Maps keys to operations: a hash table with open addressing. An entry is the operation's index
+ * plus 1; an empty entry is 0.
+ */
 struct write_index {
     uint32_t *entries; /* owned */
     size_t mask;
@@ -133,7 +135,10 @@ static enum varve_status read_store(struct exchange *exchange, struct varve_slic
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* On the event loop it returns VARVE_WOULD_BLOCK if the results may become large. */
+/*
+ * Adds the result of a get that found `value`. On the event loop, returns VARVE_WOULD_BLOCK instead
+ * if the results could then exceed LIMIT_INLINE_JSON_BYTES.
+ */
 static enum varve_status add_get(struct exchange *exchange, const struct batch_op *op,
                                  struct varve_slice value, struct json_stamp stamp)
 {
@@ -248,9 +253,11 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     return status;
 }
 
-/* For a batch without writes: reads each key once and compares its revision. `revisions` has space
- * for one revision per operation. VARVE_CONFLICT: a check failed and the problem is set. Other
- * statuses are those of read_store. */
+/*
+ * Evaluates the checks of a batch without writes, reading each checked key only once. `revisions`
+ * has space for one revision per operation. VARVE_CONFLICT: a check failed and the problem is set.
+ * Other statuses are those of read_store.
+ */
 static enum varve_status check_each(struct exchange *exchange, const struct write_index *index,
                                     uint64_t *revisions)
 {
@@ -408,7 +415,10 @@ static enum exchange_step response(struct exchange *exchange, uint64_t revision)
     enum varve_status status =
         json_results_finish(&exchange->results, revision, &exchange->response.body);
     json_results_deinit(&exchange->results);
-    /* The writes are committed, so the response must not say that they failed. */
+    /*
+     * If the batch has writes, they are already committed. So a failure to build the response is
+     * reported as an unknown outcome, not as a failed write.
+     */
     if (status != VARVE_OK)
         return exchange_fail(exchange, work_of(exchange)->writes ? VARVE_OUTCOME_UNKNOWN : status);
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
@@ -427,9 +437,12 @@ static enum exchange_step give_up(struct exchange *exchange)
     return abandoned ? EXCHANGE_DROPS : exchange_refuse(exchange);
 }
 
-static exchange_then_fn finish_batch; /* finish_batch may start the batch again */
+static exchange_then_fn finish_batch; /* declared early, because it calls start to retry */
 
-/* `status` is the result of prepare. */
+/*
+ * Continues after prepare has returned `status`. Commits the batch if it has writes; responds at
+ * once if it has none or if prepare failed.
+ */
 static enum exchange_step commit(struct exchange *exchange, enum varve_status status)
 {
     struct batch_work *work = work_of(exchange);

@@ -121,7 +121,7 @@ static void read_revision(struct json_reader *reader, const char *parent,
         *ret_revision = (uint64_t)revision->number;
 }
 
-/* Reports members that this kind of operation does not have. */
+/* Reports an error for each member that is not allowed in this kind of operation. */
 static void refuse_members(struct json_reader *reader, const char *parent, enum batch_op_kind kind,
                            const struct json_members *members)
 {
@@ -149,7 +149,10 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
     ret_pointer[sizeof parent - 1 + size] = '\0';
 }
 
-/* `is_line`: the text may also be an item of an exported stream, whose revision is ignored. */
+/*
+ * Fills `ret_op` from `members`. In an NDJSON body (`is_line`), an object without "op" is an item
+ * of an exported stream: it becomes a put, and its "revision" is ignored.
+ */
 static void read_members(struct json_reader *reader, const char *parent, bool is_line,
                          const struct json_members *members, struct buf *decoded,
                          struct batch_op *ret_op)
@@ -184,7 +187,10 @@ static void read_members(struct json_reader *reader, const char *parent, bool is
     }
 }
 
-/* Any status other than VARVE_OK means that the text is not valid JSON. */
+/*
+ * Parses one operation, and fails if `text` cannot be parsed as JSON. Valid JSON that is not a
+ * valid operation returns VARVE_OK, with the errors recorded in `reader`.
+ */
 static enum varve_status read_op(struct json_reader *reader, struct varve_slice text,
                                  const char *parent, bool is_line, struct buf *decoded,
                                  struct batch_op *ret_op)
@@ -249,7 +255,7 @@ static enum varve_status count_elements(struct json_reader *reader, struct json_
 #define LINES_HINT "to send one operation per line, use application/x-ndjson"
 
 /*
- * Returns whether `name` is a member name of an operation. Such a name at the top level of the body
+ * Returns whether `name` is "op", "key" or "key64". Such a name at the top level of the body
  * suggests that the client did not wrap its operations in "ops".
  */
 static bool is_of_operation(const json_t *name)
@@ -262,7 +268,10 @@ struct found {
     bool ops, array;
 };
 
-/* Reads the value of the top-level member `name`. */
+/*
+ * Scans past the value of the top-level member `name`. For "ops", records the array's position and
+ * length in `list`. Any other member is reported as unknown.
+ */
 static enum varve_status take_member(struct json_reader *reader, struct json_cursor *cursor,
                                      const json_t *name, struct found *found, struct op_list *list)
 {
@@ -345,7 +354,10 @@ static bool is_stream_end(struct varve_slice line)
            slice_is(name, "\"count\"");
 }
 
-/* Refuses a stream that was truncated by a limit, because an import would look like a full copy. */
+/*
+ * Parses the trailer of an exported stream. Reports an error if "limit" truncated the export,
+ * because the imported part would be mistaken for a full copy.
+ */
 static enum varve_status check_stream_end(struct json_reader *reader, struct varve_slice line,
                                           const char *pointer)
 {

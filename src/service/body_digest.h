@@ -16,9 +16,9 @@
 struct body_digest;
 
 /*
- * Sets `ret_digest` to NULL if the request has no digest field. Only MD5, SHA-256 and SHA-512
- * digests are checked. On any status other than VARVE_OK `ret_problem` is set. Caller frees with
- * body_digest_free.
+ * Reads the expected digests from `fields` and prepares to hash the body. Sets `ret_digest` to NULL
+ * if the request has no digest field. Only MD5, SHA-256 and SHA-512 digests are checked. On any
+ * status other than VARVE_OK `ret_problem` is set. Caller frees with body_digest_free.
  */
 MUST_CHECK enum varve_status body_digest_new(const struct fields *fields,
                                              struct body_digest **ret_digest,

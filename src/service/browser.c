@@ -7,7 +7,7 @@
  * still has the page's own name. So Host is checked. With a token file the check is optional,
  * because tokens already keep such pages from reading. The server cannot tell its own names from an
  * attacker's, so they must be listed in server_names. An IP address cannot be rebound, so it is
- * accepted where other machines may connect.
+ * accepted as Host if a token file or `insecure` is set, or if the path needs no token.
  *
  * A name without a dot (`http://varve:7070`) does not exist on the Internet, but whoever runs the
  * local network may point it anywhere. So it is accepted only from programs other than browsers.
@@ -70,7 +70,7 @@ static bool takes_any_host(const struct browser_request *request)
            (request->has_tokens || request->config->insecure);
 }
 
-/* Returns whether the host is a name in the local network and the client is not a browser. */
+/* Returns whether the host is a name without a dot and the client is not a browser. */
 static bool is_local_name(const struct browser_request *request, const struct authority *host)
 {
     const field_set of_browsers = FIELD_BIT(FIELD_ACCEPT_ENCODING) |

@@ -3,7 +3,8 @@
  * visitor's browser send requests to this server. With DNS rebinding, where the page's own name
  * resolves to this server's address, it could also read the responses. So a request is refused if
  * it comes from a page of another origin that the setting cors_origins does not list, or if its
- * Host is not a name of this server. Clients other than browsers are not affected. Thread safe.
+ * Host is not a name of this server. The Host check also applies to clients other than browsers.
+ * Thread safe.
  */
 #ifndef SERVICE_BROWSER_H
 #define SERVICE_BROWSER_H
@@ -25,7 +26,7 @@ struct browser_request {
     bool is_local_socket; /* a Unix socket, which browsers cannot connect to */
 };
 
-/* On any status other than VARVE_OK `ret_problem` is set. */
+/* Checks the request's Host and origin. On any status other than VARVE_OK `ret_problem` is set. */
 MUST_CHECK enum varve_status browser_check(const struct browser_request *request,
                                            struct problem *ret_problem);
 

@@ -10,8 +10,10 @@
 #include "service/file_shares.h"
 #include "service/settings.h"
 
-/* Gives the connection the current certificate, which it keeps until it closes. Returns false if it
- * cannot be served. */
+/*
+ * Gives the connection the current TLS certificate, which it keeps until it closes. Does nothing
+ * without TLS. Returns false if the TLS session cannot be set up.
+ */
 static bool begin_tls(struct event_loop *loop, struct connection *connection,
                       struct MHD_Connection *mhd_connection)
 {
@@ -50,7 +52,7 @@ static void begin(struct event_loop *loop, struct MHD_Connection *mhd_connection
     struct connection *connection = calloc(1, sizeof *connection);
     *socket_context = connection;
     if (connection == NULL)
-        return; /* its first request will close it */
+        return; /* the connection is closed when its first request arrives */
     connection->fd =
         MHD_get_connection_info(mhd_connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
     size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
@@ -71,7 +73,10 @@ static void begin(struct event_loop *loop, struct MHD_Connection *mhd_connection
               1);
 }
 
-/* libmicrohttpd is about to close the socket. */
+/*
+ * Frees `connection` just before libmicrohttpd closes its socket. If the client may still be
+ * sending, the socket is added to the half-closed connections.
+ */
 static void end(struct event_loop *loop, struct connection *connection)
 {
     if (connection == NULL)
@@ -97,7 +102,11 @@ void clients_on_connection(void *context, struct MHD_Connection *mhd_connection,
         end(loop, *socket_context);
 }
 
-/* If all slots for streams are in use, one slow stream at a time is cancelled. */
+/*
+ * Cancels the connection's scan if connection_check_scan says so. With `*slots_full` (all stream
+ * slots are in use), that includes a slow stream. Cancelling clears the flag, so that each pass
+ * cancels at most one stream to free a slot.
+ */
 static void reap_scan(struct event_loop *loop, struct connection *c, bool *slots_full)
 {
     enum scan_cut cut =

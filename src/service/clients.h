@@ -8,8 +8,10 @@
 
 #include "service/event_loop.h"
 
-/* Callback of struct event_loop_calls when a connection begins or ends. The socket context is its
- * struct connection, or NULL if there was no memory. */
+/*
+ * The callback in struct event_loop_calls for a connection that opens or closes. `*socket_context`
+ * holds the struct connection, or NULL if allocating it failed.
+ */
 void clients_on_connection(void *context, struct MHD_Connection *mhd_connection,
                            void **socket_context, enum MHD_ConnectionNotificationCode code);
 

@@ -59,7 +59,11 @@ enum varve_status call_refuse_integer(struct call *call)
     return call_refuse(call, "ERR value is not an integer or out of range");
 }
 
-/* The budget always admits one response, so the reply to MGET or EXEC needs a limit of its own. */
+/*
+ * Reserves `size` more bytes in the response memory budget, unless the reply is small. The budget
+ * always admits one response of any size, so this also limits how far a single reply, such as that
+ * to MGET or EXEC, can grow.
+ */
 static inline enum varve_status reserve(struct call *call, size_t size)
 {
     const size_t so_far = call->reply->out.size - call->reply_at;
@@ -150,8 +154,10 @@ static bool match_one(struct varve_slice pattern, uint8_t c, size_t *ret_size)
     return found != is_not;
 }
 
-/* Backtracks only to the last *, which is sufficient and limits the time to the product of both
- * sizes. */
+/*
+ * Backtracks only to the most recent *. That is sufficient, and limits the time to O(pattern.size *
+ * text.size).
+ */
 bool command_matches(struct varve_slice pattern, struct varve_slice text)
 {
     size_t p = 0, t = 0, star = SIZE_MAX, star_text = 0, size = 0;

@@ -2,11 +2,12 @@
  * service/command.h: the interface between a command's handler and the server, and the entries of
  * the command table. Handlers run on an event loop or on a worker, and do not know which.
  *
- * A handler may be called again for the same command: on a worker, after it has returned
- * VARVE_WOULD_BLOCK, or because the commit has failed. So it must only change the transaction and
- * the reply, which are rolled back before the retry. Handlers with COMMAND_ALONE may change the
- * session, because the failed commit of an earlier command never repeats them. WATCH and EXEC use
- * the store and may still be called again, so they undo or defer their changes to the session.
+ * A handler may be called again for the same command in two cases: it returned VARVE_WOULD_BLOCK (a
+ * worker then calls it), or the commit failed. So it must only change the transaction and the
+ * reply, which are rolled back before the retry. Handlers with COMMAND_ALONE may change the
+ * session, because they wait until earlier writes are committed, so a failure of those commits
+ * never makes them run again. WATCH and EXEC use the store and may still be called again, so they
+ * undo or defer their changes to the session.
  */
 #ifndef SERVICE_COMMAND_H
 #define SERVICE_COMMAND_H
@@ -64,7 +65,7 @@ static inline struct varve_slice call_argument(const struct call *call, size_t a
     return call->arguments[at];
 }
 
-/* Returns whether the argument equals `word`, which must be in lower case, ignoring case. */
+/* Returns whether the argument equals `word`, ignoring case. `word` must be in lower case. */
 bool call_is(const struct call *call, size_t at, const char *word);
 bool command_word_is(struct varve_slice text, const char *word);
 
@@ -81,7 +82,10 @@ enum varve_status call_refuse_integer(struct call *call);
  * VARVE_NO_MEMORY: this reply alone already exceeds both the budget and
  * LIMIT_BATCH_RESPONSE_BYTES. */
 MUST_CHECK enum varve_status call_reply_value(struct call *call, struct varve_slice value);
-/* Charges a long reply without values to the budget, after it was written. The same errors. */
+/*
+ * Charges a reply that was written without call_reply_value to the memory budget, if the reply is
+ * long. Call it after writing. Returns the same errors as call_reply_value.
+ */
 MUST_CHECK enum varve_status call_charge_reply(struct call *call);
 
 /* The expiry time of a key. */
@@ -90,7 +94,10 @@ struct command_expiry {
     uint64_t at;  /* expiry time for transaction_put; 0 means never */
 };
 enum command_time { COMMAND_SECONDS, COMMAND_MILLISECONDS, COMMAND_AT_S, COMMAND_AT_MS };
-/* Returns false if the time is out of range. */
+/*
+ * Converts `number`, a TTL or a unix time depending on `unit`, to an expiry time. Returns false if
+ * it is out of range.
+ */
 bool call_expiry(const struct call *call, enum command_time unit, int64_t number,
                  struct command_expiry *ret_expiry);
 /* Writes a value, or deletes the key if the expiry is past. */

@@ -34,7 +34,7 @@ static bool begins(struct varve_slice text, const char *word)
     return text.size >= size && strncasecmp((const char *)text.data, word, size) == 0;
 }
 
-/* Returns false if the text is not a number of digits only, or is too large. */
+/* Parses a decimal number. Returns false unless the text is 1 to NUMBER_DIGITS_MAX digits. */
 static bool read_number(const uint8_t *at, size_t size, size_t *ret_number)
 {
     size_t number = 0;
@@ -175,7 +175,7 @@ static enum input_step read_resp(struct command_input *input, struct varve_slice
 
 /* The line protocol. */
 
-/* Parses PUT <key> <value_len>. The last blank separates them, because keys may contain blanks. */
+/* Parses PUT <key> <value_len>. The key ends at the last space, because it may contain spaces. */
 static enum input_step read_put(struct command_input *input, struct varve_slice line,
                                 const struct input_limits *limits)
 {

@@ -66,7 +66,10 @@ static inline size_t command_input_count(const struct command_input *input)
 
 /* Resets the parser for the next command. */
 void command_input_next(struct command_input *input);
-/* Returns how many of the next bytes belong to a refused command and must be skipped. */
+/*
+ * Returns how many bytes at the start of `bytes` belong to a refused command. The parser counts
+ * them as skipped, so the caller must discard them.
+ */
 size_t command_input_drop(struct command_input *input, struct varve_slice bytes);
 /* Returns how many bytes of the current argument are still missing. */
 size_t command_input_missing(const struct command_input *input, size_t available);

@@ -104,7 +104,10 @@ enum varve_status key_pexpiretime(struct call *call)
     return reply_ttl(call, TTL_AT_MS);
 }
 
-/* Writes the key's value again with another expiry time. Releases `value`. */
+/*
+ * Rewrites the key with a new expiry time, or deletes it if that time has passed. Replies with the
+ * integer 1 and releases `value`.
+ */
 static enum varve_status put_back(struct call *call, struct varve_value *value,
                                   const struct command_expiry *expiry)
 {
@@ -117,7 +120,7 @@ static enum varve_status put_back(struct call *call, struct varve_value *value,
 
 enum expire_condition { EXPIRE_NX = 1, EXPIRE_XX = 2, EXPIRE_GT = 4, EXPIRE_LT = 8 };
 
-/* Returns false if it has replied with an error. */
+/* Parses the options NX, XX, GT and LT. Returns false if it has replied with an error. */
 static bool read_conditions(struct call *call, unsigned *ret_conditions)
 {
     static const char *const names[] = {"nx", "xx", "gt", "lt"};

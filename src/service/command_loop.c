@@ -38,7 +38,7 @@ struct command_loop {
     pthread_t thread;
     bool has_thread;
 
-    /* used by any thread */
+    /* The mailbox and the three atomic fields are shared with other threads. */
     struct mailbox mailbox; /* other threads use only its receiver */
     _Atomic uint64_t drain_until_ms, interrupt_at_ms, heartbeat_ms;
 
@@ -76,7 +76,10 @@ static void refuse_client(struct command_loop *loop, int fd)
     release_place(loop, fd, true);
 }
 
-/* Uses the same keepalive settings as Redis, because its clients keep connections open for long. */
+/*
+ * Disables Nagle's algorithm and enables TCP keepalive. The keepalive settings are those of Redis,
+ * whose clients keep connections open for a long time.
+ */
 static void set_socket(int fd)
 {
     int on = 1, idle_s = 300, interval_s = 100, count = 3;
@@ -121,7 +124,10 @@ static void begin_client(struct command_loop *loop, int fd)
 static void end_client(struct command_loop *loop, struct session *session)
 {
     connection_list_remove(&loop->sessions, &session->peer);
-    /* A duplicate of the descriptor may stay open, and then epoll would keep reporting events. */
+    /*
+     * Remove the socket from epoll explicitly: close() does not do so while a duplicate of the
+     * descriptor is open.
+     */
     (void)epoll_ctl(loop->epoll_fd, EPOLL_CTL_DEL, session->peer.fd, NULL);
     if (!session->is_gone)
         transport_end(&session->transport);
@@ -155,7 +161,8 @@ static void accept_clients(struct command_loop *loop)
 
 static void offload(struct command_loop *loop, struct session *session, bool walks)
 {
-    (void)session_send(session); /* otherwise the worker would also own unsent replies */
+    /* Send pending replies first: the loop cannot send them while a worker owns the session. */
+    (void)session_send(session);
     connection_enter(&session->peer, CONNECTION_WORK, loop->host.now_ms);
     session->is_offloaded = true;
     loop->offloaded++;
@@ -166,7 +173,8 @@ static void offload(struct command_loop *loop, struct session *session, bool wal
 static void on_delivered(void *context, struct varve_write_request *request)
 {
     struct command_loop *loop = context;
-    if (request->batch != NULL) { /* A request without a batch is a session returned by a worker. */
+    /* A request with a batch is a finished commit. One without returns a session from a worker. */
+    if (request->batch != NULL) {
         command_runs_on_delivered(&loop->runs, request);
         return;
     }
@@ -193,7 +201,7 @@ static bool is_in_handshake(const struct session *session)
     return session->transport.tls != NULL && !session->transport.has_greeted;
 }
 
-/* Receives more input when the commands before it have been served. */
+/* Receives more input. Called only when all complete commands received so far have been served. */
 static void receive(struct session *session)
 {
     if ((!session->is_readable && !is_in_handshake(session)) || session->closes ||
@@ -367,8 +375,11 @@ static void drop_client(struct command_loop *loop, struct session *session)
     make_ready(loop, session);
 }
 
-/* Idle clients stay connected, as connection pools expect, unless the connection limit is
- * reached. */
+/*
+ * Drops the client if it has exceeded a time limit, and frees the buffers of an idle client. The
+ * idle timeout applies only while the connection limit is reached (`slots_full`), because
+ * connection pools expect idle connections to stay open.
+ */
 static void check_deadline(struct command_loop *loop, struct session *session, bool budget_full,
                            bool slots_full)
 {
@@ -411,7 +422,10 @@ static void tick(struct command_loop *loop)
     }
 }
 
-/* Returns true when there is nothing left to wait for. */
+/*
+ * Does one step of the shutdown: stops accepting and drops idle clients, or all clients once
+ * `until_ms` has passed. Returns true when no connection is left.
+ */
 static bool drain(struct command_loop *loop, uint64_t until_ms)
 {
     struct varve_db *db = service_db(loop->host.service);

@@ -14,9 +14,11 @@
 
 struct command_loop;
 
-/* Creates an event loop that accepts connections from `listen_fd`. It owns `listen_fd`, even on
- * failure. VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. Caller frees with command_loop_free when its
- * thread does not run. */
+/*
+ * Creates an event loop that accepts connections from `listen_fd`. Takes ownership of `listen_fd`,
+ * even on failure. VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. Free the loop with command_loop_free,
+ * but not while its thread is running.
+ */
 MUST_CHECK enum varve_status command_loop_new(struct service *service, unsigned index,
                                               int listen_fd, struct command_loop **ret_loop);
 void command_loop_free(struct command_loop *loop); /* accepts NULL */

@@ -13,8 +13,11 @@
 #include "base/status.h"
 #include "service/service.h"
 
-/* Opens the listener and creates `count` event loops. Fails like listener_open, with `ret_error`.
- * Call command_loops_free in any case. */
+/*
+ * Opens the listening sockets and creates `count` event loops. Returns the errors of listener_open
+ * and command_loop_new, and describes them in `ret_error`. The caller must call command_loops_free
+ * even after a failure.
+ */
 MUST_CHECK enum varve_status command_loops_open(struct service *service, size_t count,
                                                 struct varve_error *ret_error);
 /* Starts the threads of all loops. VARVE_IO. */

@@ -16,7 +16,7 @@
 #include "service/commands.h"
 #include "service/limits.h"
 
-/* After this many consecutive conflicts each client gets its own transaction. */
+/* After this many consecutive conflicts, a client retries in a transaction of its own. */
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
@@ -142,7 +142,7 @@ static void finish(struct command_runs *runs)
     clear(runs);
 }
 
-/* Commits on a worker, because validating the conditions needs disk reads. */
+/* Runs on a worker and resubmits a part whose conditions cannot be checked without blocking. */
 static void run_commit(struct thread_job *job)
 {
     struct command_part *part =

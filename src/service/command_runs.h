@@ -32,11 +32,11 @@ struct command_runs {
     struct session_list *ready;     /* borrowed: receives sessions that can continue */
     struct transaction transaction; /* shared by all runs */
     struct session_list members;    /* sessions whose runs are in `transaction` */
-    struct session_list waiting;    /* sessions that want to write during a commit */
+    struct session_list waiting;    /* sessions that cannot join `transaction` yet */
     struct command_part parts[COMMAND_PARTS_MAX];
     size_t part_count;
     size_t pending; /* number of parts whose commit is in flight */
-    size_t alone;   /* the next N transactions are limited to one session each */
+    size_t alone;   /* number of upcoming transactions that are limited to one session each */
 };
 
 void command_runs_init(struct command_runs *runs, struct session_host *host,
@@ -50,7 +50,10 @@ void command_runs_add(struct command_runs *runs, struct session *session);
 /* Puts the session on the wait list until it can join a transaction. */
 void command_runs_wait(struct command_runs *runs, struct session *session);
 
-/* Call it at the end of an iteration. Commits the transaction, unless a commit is pending. */
+/*
+ * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this at
+ * the end of each event loop iteration.
+ */
 void command_runs_commit(struct command_runs *runs);
 /* Call it when the result of a part's write arrives in the mailbox. */
 void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);

@@ -32,7 +32,7 @@ struct set_options {
     struct command_expiry expiry;
 };
 
-/* Finds the unit of an expiry option. */
+/* Returns whether argument `at` is EX, PX, EXAT or PXAT. If so, `ret_unit` is its time unit. */
 static bool find_unit(const struct call *call, size_t at, enum command_time *ret_unit)
 {
     static const char *const names[] = {[COMMAND_SECONDS] = "ex",

@@ -18,7 +18,10 @@
 #define SCAN_KEYS_MAX 10000
 #define FLUSH_KEYS 1000u
 
-/* Never returns VARVE_BUSY, which a handler's caller would take as a request for another step. */
+/*
+ * Opens an iterator. Turns VARVE_BUSY into VARVE_NO_MEMORY, because a handler returns VARVE_BUSY to
+ * ask for another step.
+ */
 static enum varve_status open_iterator(struct call *call,
                                        const struct varve_iterator_options *options,
                                        struct varve_iterator **ret_iterator)
@@ -27,7 +30,10 @@ static enum varve_status open_iterator(struct call *call,
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
 }
 
-/* Opens the session's iterator at `start`, or resumes it. Returns the iterator's status. */
+/*
+ * Opens the session's iterator at `start`, or resumes it. Returns the iterator's status, or
+ * VARVE_CLOSED if the server is shutting down and its drain timeout has expired.
+ */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->walk;
@@ -40,7 +46,10 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
-/* Unpins the iterator's memory until the next step, because other threads may need it. */
+/*
+ * Ends this step and returns VARVE_BUSY to ask for another. Unpins the iterator's memory until
+ * then, because other threads may need it.
+ */
 static enum varve_status walk_rest(struct session_walk *walk)
 {
     varve_iterator_pause(walk->iterator);
@@ -86,7 +95,10 @@ static bool read_scan(struct call *call, struct scan_request *request)
     return true;
 }
 
-/* Finds the position of the cursor. Returns false if it has replied with an error. */
+/*
+ * Looks up the key at which the client's cursor continues. Returns false after replying with an
+ * error, or if the lookup fails with the error in `ret_status`.
+ */
 static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_status *ret_status)
 {
     int64_t number = 0;
@@ -275,7 +287,7 @@ enum varve_status walk_flushdb(struct call *call)
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* RANDOMKEY returns the next key after a random position between the first and the last key. */
+/* RANDOMKEY */
 
 static enum varve_status copy_key(struct varve_iterator *iterator, enum varve_status status,
                                   struct buf *ret_key)
@@ -283,7 +295,10 @@ static enum varve_status copy_key(struct varve_iterator *iterator, enum varve_st
     return status == VARVE_OK ? buf_assign(ret_key, varve_iterator_key(iterator)) : status;
 }
 
-/* Chooses a random position. It begins with the common prefix of the first and the last key. */
+/*
+ * Builds the key that RANDOMKEY seeks to, roughly between `first` and `last`: their common prefix,
+ * followed by random bytes.
+ */
 static enum varve_status choose_place(const struct buf *first, const struct buf *last,
                                       struct buf *ret_place)
 {

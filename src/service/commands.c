@@ -150,7 +150,7 @@ static enum varve_status run_command(struct call *call)
     return call_charge_reply(call);
 }
 
-/* Checks before a handler is called. */
+/* The checks that a command must pass before its handler is called. */
 
 /* Returns false if it has replied with an error. */
 static bool check_keys(struct call *call, const struct command *command)
@@ -287,8 +287,8 @@ static enum varve_status run_unwatch(struct call *call)
 }
 
 /*
- * If a key has to be read from disk, a worker runs this handler again. So a failure removes the
- * watches that this call has added.
+ * Watches the given keys. On failure, removes the watches that this call has added, because a
+ * worker runs the handler again if a key has to be read from disk.
  */
 static enum varve_status run_watch(struct call *call)
 {
@@ -426,7 +426,10 @@ static bool writes(const struct call *call, const struct command *command)
             !call->session->queue.has_errors && call->session->queue.writes);
 }
 
-/* Commands that read several keys use one snapshot. */
+/*
+ * Calls the command's handler. A read of several keys gets a snapshot, unless the session has
+ * joined a transaction.
+ */
 static enum varve_status run_handler(struct call *call, const struct command *command)
 {
     struct transaction *transaction = call->transaction;

@@ -21,16 +21,18 @@ enum commands_outcome {
     COMMANDS_BROWSER,   /* the client is a web page: close the connection */
 };
 
-/* The thread that executes commands. */
+/* The kind of thread on which commands_serve is called. */
 enum commands_place {
     COMMANDS_ON_LOOP,
     COMMANDS_ON_WORKER,  /* runs one command that the loop has checked; may block on disk */
     COMMANDS_ON_SCANNER, /* runs one step; returns COMMANDS_NEED_WALK if more remain */
 };
 
-/* Executes the session's commands. Writes go to `transaction`, which all sessions of an event loop
- * share. If it is NULL because it is being committed, only commands that do not write are
- * executed. */
+/*
+ * Executes the session's commands. Writes go to `transaction`: the one that all sessions of an
+ * event loop share, or a worker's own. If `transaction` is NULL, for example during a commit,
+ * execution stops at the first command that needs it for a write.
+ */
 enum commands_outcome commands_serve(struct session *session, struct transaction *transaction,
                                      enum commands_place place);
 

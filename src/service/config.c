@@ -132,8 +132,10 @@ static void format_number(uint64_t number, const struct unit *units, char *ret_t
     snprintf(ret_text, CONFIG_TEXT_BYTES, "%" PRIu64 "%s", number / units->factor, unit);
 }
 
-/* Describes the expected format for error messages. Most mistakes are format errors, such as
- * "64MB", "1.5G" or "1 h". */
+/*
+ * Returns a description of the expected number format, to be shown in error messages. Most mistakes
+ * are format errors, such as "64MB", "1.5G" or "1 h".
+ */
 static const char *describe_number(enum config_kind kind)
 {
     const struct unit *units = units_of(kind);
@@ -164,7 +166,7 @@ static bool set_number(const struct config_field *field, size_t *ret_value, cons
                   may_be_auto(field->kind) ? ", nor auto" : "");
 }
 
-/* Finds the position of `text` in "a|b|c". */
+/* Finds the index of `text` in `choices`, which has the form "a|b|c". */
 static bool find_choice(const char *choices, const char *text, int *ret_place)
 {
     size_t size = strlen(text);

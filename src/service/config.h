@@ -61,8 +61,8 @@ struct service_config {
     size_t bodies_in_flight_bytes;
     size_t responses_in_flight_bytes;
     size_t header_timeout_ms;
-    size_t body_min_rate;     /* bytes per second; 0: none */
-    size_t response_min_rate; /* bytes per second; 0: none */
+    size_t body_min_rate;     /* bytes per second; 0: no minimum */
+    size_t response_min_rate; /* bytes per second; 0: no minimum */
     size_t idle_timeout_ms;
     size_t request_timeout_ms;
     size_t drain_delay_ms;
@@ -99,19 +99,22 @@ enum config_action {
 };
 
 /*
- * Reads the file of --config (or VARVE_CONFIG), `environment` (name=value texts up to a NULL, as
- * environ; may be NULL) and the flags `arguments[1]` to `arguments[count - 1]`, and checks that all
- * settings fit together. VARVE_INVALID, VARVE_NOT_FOUND (no such file), VARVE_IO: `ret_error->path`
- * names the file, if any, and `ret_error->text` gives the setting, line and reason. With --version
- * or --help nothing else is read.
+ * Loads the settings and checks that they are consistent. The sources are the file named by
+ * --config (or VARVE_CONFIG), `environment` (an array like environ; may be NULL), and the flags
+ * `arguments[1]` to `arguments[count - 1]`. With --version or --help nothing else is read. On
+ * VARVE_INVALID, VARVE_NOT_FOUND (no such file) or VARVE_IO, `ret_error->path` names the file, if
+ * any, and `ret_error->text` gives the setting, line and reason.
  */
 MUST_CHECK enum varve_status config_load(struct service_config *ret_config, int count,
                                          char *const *arguments, char *const *environment,
                                          enum config_action *ret_action,
                                          struct varve_error *ret_error);
 
-/* Checks whether config_load could read the same sources again. A pipe can be read only once, and
- * config_load would wait for it forever. Errors are those of config_load. */
+/*
+ * Checks that config_load can be called again. Returns VARVE_INVALID if the configuration file is a
+ * pipe: a pipe can be read only once, so config_load would wait forever. Reports errors in the same
+ * way as config_load.
+ */
 MUST_CHECK enum varve_status config_check_again(int count, char *const *arguments,
                                                 char *const *environment,
                                                 struct varve_error *ret_error);
@@ -131,22 +134,23 @@ typedef void (*config_change_fn)(void *context, const struct config_change *chan
 void config_take_over(struct service_config *running, const struct service_config *fresh,
                       config_change_fn each, void *context);
 
-/* Appends all settings as a file that config_load reads back. VARVE_NO_MEMORY. */
+/* Appends all settings to `out`, in the file format that config_load reads. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status config_print(const struct service_config *config, struct buf *out);
 
-/* Appends the text of --help after the usage line: each flag with its default. VARVE_NO_MEMORY. */
+/*
+ * Appends the part of --help that follows the usage line: each flag with its default and its help
+ * text. VARVE_NO_MEMORY.
+ */
 MUST_CHECK enum varve_status config_help(struct buf *out);
 
-/*
- * One setting, for tests and for responses that show the configuration. config_setting_at looks it
- * up by table index, and returns false if the index is past the end.
- */
+/* One setting, for tests and for responses that show the configuration. */
 struct config_setting {
     const char *name;             /* static */
     const char *help;             /* static */
     const char *default_text;     /* static */
     char text[CONFIG_TEXT_BYTES]; /* in the format of config_print */
 };
+/* Gets the setting at `index` in the table. Returns false if `index` is past the end. */
 bool config_setting_at(const struct service_config *config, size_t index,
                        struct config_setting *ret_setting);
 

@@ -40,7 +40,10 @@ struct file_reader {
     enum varve_status status; /* the first error; loader->error describes it */
 };
 
-/* Converts --log-level to log_level. Longer names are truncated, and then match no setting. */
+/*
+ * Converts a flag's name, such as log-level, to log_level. A name that does not fit into NAME_BYTES
+ * is truncated, and then matches no setting.
+ */
 static void flag_setting_name(const char *text, size_t size, char *ret_name)
 {
     if (size >= NAME_BYTES)
@@ -50,7 +53,10 @@ static void flag_setting_name(const char *text, size_t size, char *ret_name)
     ret_name[size] = '\0';
 }
 
-/* Converts VARVE_LOG_LEVEL to log_level. Lower-case names match no setting. */
+/*
+ * Converts the part of a variable's name after VARVE_, such as LOG_LEVEL, to log_level. Lower-case
+ * letters in `text` become '?', so that the result matches no setting.
+ */
 static void variable_setting_name(const char *text, size_t size, char *ret_name)
 {
     if (size >= NAME_BYTES)
@@ -366,7 +372,10 @@ static bool is_loopback(const char *host)
     return inet_pton(AF_INET6, host, &v6) == 1 && IN6_IS_ADDR_LOOPBACK(&v6);
 }
 
-/* Refuses an unprotected server that other machines can reach. `host` is the host in `setting`. */
+/*
+ * Refuses a non-loopback `host`, unless config_allows_others permits it. `setting` is the name of
+ * the setting that `host` comes from, for the error message.
+ */
 static enum varve_status check_address(const struct service_config *config, const char *setting,
                                        const char *host, struct varve_error *ret_error)
 {

@@ -4,7 +4,10 @@
  *   NAME_SERVICE_HOST            address
  *   NAME_SERVICE_PORT[_PORTNAME] port
  *   NAME_PORT                    tcp://address:port, also udp and sctp
- *   NAME_PORT_port_TCP           the same; its parts have the suffixes _PROTO, _PORT and _ADDR
+ *   NAME_PORT_port_TCP           tcp://address:port
+ *   NAME_PORT_port_TCP_PROTO     tcp
+ *   NAME_PORT_port_TCP_PORT      port
+ *   NAME_PORT_port_TCP_ADDR      address
  */
 #include "service/config_name.h"
 

@@ -194,11 +194,17 @@ const struct config_field *config_field_find(const char *name);
 /* Returns whether a reload can change the setting. */
 bool config_field_reloads(const struct config_field *field);
 
-/* Returns false and the reason (CONFIG_REASON_BYTES) if `text` is not a valid value. */
+/*
+ * Parses `text` and stores the value in `config`. If `text` is invalid, returns false and writes
+ * the reason to `ret_reason` (CONFIG_REASON_BYTES).
+ */
 bool config_field_set(const struct config_field *field, struct service_config *config,
                       const char *text, char *ret_reason);
 
-/* Formats the value for config_field_set into `ret_text` (CONFIG_TEXT_BYTES). */
+/*
+ * Writes the setting's value to `ret_text` (CONFIG_TEXT_BYTES), in a form that config_field_set
+ * accepts.
+ */
 void config_field_format(const struct config_field *field, const struct service_config *config,
                          char *ret_text);
 

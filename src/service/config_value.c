@@ -143,9 +143,9 @@ bool config_value_read(const char *text, enum config_source source, char *ret_va
 }
 
 /*
- * Tries no quotes, single quotes and double quotes. One of them always works: config_value_read
- * accepts a value that contains a single quote only if it has no double quote and no character that
- * needs single quoting.
+ * Tries the value unquoted, then in single quotes, then in double quotes, until it reads back
+ * unchanged. One form always works: if a value from config_value_read contains a single quote, it
+ * contains no double quote and nothing else that needs single quoting.
  */
 void config_value_write(const char *value, char *ret_text)
 {

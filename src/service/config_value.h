@@ -19,8 +19,10 @@
 
 enum config_source { CONFIG_FROM_FILE, CONFIG_FROM_ENVIRONMENT, CONFIG_FROM_FLAG };
 
-/* Parses `text` into `ret_value` (CONFIG_TEXT_BYTES). Returns false and the reason
- * (CONFIG_REASON_BYTES) if it is ambiguous. */
+/*
+ * Parses `text` into `ret_value` (CONFIG_TEXT_BYTES). If `text` is malformed, ambiguous or too
+ * long, returns false and writes the reason to `ret_reason` (CONFIG_REASON_BYTES).
+ */
 bool config_value_read(const char *text, enum config_source source, char *ret_value,
                        char *ret_reason);
 

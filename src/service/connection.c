@@ -51,7 +51,10 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->busy_lag_ms = 0;
 }
 
-/* One interval always counts, so that slow clients also time out on an overloaded server. */
+/*
+ * One check interval of the pause still counts towards the time limits, so that slow clients time
+ * out even on an overloaded server.
+ */
 void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms)
 {
     if (now_ms - checked_ms <= 2 * CONNECTION_CHECK_MS)
@@ -70,8 +73,10 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 /* A new connection without a request counts as idle after this time. */
 #define FIRST_REQUEST_MS 1000u
 
-/* Time before the minimum rate applies to a response that is charged to the budget: a distant
- * client needs some round trips until TCP reaches its full speed. */
+/*
+ * Grace period before response_min_rate applies to a response that is charged to the memory budget.
+ * For a distant client, TCP needs several round trips to reach full speed.
+ */
 #define CHARGED_RESPONSE_GRACE_MS 2000u
 
 struct tcp_view {
@@ -97,8 +102,10 @@ static struct tcp_view read_tcp_state(const struct connection *connection, uint6
     };
 }
 
-/* Bytes of earlier responses that the kernel has not sent yet must not count as progress of this
- * response. */
+/*
+ * Records where this response begins in the TCP stream, so that bytes of earlier responses that are
+ * still in the kernel's send queue do not count as its progress.
+ */
 void connection_enter_charged_response(struct connection *connection, uint64_t now_ms)
 {
     int unsent = 0;
@@ -180,7 +187,10 @@ static enum connection_verdict check_body(struct connection *connection,
         return request_overdue_if(connection, true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;
-    /* The rest of the body may have been read, but not parsed yet. */
+    /*
+     * The client has stopped sending. Wait for one more check, because libmicrohttpd may have read
+     * the rest of the body without having parsed it yet.
+     */
     return extend_once(connection) ? CONNECTION_STAYS : CONNECTION_GONE;
 }
 
@@ -226,8 +236,10 @@ enum connection_verdict connection_check(struct connection *connection,
     return CONNECTION_STAYS;
 }
 
-/* While a request waits, libmicrohttpd does not read from its connection and does not notice that
- * it ends. A client that has closed only its sending side also counts as disconnected. */
+/*
+ * Polls the socket, because libmicrohttpd does not read from it while a request waits, and so
+ * misses a disconnect. A client that has closed only its sending side also counts as gone.
+ */
 bool connection_peer_has_gone(const struct connection *connection)
 {
     struct pollfd polled = {.fd = connection->fd, .events = POLLRDHUP};

@@ -39,7 +39,7 @@ struct connection {
     atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
     enum connection_phase phase;
     uint64_t since_ms;       /* when the phase began */
-    bool is_extended;        /* NEW to BODY: the deadline has already been extended once */
+    bool is_extended;        /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
     uint64_t body_bytes;     /* BODY: bytes received so far */
     uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes given to libmicrohttpd so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
@@ -68,14 +68,17 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
 
 #define CONNECTION_CHECK_MS 500u /* how often an event loop checks its connections */
 
-/* Call this before each round of checks, with the time of the last one. If the round is far too
- * late, the server was paused, and that time does not count against requests being received. */
+/*
+ * Extends the deadlines of requests being received if the server was paused, that is, if more than
+ * two check intervals have passed since `checked_ms`. Call this before each round of checks;
+ * `checked_ms` is the time of the previous round.
+ */
 void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms);
 
 enum connection_verdict {
     CONNECTION_STAYS,
     CONNECTION_GONE,    /* the client has disconnected before it sent a whole request */
-    CONNECTION_OVERDUE, /* it has exceeded a time limit */
+    CONNECTION_OVERDUE, /* the connection has exceeded a time limit */
 };
 /* Checks the time limits of a connection. Also detects that an idle connection has begun a request.
  * `budget_full`: other responses did not fit into the memory budget, so a higher minimum rate

@@ -1,7 +1,7 @@
 /*
  * Before some requests a browser sends a preflight request (OPTIONS) to ask what a page may send.
- * It lets the page read a response only if the response names the page's origin. service/browser.h
- * decides which requests are served; the header fields here cannot allow more.
+ * The browser lets the page read a response only if the response names the page's origin.
+ * service/browser.h decides which requests are served; the header fields here cannot allow more.
  */
 #include "service/cors.h"
 

@@ -11,7 +11,7 @@
 
 #include "service/exchange.h"
 
-/* Returns whether this is a preflight request, for which the route below is used. */
+/* Returns whether this is a preflight request, which cors_preflight_route handles. */
 bool cors_is_preflight(field_set fields, const char *method);
 extern const struct route cors_preflight_route;
 

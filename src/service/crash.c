@@ -1,8 +1,8 @@
 /*
  * The handler writes nothing itself; it gives the log's writer thread time to write the queued
- * lines. If the writer thread itself crashed, or a crashed thread holds its lock, the wait times
- * out. The signal's default action is restored on entry to the handler, so a second signal ends the
- * process.
+ * lines. If the writer thread itself crashed, or a crashed thread holds the writer's lock, the wait
+ * times out. The signal's default action is restored on entry to the handler, so a second signal
+ * ends the process.
  */
 #include "service/crash.h"
 

@@ -1,9 +1,10 @@
 /*
  * service/cursor.h: encodes where the next page of a scan begins. A cursor is opaque to clients,
- * and the server keeps no state for it: base64url of a version, the direction, the last key, the
- * bound that the scan still moves towards, a hash of the other bound, and a checksum. (Both bounds
- * would not fit into a request target.) The checksum detects mistakes, not forgery, but a forged
- * cursor cannot read more than `start` and `end` can. Thread safe.
+ * and the server keeps no state for it. It is the base64url encoding of a version, the direction,
+ * the last key, the bound that the scan still moves towards, a hash of the other bound, and a
+ * checksum. (A request target has no room for both bounds in full.) The checksum detects mistakes,
+ * not forgery, but a forged cursor reaches only keys that the client could also request with
+ * `start` and `end`. Thread safe.
  */
 #ifndef SERVICE_CURSOR_H
 #define SERVICE_CURSOR_H
@@ -30,11 +31,12 @@ struct cursor {
 
 uint64_t cursor_bound_hash(struct varve_slice bound);
 
-/* Appends the text. VARVE_NO_MEMORY. */
+/* Appends the cursor to `out` as base64url text. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status cursor_encode(const struct cursor *cursor, struct buf *out);
 
-/* Replaces the content of `storage`, which the slices of `ret_cursor` then point to. VARVE_INVALID:
- * cursor_encode did not write this text, or a key is empty or too long. VARVE_NO_MEMORY. */
+/* Decodes `text` into `ret_cursor`, whose slices point into `storage`. The previous content of
+ * `storage` is replaced. VARVE_INVALID: cursor_encode did not write this text, or a key is empty or
+ * too long. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status cursor_decode(struct varve_slice text, struct buf *storage,
                                            struct cursor *ret_cursor);
 

@@ -30,7 +30,8 @@ static void skip(struct varve_slice *in, const char *bytes)
         take(in, 1);
 }
 
-/* Takes [W/]"…" from the front and returns the tag with its quotes. */
+/* Consumes a tag, [W/]"…", from the front of `in`. `ret_tag` includes the quotes but not the W/.
+ * Returns false if the tag is malformed. */
 static bool take_tag(struct varve_slice *in, struct varve_slice *ret_tag, bool *ret_weak)
 {
     *ret_weak = in->size >= 2 && in->data[0] == 'W' && in->data[1] == '/';
@@ -70,8 +71,8 @@ static bool tag_is(struct varve_slice tag, const char *text)
 enum list_step { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
 
 /*
- * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` before the first call,
- * and this function clears it.
+ * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` to true before the first
+ * call, and this function clears it.
  */
 static enum list_step take_element(struct varve_slice *list, bool *first,
                                    struct varve_slice *ret_tag, bool *ret_weak)

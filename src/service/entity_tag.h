@@ -2,7 +2,7 @@
  * service/entity_tag.h: ETag and the header fields that compare it (RFC 9110 sections 8.8.3 and
  * 13). A tag consists of a key's revision and the form of the response: "42", "42-json", "42-utf8",
  * "42-document". The tag of a scan page has a hash in place of a revision. A content coding that a
- * proxy has added ("42-gzip") is ignored. It reads no keys. Thread safe.
+ * proxy has added ("42-gzip") is ignored. This module does not access the store. Thread safe.
  */
 #ifndef SERVICE_ENTITY_TAG_H
 #define SERVICE_ENTITY_TAG_H
@@ -36,8 +36,8 @@ struct entity_tags {
 };
 void entity_tags_deinit(struct entity_tags *tags);
 
-/* Adds the tags of one field's value. VARVE_INVALID: the list is malformed, or contains `*` and
- * something else. VARVE_NO_MEMORY. */
+/* Adds the tags of one field's value. `is_match` is true for If-Match. VARVE_INVALID: the list is
+ * malformed, or contains `*` and something else. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entity_tags_add(struct entity_tags *tags, struct varve_slice list,
                                              bool is_match);
 

@@ -1,7 +1,8 @@
 /*
- * The libmicrohttpd daemon runs in external epoll mode, because its own epoll threads block forever
- * when epoll_wait returns exactly as many events as their array holds. The loop polls the daemon's
- * epoll descriptor and its mailbox.
+ * "The daemon" in this file is the loop's libmicrohttpd instance (struct MHD_Daemon). It runs in
+ * external epoll mode, because libmicrohttpd's own epoll threads block forever when epoll_wait
+ * returns exactly as many events as their array holds. The loop polls its mailbox and the daemon's
+ * epoll descriptor.
  *
  * Finished writes arrive through the mailbox. A resumed connection is in no epoll set, so the
  * daemon has to run at once to serve it.
@@ -20,7 +21,7 @@
  * fourth system call to each request. So a busy loop that expects nothing in its mailbox skips the
  * poll and sleeps in that epoll_wait. It does so only if there are too few connections to fill the
  * daemon's event array. After the sleep, the daemon's first callback updates the time and the
- * settings (event_loop_note_progress). A signal to the mailbox does not end this sleep, so the
+ * settings (event_loop_note_progress). A call of mailbox_signal does not end this sleep, so the
  * timeout is short.
  *
  * An iteration of the loop: sleep unless there is work, empty the mailbox, run the daemon, submit
@@ -175,7 +176,8 @@ static bool has_more_to_do(struct event_loop *loop)
            MHD_get_timeout(loop->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
 }
 
-/* The daemon sleeps for up to `sleep_ms` if it has nothing to do. */
+/* Runs libmicrohttpd once, then submits the writes that its handlers queued. libmicrohttpd sleeps
+ * for up to `sleep_ms` if it has nothing to do. */
 static void run_daemon(struct event_loop *loop, int sleep_ms)
 {
     loop->is_stale = sleep_ms > 0;
@@ -223,7 +225,7 @@ static void tick(struct event_loop *loop)
     loop->calls->on_tick(loop);
 }
 
-/* Accepts the connections in the listener's backlog before it closes the listener. */
+/* Accepts the connections in the listener's backlog, then closes the listener. */
 static void quiesce(struct event_loop *loop)
 {
     struct pollfd polled = {.fd = loop->listen_fd, .events = POLLIN};
@@ -245,7 +247,7 @@ static void interrupt_waits(struct event_loop *loop)
         varve_interrupt(db);
 }
 
-/* Returns true when there is nothing left to wait for. */
+/* Does one step of the graceful shutdown. Returns true when there is nothing left to wait for. */
 static bool drain(struct event_loop *loop, uint64_t until_ms)
 {
     if (!loop->quiesced)
@@ -289,7 +291,8 @@ static size_t leave_escaped(void *context, struct MHD_Connection *connection, ch
     return strlen(text);
 }
 
-/* Counts a request that libmicrohttpd refuses by itself. Only its log message has the status. */
+/* Counts a request that libmicrohttpd refuses by itself. The HTTP status is available only from
+ * libmicrohttpd's log message. */
 static void count_refusal(struct event_loop *loop, const char *format, va_list args)
 {
     static const char start[] = "Error processing request (HTTP response code is %u";
@@ -355,8 +358,8 @@ static enum varve_status start_daemon(struct event_loop *loop)
     return VARVE_OK;
 }
 
-/* When MHD_start_daemon fails, it may or may not have closed the listener. No other thread opens
- * listeners, so a descriptor that still listens has not been reused. */
+/* Closes the listener `fd`, unless a failed MHD_start_daemon has already closed it. No other thread
+ * opens listeners, so a descriptor that still listens has not been reused. */
 static void close_if_listening(int fd)
 {
     int listens = 0;

@@ -1,7 +1,7 @@
 /*
- * service/event_loop.h: a thread that serves connections. It drives a libmicrohttpd daemon of its
- * own, and has a mailbox for the results of asynchronous work. It tracks connections and pending
- * work, and leaves request handling to callbacks.
+ * service/event_loop.h: a thread that serves connections. It drives its own libmicrohttpd instance
+ * ("the daemon" below), and has a mailbox for the results of asynchronous work. It tracks
+ * connections and pending work, and leaves request handling to callbacks.
  *
  * An event loop and everything that belongs to it are for its thread only, except for functions
  * that say otherwise.
@@ -38,11 +38,12 @@ struct event_loop_wait {
     unsigned turns; /* loop iterations since event_loop_linger */
 };
 
-/* Callbacks of the event loop's user, called on its thread. */
+/* Callbacks that are passed to event_loop_new. They run on the loop's thread. */
 struct event_loop_calls {
-    /* Callbacks of libmicrohttpd, with the loop as context, in this order: a connection begins or
-     * ends; the request line has been received; more of the request has been received, or its wait
-     * is over; the request has ended. */
+    /* Callbacks of libmicrohttpd, with the loop as context. on_connection runs when a connection
+     * begins or ends. on_target runs when the request line has been received. on_request runs when
+     * more of the request has been received, or its wait is over. on_completed runs when the
+     * request has ended. */
     MHD_NotifyConnectionCallback on_connection;
     void *(*on_target)(void *loop, const char *target, struct MHD_Connection *connection);
     MHD_AccessHandlerCallback on_request;
@@ -74,7 +75,7 @@ struct event_loop {
     pthread_t thread;
 
     /* used by any thread */
-    struct mailbox mailbox;           /* other threads use only its receiver */
+    struct mailbox mailbox;           /* other threads only deliver to it or wake the loop */
     _Atomic uint64_t drain_until_ms;  /* 0: not draining */
     _Atomic uint64_t interrupt_at_ms; /* while draining: when long waits are interrupted */
     _Atomic uint64_t heartbeat_ms;
@@ -90,7 +91,7 @@ struct event_loop {
     bool moved;                /* the daemon's last run did more than poll waiting requests */
     bool wakes_again;          /* the daemon has to run again at once */
     bool quiesced;             /* the listener is closed */
-    size_t waiting;            /* write requests that have not been delivered yet */
+    size_t waiting;            /* offloaded commits and jobs that have not come back yet */
     size_t lingering;          /* waiting requests whose connections are not suspended */
 
     /* state used by the modules that handle connections and requests */
@@ -107,7 +108,7 @@ struct event_loop {
 
 /* Creates an event loop that accepts connections from `listen_fd`. It owns `listen_fd`, even on
  * failure. `calls` must be static. VARVE_NO_MEMORY, VARVE_IO. Caller frees with event_loop_free
- * when its thread does not run. */
+ * before the loop's thread starts or after it has been joined. */
 MUST_CHECK enum varve_status event_loop_new(const struct event_loop_calls *calls,
                                             struct service *service, unsigned index, int listen_fd,
                                             struct event_loop **ret_loop);
@@ -116,17 +117,18 @@ void event_loop_free(struct event_loop *loop); /* accepts NULL */
 /* Starts the thread. VARVE_IO. To end it, call event_loop_drain and then event_loop_join. */
 MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 
-/* Closes the listener and idle connections, lets requests in flight finish until `until_ms` (of
- * event_loop_clock_ms), then closes all connections and ends the thread. Requests that wait for the
- * store are always finished. From `interrupt_at_ms` on, waits for flushes, compactions and backups
- * are interrupted (varve_interrupt), so that there is time to respond. Any thread. */
+/* Starts a graceful shutdown and returns at once. The loop closes the listener and idle
+ * connections, lets requests in flight finish until `until_ms` (of event_loop_clock_ms), then
+ * closes all connections and ends the thread. Requests that wait for the store are always finished.
+ * From `interrupt_at_ms` on, waits for flushes, compactions and backups are interrupted
+ * (varve_interrupt), so that there is time to respond. Any thread. */
 void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms);
 void event_loop_join(struct event_loop *loop);
 
 /*
  * Records that the daemon has done work, and refreshes the loop's time and settings if they are
- * stale. Each libmicrohttpd callback in event_loop_calls must call this before using them. The
- * exception is on_request while the request waits after event_loop_linger.
+ * stale. Each libmicrohttpd callback in event_loop_calls must call this before using the time or
+ * the settings. The exception is on_request while the request waits after event_loop_linger.
  */
 void event_loop_note_progress(struct event_loop *loop);
 
@@ -135,8 +137,8 @@ void event_loop_note_progress(struct event_loop *loop);
  * the loop's mailbox exactly once. The loop does not exit until then.
  */
 void event_loop_offload(struct event_loop *loop, struct event_loop_wait *wait);
-/* Suspends the wait's connection until its write request is delivered. Call event_loop_offload
- * before. */
+/* Suspends the wait's connection until `wait->write` is delivered. Call event_loop_offload
+ * first. */
 void event_loop_suspend(struct event_loop_wait *wait);
 /*
  * Like event_loop_suspend, for requests that are likely to complete soon. The connection is not

@@ -1,7 +1,8 @@
 /*
- * While a request waits, its write request belongs to the store, a worker or a scanner, which
- * delivers it to the loop's mailbox when the work is done. The connection is suspended meanwhile.
- * Commits finish soon, so suspending their connections is delayed (event_loop_linger).
+ * While a request waits, its `wait.write` (which reads also use, to report completion) belongs to
+ * the store, a worker or a scanner, which delivers it to the loop's mailbox when the work is done.
+ * The connection is suspended meanwhile. Commits finish soon, so suspending their connections is
+ * delayed (event_loop_linger).
  *
  * The loop submits the writes of an iteration together, and never waits for the disk. If the keys
  * of a write's conditions have to be read from disk, the write comes back as VARVE_WOULD_BLOCK, and
@@ -189,7 +190,8 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status)
     write->receiver->deliver(write->receiver, write);
 }
 
-/* After a successful submission the exchange belongs to the store. */
+/* Submits the write from a worker, which may block. After a successful submission the exchange
+ * belongs to the store. */
 static void run_commit(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);

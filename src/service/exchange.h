@@ -1,7 +1,7 @@
 /*
  * service/exchange.h: a request and its response: what a handler may read, set and wait for. It
  * knows neither the handlers nor libmicrohttpd's callbacks. For the event loop's thread only; while
- * a request waits, the worker or scanner that it waits for may use it instead.
+ * a request waits, the worker or scanner that it waits for may use the exchange instead.
  */
 #ifndef SERVICE_EXCHANGE_H
 #define SERVICE_EXCHANGE_H
@@ -56,7 +56,7 @@ struct response {
     struct buf body;
     struct varve_value pinned; /* owned: a pinned value, sent instead of `body` unless empty */
     bool is_length_only;       /* for HEAD: no body is made or sent, only its `length` */
-    size_t length;             /* if RESPONSE_LENGTH_UNKNOWN, the connection is closed */
+    size_t length;             /* RESPONSE_LENGTH_UNKNOWN: close the connection after sending */
     bool has_revision;
     uint64_t revision;
     bool has_tag; /* send an ETag, built from tag_form and either revision or page_hash */
@@ -77,9 +77,9 @@ struct stream {
     struct buf chunks[2]; /* owned; a scanner fills the one that is not being sent */
     unsigned sending;     /* index of the chunk that is being sent */
     size_t sent;          /* bytes of that chunk that have been sent */
-    bool has_next;        /* the other chunk is full */
-    bool ended;           /* the other chunk is the last one */
-    uint64_t items;       /* items sent so far */
+    bool has_next;        /* the other chunk is ready to be sent */
+    bool ended;           /* the scan has finished or failed; it fills no more chunks */
+    uint64_t items;       /* items scanned so far, and already counted in the metrics */
 };
 
 struct exchange {
@@ -177,9 +177,9 @@ MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uin
  * that currently uses the exchange.
  */
 MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
-/* Sends the problem, which must have been set. */
+/* Sends `exchange->problem` as the error response. The problem must have been set. */
 enum exchange_step exchange_refuse(struct exchange *exchange);
-/* Sends the problem for a `status` of the store. */
+/* Sends the error response that corresponds to `status`, an error from the store. */
 enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status status);
 
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
@@ -187,15 +187,16 @@ MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
 /* Empties `batch`, or creates it. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status exchange_begin_batch(struct exchange *exchange);
 
-/* The following functions make the request wait, and call `then` with the resulting status. */
+/* Each function below that takes `then` makes the request wait, and later calls `then` with the
+ * resulting status. */
 
 /*
  * Commits `batch`. exchange_revision then returns its revision. If validating its conditions needs
  * disk reads, a worker submits the batch.
  */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
-/* Runs `run` on a worker, with a job of this exchange. `run` must end with exchange_job_done. Jobs
- * that may wait for very long have the priority THREAD_JOB_LOW. */
+/* Calls `run` on a worker, passing it the exchange's `job`. `run` must end with exchange_job_done.
+ * Pass THREAD_JOB_LOW for a job that may wait for a very long time. */
 enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
                                  void (*run)(struct thread_job *job), exchange_then_fn *then);
 /* Like exchange_work, for reads that would block the event loop on the disk. They are counted in
@@ -206,7 +207,7 @@ enum exchange_step exchange_defer(struct exchange *exchange, void (*run)(struct 
  * the job to service->scanners again or calls exchange_job_done. */
 enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
                                  exchange_then_fn *then);
-/* A continuation for jobs that have already set the response or the problem. */
+/* Does nothing. Pass it as `then` if the job itself sets the response or the problem. */
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status);
 
 /* Runs a step of the exchange's scan while its response is being sent. The request does not
@@ -218,7 +219,8 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status);
 
 /* The functions below are not for handlers. */
 
-/* Calls the continuation when the wait is over. */
+/* Continues a request whose wait is over by calling `exchange->then`. If a commit came back with
+ * VARVE_WOULD_BLOCK, has a worker submit it again instead. */
 enum exchange_step exchange_go_on(struct exchange *exchange);
 /*
  * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a

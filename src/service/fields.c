@@ -146,7 +146,7 @@ const struct header *fields_next(const struct fields *fields, enum field field,
     return NULL;
 }
 
-/* Returns whether all fields with that name have the value `harmless`. */
+/* Returns whether every value that the request gives for `refusal->field` is the harmless one. */
 static bool is_harmless(const struct refusal *refusal, const struct fields *fields,
                         const char *method)
 {

@@ -1,8 +1,8 @@
 /*
  * service/fields.h: finds the known header fields of a request, and refuses those that would change
  * its meaning in a way that varve does not support. The error then says what to do instead. Fields
- * that are in neither table of fields.c are ignored, as RFC 9110 allows. On any status other than
- * VARVE_OK `ret_problem` is set. Thread safe.
+ * that are not in FIELD_MAP are ignored, as RFC 9110 allows. On any status other than VARVE_OK
+ * `ret_problem` is set. Thread safe.
  */
 #ifndef SERVICE_FIELDS_H
 #define SERVICE_FIELDS_H
@@ -81,12 +81,12 @@ struct fields {
 MUST_CHECK enum varve_status fields_read(const struct header *list, size_t count,
                                          struct fields *ret_fields, struct problem *ret_problem);
 
-/* Returns the first field with that name, or NULL. */
+/* Returns the first occurrence of `field`, or NULL. */
 static inline const struct header *fields_find(const struct fields *fields, enum field field)
 {
     return field_set_has(fields->set, field) ? &fields->list[fields->first[field]] : NULL;
 }
-/* Returns the next field with that name after `last`, or NULL. */
+/* Returns the next occurrence of `field` after `last`, or NULL. */
 const struct header *fields_next(const struct fields *fields, enum field field,
                                  const struct header *last);
 
@@ -99,7 +99,7 @@ enum field_use {
     FIELD_USE_POST = 1 << 4, /* a batch, or maintenance */
 };
 
-/* Refuses header fields that request behaviour that this kind of request does not support. */
+/* Refuses the request if a header field asks for something unsupported for its kind (`use`). */
 MUST_CHECK enum varve_status fields_check(const struct fields *fields, enum field_use use,
                                           const char *method, struct problem *ret_problem);
 

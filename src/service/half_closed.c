@@ -20,7 +20,8 @@ enum input {
     INPUT_GOES_ON, /* there may be more data now */
 };
 
-/* TCP drops data without copying it if MSG_TRUNC is set; other sockets ignore that flag. */
+/* Discards pending input, and sets `*ret_heard` if there was any. TCP drops data without copying it
+ * if MSG_TRUNC is set; other sockets ignore that flag. */
 static enum input drop_input(int fd, bool *ret_heard)
 {
     char dropped[READ_BYTES];

@@ -29,7 +29,7 @@ struct half_closed {
  * duplicate of the descriptor and returns true. The caller closes `fd` in any case. */
 bool half_closed_add(struct half_closed *list, int fd, uint64_t now_ms);
 
-/* Appends the sockets that poll has to watch. Returns how many, up to HALF_CLOSED_MAX. */
+/* Fills `ret_polled` with one entry per socket. Returns how many, up to HALF_CLOSED_MAX. */
 size_t half_closed_watch(const struct half_closed *list, struct pollfd *ret_polled);
 
 /* Discards received data without blocking. Closes sockets whose clients have closed their side or

@@ -1,7 +1,7 @@
 /*
  * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
- * handler during a handshake. Suspending between two runs of the daemon is also safe: the daemon
- * has no thread of its own, and has reported every connection that it released.
+ * handler during a handshake. Suspending between two calls of MHD_run_wait is also safe: the
+ * library has no thread of its own, and has reported every connection that it released.
  *
  * The sockets are watched level-triggered, so bytes that arrived before the suspension are noticed.
  * connection_shut also triggers an event, so timeouts and draining can end a suspended handshake.

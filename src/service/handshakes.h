@@ -24,7 +24,7 @@ struct handshake {
 struct handshakes {
     int epoll_fd;     /* owned; watches the sockets of suspended handshakes; -1 without TLS */
     size_t suspended; /* number of suspended handshakes */
-    struct handshake *running; /* handshakes that the daemon's current or next run processes */
+    struct handshake *running; /* handshakes for libmicrohttpd's current or next run */
 };
 
 /* May fail with VARVE_NO_FILES. Call handshakes_deinit even after a failure. */
@@ -37,12 +37,12 @@ void handshakes_add(struct handshakes *all, struct handshake *one,
                     struct MHD_Connection *connection);
 void handshakes_remove(struct handshakes *all, const struct handshake *one);
 
-/* Call the first function before a run of the daemon and the second after it. Never call them from
- * the daemon's callbacks. */
+/* Call handshakes_resume_ready before MHD_run_wait, and handshakes_suspend_incomplete after it.
+ * Never call them from libmicrohttpd's callbacks. */
 void handshakes_resume_ready(struct handshakes *all);
 void handshakes_suspend_incomplete(struct handshakes *all);
 
-/* Resumes `one` if it is suspended. All handshakes must be resumed before the daemon stops. */
+/* Resumes `one` if it is suspended. All handshakes must be resumed before MHD_stop_daemon. */
 void handshakes_resume(struct handshakes *all, struct handshake *one);
 
 #endif

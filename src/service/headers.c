@@ -49,7 +49,7 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
     if (encoding != NULL && length != NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "Transfer-Encoding and Content-Length cannot be combined");
-    /* libmicrohttpd does not recognise "chunked" with trailing white space. */
+    /* Also refuse "chunked" with trailing white space: libmicrohttpd does not recognise it. */
     if (encoding != NULL && (!header_value_is(header_trim(encoding->value), "chunked") ||
                              ends_in_space(encoding->value)))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,

@@ -9,7 +9,7 @@
 #include "os/thread_pool.h"
 #include "service/metrics.h"
 
-/* When requests wait for this long, clients time out, so the service counts as unhealthy. */
+/* A wait of this length makes clients time out, so the service then counts as stalled. */
 #define HEALTH_WAIT_MS_MAX 5000u
 
 static const struct {

@@ -11,7 +11,8 @@
 
 #include "service/service.h"
 
-/* X(constant, name, whether requests are served). /health responds with 200 or 503 accordingly. */
+/* X(constant, name, whether the state counts as serving). /health responds with 200 in a serving
+ * state and with 503 in any other. */
 #define HEALTH_STATES(X)                                                                           \
     X(OK, "ok", true)                                                                              \
     X(DAMAGED, "damaged", true) /* reads of some keys fail */                                      \

@@ -4,9 +4,9 @@
  * end, and, if the handler waited, again when the wait is over.
  *
  * If a response is queued in the header call, libmicrohttpd closes the connection afterwards.
- * A refused request with a body gets its response in that call, before the body is sent. A refused
- * request without a body gets its response in the next call, which keeps the connection open. If
- * the client sends the body nevertheless, service/half_closed.h discards it.
+ * A refused request with a body gets its response in that call, before the body is sent. If the
+ * client sends the body nevertheless, service/half_closed.h discards it. A refused request without
+ * a body normally gets its response in the next call, which keeps the connection open.
  *
  * A request ends when its connection no longer needs it and no other thread works for it
  * (service/lifecycle.h).
@@ -38,7 +38,7 @@ static bool sends_body(const struct exchange *exchange)
     return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
 }
 
-/* Replaces the response by the problem. */
+/* Turns the response into an error response that describes `exchange->problem`. */
 static enum varve_status encode_problem(struct exchange *exchange)
 {
     struct response *response = &exchange->response;
@@ -55,7 +55,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
                           &response->body);
 }
 
-/* Counts the request and writes it to the log. */
+/* Counts the request in the metrics, and logs it at debug level. */
 static void record(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
@@ -162,7 +162,8 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
         MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
     if (peer == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
-    if (peer->phase == CONNECTION_NEW) /* from now on only a request handler may suspend it */
+    /* The handshake is over. From now on only a request handler may suspend the connection. */
+    if (peer->phase == CONNECTION_NEW)
         handshakes_remove(&loop->handshakes, &peer->handshake);
     struct exchange *exchange = exchange_take(loop);
     if (exchange == NULL)
@@ -220,9 +221,9 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
 
 #define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 
-/* Refuses a request that may leave libmicrohttpd no memory for the header of a response. Earlier
- * responses have been sent completely, so this one can go to the socket directly. The connection
- * closes whether or not that succeeds. */
+/* Refuses a request whose header is so large that libmicrohttpd may have no memory left for a
+ * response header. The refusal is written directly to the socket, which is safe because earlier
+ * responses have been sent completely. The connection closes even if that write fails. */
 static enum MHD_Result refuse_directly(struct exchange *exchange)
 {
     const bool is_target = exchange->raw_target.size > LIMIT_TARGET_BYTES;
@@ -325,7 +326,7 @@ static enum lifecycle_step release(struct exchange *exchange, enum lifecycle_ste
     return step;
 }
 
-/* The client has disconnected before the end of the response. */
+/* Cancels the scan of a request whose connection closed before the end of the response. */
 static void cancel_scan(struct exchange *exchange)
 {
     scan_cut(exchange->scan, SCAN_CLIENT_GONE);
@@ -357,8 +358,9 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     (void)release(done, event_loop_close(loop, &done->wait, has_scan));
 }
 
-/* libmicrohttpd 0.9.75 does not report the end of a request that it refuses twice. That happens if
- * the parameters of a query fill the memory of the connection. */
+/* Forwards the event to clients_on_connection. If a closed connection still has a request, ends
+ * that request first: libmicrohttpd 0.9.75 does not report the end of a request that it refuses
+ * twice, which happens if the query parameters fill the connection's memory. */
 static void on_connection(void *context, struct MHD_Connection *connection, void **socket_context,
                           enum MHD_ConnectionNotificationCode code)
 {

@@ -12,8 +12,7 @@
 /* Returns whether `fd` is the log stream that the variable JOURNAL_STREAM names. */
 bool journald_reads(int fd);
 
-/* Returns the prefix that tells the journal the level of a line, such as "<4>". The journal removes
- * it. */
+/* Returns the prefix, such as "<4>", that marks a line's level. The journal strips the prefix. */
 const char *journald_prefix(enum varve_log_level level);
 
 #endif

@@ -11,8 +11,8 @@ void json_body_setup(void)
     json_object_seed(0);
 }
 
-/* Clients often send a raw value without a media type, so it is parsed as JSON. The error says how
- * to send raw values. */
+/* Refuses a PUT body that is not a JSON object. Often it is a raw value that was sent without a
+ * media type and therefore taken for JSON, so the error says how to send raw values. */
 static enum varve_status refuse_value(struct json_reader *reader)
 {
     return problem_set(reader->problem, PROBLEM_INVALID_JSON,
@@ -20,7 +20,7 @@ static enum varve_status refuse_value(struct json_reader *reader)
                        "to send a raw value, use Content-Type: application/octet-stream");
 }
 
-/* Checks the limits before the body is parsed. */
+/* Refuses a body that is blank, is nested too deeply or has too many values. */
 static enum varve_status check_body(struct json_reader *reader)
 {
     if (json_is_blank(reader->body))

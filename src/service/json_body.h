@@ -20,8 +20,8 @@
 /* Seeds jansson's hash function. Call it once, before any thread starts. */
 void json_body_setup(void);
 
-/* Parses {"value":…,"encoding":"base64"|"utf8","ttl":…}. The decoded value replaces the content of
- * `ret_value`. If "ttl" is absent, `ret_ttl_s` is set to 0. */
+/* Parses {"value":…,"encoding":"base64"|"utf8"|"json","ttl":…}. The decoded value replaces the
+ * content of `ret_value`. If "ttl" is absent, `ret_ttl_s` is set to 0. */
 MUST_CHECK enum varve_status json_body_parse_put(struct varve_slice body, size_t value_bytes_max,
                                                  struct buf *ret_value, uint64_t *ret_ttl_s,
                                                  struct problem *ret_problem);

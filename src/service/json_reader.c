@@ -69,7 +69,7 @@ static void complain_too_large(struct json_reader *reader, const char *parent, s
     reader->full = true;
 }
 
-/* Finds the line and column of a position in the body, counted from 1, in bytes. */
+/* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
 static void find_place(const struct json_reader *reader, const uint8_t *at, size_t *ret_line,
                        size_t *ret_column)
 {

@@ -25,8 +25,8 @@ struct json_reader {
     enum problem_code too_many; /* the problem's code if there are too many values */
     const char *pointer;        /* borrowed: JSON pointer of the parsed text; NULL: none */
     struct problem *problem;
-    enum varve_status status; /* the first failure; checks continue after VARVE_INVALID */
-    bool full;                /* no more errors can be added */
+    enum varve_status status; /* VARVE_OK, or the status that goes with `problem` */
+    bool full;                /* no more errors can be added; until then, checks continue */
     size_t value_bytes_max;
 };
 
@@ -39,8 +39,8 @@ MUST_CHECK enum varve_status json_reader_check_shape(struct json_reader *reader,
 MUST_CHECK enum varve_status json_reader_parse(struct json_reader *reader, struct varve_slice text,
                                                json_t **ret_value);
 
-/* Refuses the body as invalid JSON because of the text at `at`, a position in the body. The error
- * contains the reader's pointer, if there is one. Returns the status. */
+/* Refuses the body as invalid JSON. `at` points to the offending byte in the body. The error
+ * includes the JSON pointer `reader->pointer`, if that is set. Returns `reader->status`. */
 enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *at,
                                      const char *detail);
 
@@ -95,7 +95,8 @@ MUST_CHECK enum varve_status json_reader_read_members(struct json_reader *reader
 bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
                                const struct json_member *encoding,
                                enum value_encoding *ret_encoding);
-/* Appends the value's bytes to `bytes`; `ret_value` points to them. */
+/* Decodes the member "value" according to the member "encoding" and appends the result to `bytes`.
+ * `ret_value` points to the appended bytes. Errors are recorded in `reader`. */
 void json_reader_read_value(struct json_reader *reader, const char *parent,
                             const struct json_members *members, struct buf *bytes,
                             struct varve_slice *ret_value);

@@ -1,8 +1,8 @@
 /*
  * The results of a batch are encoded before the batch is committed, so that a response that is too
  * large can be refused in time. But a get after a put of the same batch must show the commit's
- * revision, which is not known yet. These positions are recorded as holes, and filled when the
- * response is assembled.
+ * revision, which is not known yet. Each place where that revision belongs is recorded as a hole,
+ * and filled when the response is assembled.
  */
 #include "service/json_response.h"
 

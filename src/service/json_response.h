@@ -28,8 +28,8 @@ MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_sl
                                                 enum value_encoding encoding,
                                                 struct json_stamp stamp);
 
-/* Computes the size of an item whose value of `value_bytes` bytes is encoded in base64.
- * VARVE_NO_MEMORY. */
+/* Computes the size that json_response_item would append for a value of `value_bytes` bytes, using
+ * base64. May fail with VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status json_response_item_bytes(struct varve_slice key, size_t value_bytes,
                                                       struct json_stamp stamp, size_t *ret_bytes);
 
@@ -41,9 +41,9 @@ MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve
 MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
                                                size_t value_bytes, struct json_stamp stamp);
 
-/* Builds a page of a scan: call json_page_begin, add the items, then call json_page_end. VARVE_END:
- * the item was left out because the page would exceed LIMIT_RANGE_PAGE_BYTES. The first item is
- * always added. */
+/* A page of a scan while it is built: call json_page_begin, add the items, then call json_page_end.
+ * If an item would make the page exceed LIMIT_RANGE_PAGE_BYTES, the add functions leave it out and
+ * return VARVE_END. The first item is always added. */
 struct json_page {
     struct buf *out;   /* borrowed */
     size_t start_size; /* offset in `out` where the items begin */
@@ -67,7 +67,7 @@ MUST_CHECK enum varve_status json_page_end(struct json_page *page, struct varve_
 size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
                                     enum value_encoding encoding);
 
-/* Writes an item in parts, for values that are too large to be encoded at once. */
+/* The state of an item that is written in parts, as its value is too large to encode at once. */
 struct json_item_parts {
     struct varve_slice key, value; /* borrowed until `complete` */
     enum value_encoding encoding;
@@ -79,8 +79,8 @@ void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,
                           struct varve_slice value, enum value_encoding encoding,
                           struct json_stamp stamp);
 #define JSON_ITEM_PART_BYTES_MIN (32u << 10) /* upper bound of an item's size without its value */
-/* Appends at most `room` bytes, which must be JSON_ITEM_PART_BYTES_MIN or more. Sets `complete`
- * with the last part. */
+/* Appends the next part of the item, at most `room` bytes. `room` must be at least
+ * JSON_ITEM_PART_BYTES_MIN. Sets `parts->complete` after the last part. */
 MUST_CHECK enum varve_status json_item_parts_write(struct json_item_parts *parts, struct buf *out,
                                                    size_t room);
 
@@ -96,8 +96,8 @@ MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count
                                                  uint64_t revision);
 
 /* The results of a batch, in the order of its operations. They are collected before the commit,
- * when its revision is not known yet. VARVE_TOO_LARGE: the response would exceed
- * LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
+ * when its revision is not known yet. The add functions return VARVE_TOO_LARGE if the response
+ * would exceed LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
 struct json_results {
     struct buf text;
     struct buf holes; /* array of size_t: offsets in `text` at which to insert the revision */

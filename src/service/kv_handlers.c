@@ -20,8 +20,8 @@
 #include "service/json_response.h"
 #include "service/limits.h"
 
-/* Collects the entity tags of all fields with that name. On failure the problem is set. Call
- * entity_tags_deinit for `tags` in any case. */
+/* Collects the entity tags of all If-Match or all If-None-Match fields, as `field` selects. On
+ * failure the problem is set. Call entity_tags_deinit for `tags` in any case. */
 static enum varve_status read_tags(struct exchange *exchange, enum field field,
                                    struct entity_tags *tags)
 {
@@ -104,7 +104,7 @@ static enum varve_status check_if_match(struct exchange *exchange, uint64_t revi
     return status;
 }
 
-/* Returns the size of the value in the response, without the rest of the JSON. */
+/* Estimates the size of the value in the response, without escapes and the rest of the JSON. */
 static size_t encoded_bytes(const struct exchange *exchange, size_t value_bytes)
 {
     bool plain =
@@ -141,8 +141,8 @@ static bool is_long_to_make(const struct exchange *exchange, struct varve_slice 
                LIMIT_INLINE_JSON_BYTES;
 }
 
-/* For HEAD: finds the length of the body. The length of escaped text is known only after it has
- * been escaped, so it is omitted for a long text. */
+/* For HEAD and 304 responses: finds the length that the body would have. Text must be escaped to
+ * find its length, so a short text is encoded, and the length is left unknown for a long one. */
 static enum varve_status measure_value(struct exchange *exchange, struct varve_value *value)
 {
     struct response *response = &exchange->response;
@@ -211,7 +211,8 @@ static enum exchange_step handle_get(struct exchange *exchange)
         return exchange_defer(exchange, run_get, exchange_is_answered);
     if (status == VARVE_OK && exchange->method != METHOD_HEAD &&
         is_long_to_make(exchange, value.data)) {
-        varve_value_release(&value); /* looking the value up again costs less than encoding it */
+        /* A worker looks the value up again and encodes it. The lookup is the cheaper part. */
+        varve_value_release(&value);
         return exchange_work(exchange, THREAD_JOB_HIGH, run_get, exchange_is_answered);
     }
     return respond_get(exchange, status, &value);
@@ -233,7 +234,7 @@ const struct route kv_get_route = {
 static enum varve_status add_condition(struct exchange *exchange, const struct entity_tags *tags,
                                        bool is_match)
 {
-    static const uint64_t absent = 0, never = UINT64_MAX; /* no commit has one of these revisions */
+    static const uint64_t absent = 0, never = UINT64_MAX; /* no commit has either revision */
     struct varve_check check = {.key = exchange->target.key};
     if (tags->any) {
         check.kind = is_match ? VARVE_CHECK_IS_NOT : VARVE_CHECK_IS;
@@ -251,7 +252,8 @@ static enum varve_status add_condition(struct exchange *exchange, const struct e
     return varve_batch_check(exchange->batch, &check);
 }
 
-/* On failure the problem is set. */
+/* Adds the request's If-Match or If-None-Match condition, if any, to the batch. On failure the
+ * problem is set. */
 static enum varve_status read_condition(struct exchange *exchange, enum field field)
 {
     struct entity_tags tags = {0};

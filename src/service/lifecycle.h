@@ -11,7 +11,7 @@
 #include <stdbool.h>
 
 enum lifecycle_peer {
-    LIFECYCLE_GONE,      /* the connection has closed */
+    LIFECYCLE_GONE,      /* no connection uses the exchange */
     LIFECYCLE_RUNS,      /* libmicrohttpd is processing the request */
     LIFECYCLE_LINGERS,   /* the connection waits for delivery without suspending; it may close */
     LIFECYCLE_SUSPENDED, /* the connection waits for delivery; it cannot close until resumed */

@@ -18,14 +18,14 @@
 #define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */
 #define LIMIT_JSON_VALUES 200000u              /* brackets and commas in a body; 413 if exceeded */
 #define LIMIT_BATCH_OPS 10000u                 /* operations in a batch; 413 if exceeded */
-#define LIMIT_INLINE_JSON_BYTES (64u << 10)    /* workers parse and encode larger JSON */
+#define LIMIT_INLINE_JSON_BYTES (64u << 10)    /* JSON above this size is handled by a worker */
 #define LIMIT_BATCH_ATTEMPTS 20u               /* tries of a conflicting batch before a 503 */
 #define LIMIT_TTL_S 315360000u                 /* ten years */
-#define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies are charged to their budget */
+#define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies count against the body budget */
 #define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
-#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger responses are charged to their budget */
+#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
-#define LIMIT_BATCH_READ_BYTES (256u << 20)    /* values a batch gets or checks; 413 if exceeded */
+#define LIMIT_BATCH_READ_BYTES (256u << 20)    /* size of values a batch reads; 413 if exceeded */
 #define LIMIT_INLINE_READ_BYTES (1u << 20)     /* batches that read more run on a worker */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u

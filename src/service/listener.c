@@ -161,7 +161,8 @@ static void describe(int fd, char ret_address[LISTENER_ADDRESS_BYTES])
     snprintf(ret_address, LISTENER_ADDRESS_BYTES, brackets ? "[%s]:%s" : "%s:%s", host, port);
 }
 
-/* Formats the address of the sockets, or closes them after a failure. Returns `status`. */
+/* If `status` is VARVE_OK, writes the sockets' address to `ret_address`; otherwise closes the
+ * sockets. Returns `status`. */
 static enum varve_status end_opening(enum varve_status status, size_t count, const int *fds,
                                      char ret_address[LISTENER_ADDRESS_BYTES])
 {

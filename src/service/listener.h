@@ -20,17 +20,18 @@
 bool listener_is_exposed(int fd);
 bool listener_is_local(int fd); /* true for a Unix socket */
 
-/* Opens `count` non-blocking sockets that share the address of resp_listen. Fails as
- * listener_open. */
+/* Opens `count` non-blocking sockets that share the address in the setting `resp_listen`. Fails
+ * with VARVE_IO, VARVE_INVALID (no such address) or VARVE_LOCKED (the address is in use). */
 MUST_CHECK enum varve_status listener_open_resp(const struct service_config *config, size_t count,
                                                 int *ret_fds,
                                                 char ret_address[LISTENER_ADDRESS_BYTES],
                                                 struct varve_error *ret_error);
 
-/* Opens `count` non-blocking sockets that share the configured address. If systemd has passed a
- * socket, duplicates that one instead. `ret_address` is the address for log messages. VARVE_IO,
- * VARVE_INVALID (no such address, or config_allows_others forbids the passed socket) or
- * VARVE_LOCKED (the address is in use), with `ret_error`. The caller closes the sockets. */
+/* Opens `count` non-blocking sockets that share the address in the setting `listen`. If systemd has
+ * passed a socket, duplicates that one instead. `ret_address` is the address for log messages. The
+ * caller closes the sockets. On failure, sets `ret_error` and returns VARVE_IO, VARVE_LOCKED (the
+ * address is in use) or VARVE_INVALID (no such address, or systemd passed several sockets, or it
+ * passed an exposed socket although config_allows_others is false). */
 MUST_CHECK enum varve_status listener_open(const struct service_config *config, size_t count,
                                            int *ret_fds, char ret_address[LISTENER_ADDRESS_BYTES],
                                            struct varve_error *ret_error);

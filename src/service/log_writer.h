@@ -22,16 +22,16 @@ struct log_writer;
  * number of lines dropped since the last call. The callback may log. */
 typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
 
-/* Writes to `fd`, which is borrowed. VARVE_NO_MEMORY, VARVE_IO. Caller frees with log_writer_free.
- */
+/* Creates a writer and starts its thread, which writes to `fd`. `fd` is borrowed. May fail with
+ * VARVE_NO_MEMORY or VARVE_IO. Caller frees with log_writer_free. */
 MUST_CHECK enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
                                             struct log_writer **ret_writer);
 /* Accepts NULL. Waits up to `timeout_ms` for the queued lines. If the reader hangs, the thread is
  * abandoned, and `context` and `fd` must stay valid until the process ends. */
 void log_writer_free(struct log_writer *writer, uint64_t timeout_ms);
 
-/* Queues a whole line. Never blocks. The last quarter of the space is reserved for important
- * lines. */
+/* Queues a whole line, or drops it if there is no space. Never waits for the log's reader. The last
+ * quarter of the space is reserved for important lines. */
 void log_writer_put(struct log_writer *writer, const char *line, size_t size, bool is_important);
 
 /* Waits until all queued lines have been written, but at most `timeout_ms`. Returns whether they

@@ -25,7 +25,7 @@ struct logger {
     _Atomic int level; /* enum varve_log_level; may change at any time */
     enum config_log_format format;
     bool for_journald;         /* lines begin with their level for journald (service/journald.h) */
-    struct log_writer *writer; /* borrowed; NULL: the calling thread writes each line */
+    struct log_writer *writer; /* from logger_start_writer; NULL: callers write directly */
 };
 
 static inline bool logger_wants(const struct logger *logger, enum varve_log_level level)
@@ -34,9 +34,9 @@ static inline bool logger_wants(const struct logger *logger, enum varve_log_leve
 }
 
 /* Starts a thread that writes the lines, so that no other thread waits for a slow reader of the
- * log. VARVE_IO, VARVE_NO_MEMORY. logger_stop_writer ends it, after waiting up to `timeout_ms`
- * for queued lines. */
+ * log. May fail with VARVE_IO or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status logger_start_writer(struct logger *logger);
+/* Waits up to `timeout_ms` for queued lines to be written, then stops the writer thread. */
 void logger_stop_writer(struct logger *logger, uint64_t timeout_ms);
 uint64_t logger_dropped(const struct logger *logger); /* lines dropped so far */
 
@@ -49,13 +49,13 @@ void logger_write(const struct logger *logger, enum varve_log_level level, const
 void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
 
-/* Writes one line about a finished request, at debug level. */
 struct logger_request {
     struct varve_slice id, target; /* a long target is truncated */
     const char *method;
     unsigned status;
     uint64_t bytes_in, bytes_out, duration_us;
 };
+/* Writes one line about a finished request, at debug level. */
 void logger_request(const struct logger *logger, const struct logger_request *request);
 
 struct logger_audit {

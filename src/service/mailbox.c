@@ -24,7 +24,7 @@ void mailbox_clear_signal(struct mailbox *mailbox)
     (void)size;
 }
 
-/* Called by a committing thread. */
+/* Pushes a list of finished requests onto the stack. Called by a committing thread or a worker. */
 static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
     struct mailbox *mailbox =

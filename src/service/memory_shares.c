@@ -1,7 +1,7 @@
 /*
  * The memory limit of a cgroup also applies to its descendants, so each group on the way up to the
- * root is read. Within a container the listed path may begin above the mounted directory. Missing
- * groups are skipped, and the mounted directory itself is then the container's group.
+ * root is read. Within a container the path in /proc/self/cgroup may not exist under the mount
+ * point, because the mount point itself is the container's group. So missing groups are skipped.
  */
 #include "service/memory_shares.h"
 
@@ -51,7 +51,8 @@ static uint64_t limit_up_to_root(const char *root, char *group, const char *name
     return limit;
 }
 
-/* A line is number:controllers:/group. The controllers are empty for version 2. */
+/* Returns the memory limit for one line of /proc/self/cgroup, or UINT64_MAX if there is none. The
+ * line has the form "number:controllers:/group"; the controllers are empty for cgroup v2. */
 static uint64_t limit_of_line(char *line, const char *root)
 {
     char memory_root[PATH_MAX];

@@ -35,7 +35,7 @@ enum meter_route {
 };
 #define METER_METHOD_COUNT (METHOD_OTHER + 1)
 
-/* Latency is recorded for the operations on data. */
+/* The operations on data. Each has its own latency histogram. */
 enum meter_op {
     METER_OP_GET,
     METER_OP_PUT,
@@ -80,7 +80,7 @@ enum meter_status {
     METER_STATUS_COUNT
 };
 
-/* Reasons why a request was refused: name, label in the metrics */
+/* The reasons for denying a request access: X(name, label in the metrics) */
 #define METER_DENIAL_MAP(X)                                                                        \
     X(MISSING_TOKEN, "missing_token")                                                              \
     X(INVALID_TOKEN, "invalid_token")                                                              \

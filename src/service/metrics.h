@@ -18,7 +18,7 @@
 /* The data for both formats. It is large, so allocate it on the heap. */
 struct metrics {
     struct service *service;   /* borrowed */
-    struct settings *settings; /* a reference */
+    struct settings *settings; /* holds a reference */
     struct meter meter;        /* sum over all event loops */
     bool has_store;
     struct varve_stats stats;
@@ -29,7 +29,7 @@ struct metrics {
  * row in metrics.c. Each format has its own code for labelled or derived figures. */
 struct metrics_figure {
     const char *group, *member;     /* names in /stats */
-    const char *name, *type, *help; /* names in /metrics */
+    const char *name, *type, *help; /* name, TYPE and HELP in /metrics */
     size_t offset; /* offset of the uint64_t in struct varve_stats or struct meter */
     double unit;   /* factor that converts the value to the unit of /metrics */
 };
@@ -38,10 +38,10 @@ extern const size_t metrics_figure_count;
 /* The counters in struct meter for commands received on resp_listen. */
 extern const struct metrics_figure metrics_command_figures[];
 extern const size_t metrics_command_figure_count;
-/* `counted` points to the struct varve_stats or struct meter that contains the figure. */
+/* Returns the figure's value from `counted`, which is a struct varve_stats or a struct meter. */
 uint64_t metrics_figure_value(const struct metrics_figure *figure, const void *counted);
 
-/* Caller frees with metrics_free. VARVE_NO_MEMORY. */
+/* Collects the current figures. Caller frees with metrics_free. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_collect(struct service *service, struct metrics **ret);
 void metrics_free(struct metrics *metrics); /* accepts NULL */
 

@@ -15,7 +15,8 @@ static void begin_group(struct json_writer *w, const char *name)
     json_write_object_begin(w);
 }
 
-/* Begins a group and writes its figures. The caller may add others. */
+/* Opens the JSON object `group` and writes the metrics_figures that belong to it. The caller may
+ * add other members. */
 static void begin_figures(struct json_writer *w, const char *group, const struct varve_stats *stats)
 {
     begin_group(w, group);
@@ -244,7 +245,7 @@ static void write_disk(struct json_writer *w, const struct metrics *metrics)
     json_write_object_end(w);
 }
 
-/* Writes the number as text, because it can exceed the precision of JavaScript numbers. */
+/* Writes `history` as a hex string, because it can exceed the precision of JavaScript numbers. */
 static void write_history(struct json_writer *w, uint64_t history)
 {
     char text[17];

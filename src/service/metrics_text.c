@@ -281,7 +281,7 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
     }
 }
 
-/* The service. */
+/* Metrics of the service. */
 
 static void add_request_count(struct text *text, const char *name, const char *label,
                               const struct meter_requests *requests)

@@ -128,8 +128,8 @@ static enum problem_code code_of(enum varve_status status)
     return PROBLEM_INTERNAL;
 }
 
-/* Clients must not see file names, so the detail refers to the log, which has the names and the
- * remedy. */
+/* Returns the "detail" text for `status`. Clients must not see file names, so for file errors the
+ * text refers to the server log, which has the names and the remedy. */
 static const char *detail_of(enum varve_status status)
 {
     if (status == VARVE_CORRUPT)

@@ -106,7 +106,7 @@ void problem_deinit(struct problem *problem);
 enum varve_status problem_set(struct problem *ret_problem, enum problem_code code,
                               const char *format, ...) PRINTF_LIKE(3, 4);
 
-/* Like problem_set, with "limit" and "actual". */
+/* Like problem_set, but also sets the members "limit" and "actual" of the response body. */
 enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_code code,
                                     uint64_t limit, uint64_t actual, const char *format, ...)
     PRINTF_LIKE(5, 6);

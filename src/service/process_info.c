@@ -1,4 +1,4 @@
-/* The sources are getrusage and /proc/self. */
+/* The figures come from getrusage, getrlimit and /proc/self. */
 #include "service/process_info.h"
 
 #include <dirent.h>

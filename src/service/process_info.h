@@ -12,7 +12,7 @@ struct process_info {
     uint64_t open_fds, max_fds;
 };
 
-/* Figures that are not available are 0. */
+/* Fills in `ret_info`, which must be zeroed. Figures that are not available stay 0. */
 void process_info_read(struct process_info *ret_info);
 
 #endif

@@ -1,6 +1,7 @@
 /*
- * Memory for all decoded text is reserved before the first slice is created, so slices stay valid.
- * This is enough because decoded text, from forms or base64url, is never longer than the original.
+ * query_parse reserves memory for all decoded text before it creates the first slice, so slices
+ * stay valid. It reserves twice the size of the raw query: a value is decoded at most twice
+ * (percent escapes, then base64url), and decoding never makes it longer.
  */
 #include "service/query.h"
 

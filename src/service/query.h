@@ -49,7 +49,8 @@ const struct query_param *query_find(const struct query *query, const char *name
 MUST_CHECK enum varve_status query_check_known(const struct query *query, const char *const *names,
                                                struct problem *ret_problem);
 
-/* These functions do not change `*ret_…` if there is no such parameter. */
+/* If the parameter is absent, the query_get functions below succeed and leave their outputs
+ * unchanged, except that query_get_bound sets `*ret_bound` to an empty slice. */
 MUST_CHECK enum varve_status query_get_bool(const struct query *query, const char *name,
                                             bool *ret_value, struct problem *ret_problem);
 MUST_CHECK enum varve_status query_get_uint(const struct query *query, const char *name,
@@ -61,12 +62,12 @@ MUST_CHECK enum varve_status query_get_flag(const struct query *query, const cha
 MUST_CHECK enum varve_status query_get_encoding(const struct query *query, const char *name,
                                                 enum value_encoding *ret_encoding,
                                                 struct problem *ret_problem);
-/* Returns the bytes of parameter `name`, or those of `name64`, decoded from base64url. Refuses
- * requests that have both. */
+/* Returns the value of parameter `name`, or the base64url-decoded value of parameter `name64`.
+ * Refuses requests that have both. */
 MUST_CHECK enum varve_status query_get_bytes(struct query *query, const char *name,
                                              const char *name64, struct varve_slice *ret_bytes,
                                              bool *ret_given, struct problem *ret_problem);
-/* Like query_get_bytes, for a bound, which must not be longer than a key. */
+/* Reads a range bound with query_get_bytes, and refuses one longer than VARVE_KEY_BYTES_MAX. */
 MUST_CHECK enum varve_status query_get_bound(struct query *query, const char *name,
                                              const char *name64, struct varve_slice *ret_bound,
                                              bool *ret_given, struct problem *ret_problem);

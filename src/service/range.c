@@ -103,8 +103,8 @@ static void run_page(struct thread_job *job)
         exchange_job_done(exchange, status);
 }
 
-/* Sends the page, or a 304 if the client has it already. The ETag is a hash of the content, so
- * writes outside the page do not change it. */
+/* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
+ * content, so writes outside the page do not change it. */
 static enum exchange_step respond_page(struct exchange *exchange)
 {
     const char *type = representation_types[REPRESENTATION_JSON];
@@ -129,7 +129,7 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
     struct scan *scan = exchange->scan;
     enum scan_cut cut = scan_cut_reason(scan);
     exchange->peer->scan = NULL;
-    if (scan->is_slotted) { /* the scan is over; the response is charged to its own budget */
+    if (scan->is_slotted) { /* release the slot now; the response has its own budget */
         service_end_scan(exchange->loop->service, false);
         scan->is_slotted = false;
     }
@@ -151,7 +151,7 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
     return exchange_refuse(exchange);
 }
 
-/* For HEAD of a count or stream: the range is not scanned, so the length is not known. */
+/* Responds to HEAD for a count or stream. The range is not scanned, so the length is unknown. */
 static enum exchange_step respond_head(struct exchange *exchange)
 {
     bool is_stream = exchange->range_form == RANGE_STREAM;

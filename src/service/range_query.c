@@ -68,7 +68,7 @@ static enum varve_status key_predecessor(struct varve_slice key, struct buf *ret
     return VARVE_OK;
 }
 
-/* `after` is an exclusive start. */
+/* Applies the parameter "after", which is an exclusive lower bound. */
 static enum varve_status parse_after(struct range_query *range, struct query *query,
                                      struct bounds_given *given, struct problem *ret_problem)
 {
@@ -107,8 +107,9 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
                 ? "\"delimiter\" is only for paginated scans, not for streams or counts"
                 : "\"delimiter\" is empty");
     range->delimiter = delimiter->value;
-    /* With a delimiter, the client must repeat the bounds with every cursor, because a cursor does
-     * not contain the prefix. */
+    /* Treat both bounds as given, so that a cursor is checked against them. With a delimiter, the
+     * client must repeat the bounds with every cursor, because a cursor does not contain the
+     * prefix. */
     given->start = given->end = true;
     return VARVE_OK;
 }

@@ -17,7 +17,7 @@
 #include "service/problem.h"
 #include "service/query.h"
 
-/* The form of the response. It decides which limits are valid. */
+/* The form of the response. It decides which values of the parameter "limit" are valid. */
 enum range_form {
     RANGE_PAGE,
     RANGE_STREAM, /* the whole range, or up to a limit of any size */
@@ -40,8 +40,9 @@ struct range_query {
     struct buf bound, after, cursor_bytes; /* owned: memory that the slices may point to */
 };
 
-/* Reads all parameters, including the cursor, and refuses unknown ones. The slices are borrowed
- * until `query` or `ret_range` is deinited. `ret_range` must be zeroed; deinit it in any case. */
+/* Reads all parameters, including the cursor, and refuses unknown ones. The slices in `ret_range`
+ * are valid until it or `query` is deinited. `ret_range` must be zeroed; deinit it even after a
+ * failure. */
 MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, struct query *query,
                                                enum range_form form, struct problem *ret_problem);
 void range_query_deinit(struct range_query *range); /* accepts a zeroed struct */

@@ -1,5 +1,5 @@
-/* The line protocol has only four replies. Other replies of a command are converted to the one that
- * fits best. */
+/* The line protocol has only four replies: OK, OK with a value, NOTFOUND and ERROR. An integer
+ * reply becomes OK. Simple strings, arrays and maps are always written as RESP. */
 #include "service/reply.h"
 
 #include <stdarg.h>
@@ -56,7 +56,8 @@ void reply_simple(struct reply *reply, const char *text)
     append_text(reply, "\r\n");
 }
 
-/* Replaces control characters, because a line break in the client's text would end the reply. */
+/* Control characters in the message become spaces: the message may quote the client's input, and a
+ * line break would end the reply. */
 void reply_error(struct reply *reply, const char *format, ...)
 {
     char text[256];

@@ -25,7 +25,7 @@ struct reply {
 
 void reply_ok(struct reply *reply);
 void reply_simple(struct reply *reply, const char *text); /* "+text" */
-/* The text begins with an error code: "ERR no such thing". */
+/* Writes an error reply. The text must begin with an error code, as in "ERR no such thing". */
 void reply_error(struct reply *reply, const char *format, ...) PRINTF_LIKE(2, 3);
 void reply_status(struct reply *reply, enum varve_status status); /* error reply for `status` */
 void reply_integer(struct reply *reply, int64_t number);

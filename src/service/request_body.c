@@ -63,8 +63,8 @@ static enum varve_status charge(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* Refuses a body of known length before it is sent, if the memory budget has no space for it
- * now. */
+/* Refuses a body of known length before it is received, if the memory budget has no space for it
+ * now. Otherwise allocates the buffer for its first part. */
 static enum varve_status check_room(struct exchange *exchange)
 {
     size_t length = exchange->framing.length;
@@ -94,8 +94,9 @@ enum varve_status request_body_begin(struct exchange *exchange)
     return status;
 }
 
-/* Discards the rest of the body, because the response can only be sent before the body or after it.
- * request_timeout_ms limits how long that takes. The problem must be set. */
+/* Refuses the request and frees the buffered body. The rest of the body will be received and
+ * discarded, because a response cannot be sent in the middle of it. request_timeout_ms limits how
+ * long that takes. The caller must have set the problem. */
 static void drop_rest(struct exchange *exchange)
 {
     exchange->has_problem = true;
@@ -104,7 +105,8 @@ static void drop_rest(struct exchange *exchange)
     exchange_release_body(exchange);
 }
 
-/* Only a chunked body can exceed its limit here; Content-Length was checked before. */
+/* Checks the size limit, then charges, hashes and buffers `data` unless the body is discarded. Only
+ * a chunked body can exceed the limit here; check_size has checked Content-Length. */
 static enum varve_status keep(struct exchange *exchange, const char *data, size_t size)
 {
     if (exchange->body_seen > exchange->body_limit)

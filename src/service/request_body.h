@@ -12,10 +12,12 @@
 #include "base/status.h"
 #include "service/exchange.h"
 
-/* Call it before the first part, after the route's `prepare`. Refuses a body that is known to be
- * too large or that does not fit into the memory budget. On failure the problem is set. */
+/* Prepares to receive the body. Call it after the route's `prepare` and before request_body_take.
+ * Refuses a body that is known to be too large or that does not fit into the memory budget. On
+ * failure the problem is set. */
 MUST_CHECK enum varve_status request_body_begin(struct exchange *exchange);
-/* Buffers the next part of the body, or discards it if the request has already been refused. */
+/* Buffers the next part of the body. Discards it if the request has already been refused or the
+ * route takes no body. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
 /* Checks the digest when the body is complete. On failure the problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);

@@ -42,8 +42,8 @@ static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
     return add_header(out, "Retry-After", text);
 }
 
-/* Tells clients for how long an idle connection stays open. Only clients that send Connection:
- * keep-alive read this field. */
+/* Adds the Keep-Alive header, which says how long an idle connection stays open. Only clients that
+ * send "Connection: keep-alive" get it, because others do not read it. */
 static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct header *connection = fields_find(&exchange->fields, FIELD_CONNECTION);

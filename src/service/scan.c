@@ -74,8 +74,8 @@ static enum varve_status note_pause(struct scan *scan, enum varve_status status)
     return status;
 }
 
-/* Creates the iterator. Streams and counts read each block once, so they do not fill the block
- * cache. Pages do, because they may be requested again. */
+/* Creates the iterator and seeks to the first item. Streams and counts read each block once, so
+ * they do not fill the block cache. Pages do, because they may be requested again. */
 static enum varve_status begin(struct scan *scan, bool is_page)
 {
     const struct range_query *range = &scan->range;
@@ -87,7 +87,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .skip_damaged = range->skip_damaged,
     };
     enum varve_status status = varve_iterator_new(scan->db, &options, &scan->iterator);
-    if (status != VARVE_OK) /* the caller would take VARVE_BUSY as a request for another step */
+    if (status != VARVE_OK) /* replace VARVE_BUSY: to the caller it means "run another step" */
         return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
     scan->revision = varve_iterator_view_revision(scan->iterator);
     if (range->none)
@@ -159,7 +159,7 @@ static struct json_stamp stamp_of(const struct varve_iterator *iterator)
 
 static enum varve_status add_part(struct scan *scan, struct buf *out, size_t room)
 {
-    /* A pause may have moved the key and the value in memory. */
+    /* Fetch the key and the value again, because a pause may have moved them in memory. */
     scan->item.key = varve_iterator_key(scan->iterator);
     scan->item.value = varve_iterator_value(scan->iterator);
     enum varve_status status = json_item_parts_write(&scan->item, out, room);
@@ -167,8 +167,8 @@ static enum varve_status add_part(struct scan *scan, struct buf *out, size_t roo
     return status;
 }
 
-/* Appends an item. Sets `ret_full` if the chunk has no space for all of it; the next chunk then
- * continues with the rest. */
+/* Appends the current item to the chunk `out`. Sets `ret_full` if it does not fit. The item then
+ * goes into the next chunk, or is written in parts if it may be larger than a whole chunk. */
 static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_full)
 {
     const struct range_query *range = &scan->range;
@@ -195,7 +195,8 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     return status == VARVE_OK && !*ret_full ? buf_append_byte(out, '\n') : status;
 }
 
-/* Moves to the next item. Returns VARVE_END if the range is exhausted. */
+/* Counts the current item, saves its key for the cursor if the limit is reached, and moves to the
+ * next item. Returns VARVE_END if the range is exhausted. */
 static enum varve_status leave_item(struct scan *scan)
 {
     enum varve_status status = VARVE_OK;
@@ -204,7 +205,7 @@ static enum varve_status leave_item(struct scan *scan)
     return status == VARVE_OK ? move_on(scan) : status;
 }
 
-/* Appends the cursor for the items that follow the last one. */
+/* Appends the cursor with which a client continues after last_key. */
 static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
 {
     return range_query_next_cursor(&scan->range, buf_slice(&scan->last_key), scan->is_last_prefix,

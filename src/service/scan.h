@@ -53,7 +53,7 @@ struct scan {
     struct buf target;           /* owned: seek target that skips the keys with that prefix */
     uint64_t page_hash;          /* hash of a page's content, without the snapshot's revision */
     struct json_page page;       /* zeroed before the page begins */
-    struct json_item_parts item; /* an item of a stream that is sent in parts */
+    struct json_item_parts item; /* the large item that a stream is sending in parts */
     bool in_item;
     _Atomic int cut; /* enum scan_cut */
 };
@@ -61,7 +61,7 @@ struct scan {
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
 MUST_CHECK enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan);
 void scan_free(struct scan *scan); /* accepts NULL */
-/* Frees the iterator before it has reached the end. */
+/* Frees the iterator. Call it to abandon a scan before its last step. */
 void scan_close(struct scan *scan);
 
 /* Cancels the scan at its next item or pause. The first reason is kept. */
@@ -84,10 +84,10 @@ MUST_CHECK enum varve_status scan_count(struct scan *scan);
  * buffer in all steps; after VARVE_END it contains the whole page. */
 MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
 
-/* Runs a step of a stream, with the statuses of scan_count. Fills `out` with lines, up to
- * LIMIT_SCAN_CHUNK_BYTES and a little more for the last line. An item may continue in the next
- * chunk. VARVE_OK: the chunk is full. VARVE_BUSY: it is not full, and needs another step.
- * VARVE_END: the last line was written. */
+/* Runs a step of a stream. Fills the chunk `out` with lines, up to LIMIT_SCAN_CHUNK_BYTES and a
+ * little more for the last line. An item may continue in the next chunk. VARVE_OK: the chunk is
+ * full. VARVE_BUSY: it is not full, and needs another step. VARVE_END: the last line was written.
+ * VARVE_CLOSED: the scan was cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 
 #endif

@@ -55,7 +55,7 @@ struct server {
     struct logger *logger;                /* borrowed */
     const struct reload_sources *sources; /* borrowed */
     int signal_fd;
-    int opened_fd;        /* signals that the store is open or that opening failed */
+    int opened_fd;        /* eventfd; written when the store is open or opening has failed */
     uint64_t watchdog_ms; /* systemd's watchdog timeout; 0: disabled */
     size_t loops_started;
     size_t connections_peak; /* most connections seen since the heap was last trimmed */
@@ -63,7 +63,7 @@ struct server {
     pthread_t opener;
     bool opener_runs;
     struct varve_options options;
-    enum varve_status open_status; /* valid after opened_fd was signalled */
+    enum varve_status open_status; /* valid once opened_fd has been written */
     struct varve_error open_error;
 };
 
@@ -235,7 +235,7 @@ static void *open_store(void *context)
     disk_space_sample(&server->service.disk_space);
     server->open_status =
         varve_open(server->service.config->data_dir, &server->options, &db, &server->open_error);
-    disk_space_sample(&server->service.disk_space); /* the directory may be new */
+    disk_space_sample(&server->service.disk_space); /* again: varve_open may create data_dir */
     if (server->open_status == VARVE_OK)
         atomic_store_explicit(&server->service.db, db, memory_order_release);
     uint64_t one = 1;
@@ -265,7 +265,8 @@ static enum varve_status load_settings(struct server *server, struct varve_error
     return status;
 }
 
-/* Warns in the log if the server is not protected. */
+/* Logs a warning for each missing protection (tokens, server_names, TLS), then calls
+ * reload_report_files. */
 static void report_access(const struct server *server, const char *address, bool is_exposed)
 {
     const struct service *service = &server->service;
@@ -357,7 +358,8 @@ static int wait_ms(const struct server *server)
     return half_ms > 0 && half_ms < WAIT_MS_MAX ? (int)half_ms : WAIT_MS_MAX;
 }
 
-/* Joins the thread that opened the store, and returns its status. */
+/* Joins the thread that opened the store, and returns the status of varve_open. On success, marks
+ * the service as ready and notifies systemd. */
 static enum varve_status end_opening(struct server *server)
 {
     pthread_join(server->opener, NULL);
@@ -386,7 +388,7 @@ static void reload(struct server *server)
         sd_notify(0, "READY=1\nSTATUS=serving");
 }
 
-/* Returns true if the server has to stop. */
+/* Handles one pending signal. Returns true if the server has to stop. */
 static bool handle_signal(struct server *server)
 {
     int number = take_signal(server);
@@ -399,8 +401,9 @@ static bool handle_signal(struct server *server)
     return true;
 }
 
-/* Interrupting recovery is as safe as a crash, so a shutdown waits for recovery only as long as it
- * waits for requests (drain_timeout_ms). */
+/* Starts the time limit for a shutdown during recovery. Interrupting recovery is as safe as a
+ * crash, so a shutdown waits for recovery only as long as it waits for requests
+ * (drain_timeout_ms). */
 static struct stop_limit *open_limit_begin(struct server *server)
 {
     uint64_t limit_ms = server->service.mu.settings->config.drain_timeout_ms;
@@ -422,7 +425,8 @@ static void trim_after_burst(struct server *server)
         server->connections_peak = connections;
 }
 
-/* Returns when the server has to stop, or if the store could not be opened. */
+/* The main thread's loop: handles signals and periodic tasks until the server has to stop or the
+ * store fails to open. */
 static enum varve_status wait_for_end(struct server *server)
 {
     struct stop_limit *limit = NULL;

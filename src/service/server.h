@@ -19,13 +19,13 @@ enum server_exit {
     SERVER_EXIT_DAMAGED = 4, /* the store is damaged and needs an administrator */
 };
 
-/* Blocks SIGHUP, so that a reload during the start waits for server_run instead of ending the
- * process. Call it before the settings are read. */
+/* Blocks SIGHUP, so that a SIGHUP during startup stays pending for server_run instead of killing
+ * the process. Call it before the settings are read. */
 void server_defer_reloads(void);
 
-/* Serves until SIGTERM or SIGINT; SIGHUP reloads `sources`. Blocks these signals and ignores
- * SIGPIPE and SIGXFSZ for the whole process, so call it from the main thread, before other threads
- * start. */
+/* Serves until SIGTERM or SIGINT; SIGHUP reloads the configuration from `sources`. Blocks these
+ * signals and ignores SIGPIPE, SIGXFSZ, SIGUSR1 and SIGUSR2 for the whole process, so call it from
+ * the main thread, before other threads start. */
 enum server_exit server_run(const struct service_config *config,
                             const struct reload_sources *sources, struct logger *logger);
 

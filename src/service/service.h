@@ -1,7 +1,7 @@
 /*
  * service/service.h: the state that all event loops and handlers share: the store, the settings,
- * the memory budgets. It has no per-request state. The server owns it. Fields that are not atomic
- * do not change while an event loop runs.
+ * the memory budgets. It has no per-request state. The server owns it. Apart from `mu`,
+ * `disk_space` and `backups`, fields that are not atomic do not change while an event loop runs.
  */
 #ifndef SERVICE_SERVICE_H
 #define SERVICE_SERVICE_H
@@ -28,7 +28,7 @@ struct varve_db;
 enum service_state {
     SERVICE_RECOVERING, /* listening; the store is not open yet */
     SERVICE_READY,
-    SERVICE_DRAINING, /* still responds, but accepts no new clients */
+    SERVICE_DRAINING, /* shutting down; the listener closes after drain_delay_ms */
 };
 
 struct service {
@@ -75,7 +75,7 @@ struct service {
     uint64_t memory_limit;
 
     _Atomic size_t connections;         /* open connections of all event loops */
-    _Atomic size_t scans;               /* running scans: key counts and slow page requests */
+    _Atomic size_t scans;               /* running long scans: counts and multi-step pages */
     _Atomic size_t streams;             /* running streams */
     _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
     _Atomic size_t body_bytes_max;      /* limit for body_bytes, from the settings */

@@ -197,8 +197,8 @@ static enum varve_status append_input(struct session *session)
         session->is_gone = size == TRANSPORT_BROKEN;
         return session->is_gone ? VARVE_END : VARVE_OK;
     }
-    /* A read that did not fill the buffer has emptied the socket. Only the end of the connection,
-     * and bytes that TLS has buffered, may remain. */
+    /* A read that did not fill the buffer has emptied the socket. Another read is still needed if
+     * the client has hung up, to see the EOF, and with TLS, which may have more bytes. */
     session->is_readable = (size_t)size == in->capacity - in->size || session->has_hung_up ||
                            session->transport.tls != NULL;
     in->size += (size_t)size;
@@ -319,7 +319,8 @@ void session_go_back(struct session *session)
     session->reply.out.size = session->run_out;
     session->served = session->run_served;
     session->reply.errors = session->run_errors;
-    session->closes = false; /* may have been set by invalid input later in the run */
+    /* Invalid input later in the run may have set these fields. It will be parsed again. */
+    session->closes = false;
     session->input.drop_bytes = 0;
     session->input.drops_line = false;
     command_input_next(&session->input);

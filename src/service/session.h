@@ -119,7 +119,9 @@ struct session {
 
     /* while a worker uses the session */
     bool is_offloaded;
-    bool is_gone;          /* free the session when the worker returns it */
+    /* The connection is broken or being closed. If a worker has the session, it is freed only after
+     * the worker returns it. */
+    bool is_gone;
     atomic_bool abandoned; /* the client has disconnected */
     int outcome;           /* result of the worker: enum commands_outcome */
     struct thread_job job;
@@ -150,7 +152,8 @@ static inline struct session *session_of_connection(struct connection *connectio
 struct session *session_new(struct session_host *host, int fd, uint64_t id);
 void session_free(struct session *session);
 
-/* Resets the session to the state of a new connection. Replies use RESP 2 again. */
+/* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
+ * connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
 /* Returns whether the client is authenticated. Checks its token again after the settings have
  * changed. Call it only on the event loop's thread. */
@@ -168,9 +171,9 @@ static inline struct varve_slice session_unread(const struct session *session)
  * connection is broken (is_gone). VARVE_BUSY: the memory budget for large requests is used up.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
-/* Reads commands that cannot be served yet, up to about max_body_bytes, because many clients send a
- * whole pipeline before they receive a reply. Returns whether to call it again. Must not be called
- * while a run is open. */
+/* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
+ * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
+ * not be called while a run is open. */
 bool session_receive_ahead(struct session *session);
 
 /* Sends the replies that do not wait for a commit. Returns false if the socket could not take all
@@ -178,15 +181,17 @@ bool session_receive_ahead(struct session *session);
 bool session_send(struct session *session);
 /* Reserves memory for `size` more bytes of replies. Returns false if the budget is used up. */
 bool session_reserve_reply(struct session *session, size_t size);
-/* Returns whether another command may be served before the client has received more replies. */
+/* Returns whether the unsent replies leave room to serve another command. May reserve memory for
+ * them from the response budget. */
 bool session_has_reply_room(struct session *session);
 
-/* session_join begins a run, unless one is open. session_go_back resets the run to its beginning.
- * session_finish_run ends it after its writes were committed. */
+/* session_join begins a run, unless one is open. session_go_back abandons the run: it drops the
+ * replies and rewinds the input, so that the commands are executed again. session_finish_run ends
+ * the run after its writes were committed. */
 void session_join(struct session *session);
 void session_go_back(struct session *session);
 void session_finish_run(struct session *session);
-/* Resets the run to its beginning, and makes its writes fail with `status`. */
+/* Like session_go_back, but the run's write commands fail with `status` when executed again. */
 void session_refuse_run(struct session *session, enum varve_status status);
 
 /* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and

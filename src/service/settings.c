@@ -1,4 +1,4 @@
-/* References are released with release and acquire ordering, so that the last owner can free the
+/* The reference count is decremented with memory_order_acq_rel, so that the last owner can free the
  * settings safely. */
 #include "service/settings.h"
 

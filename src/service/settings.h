@@ -22,7 +22,8 @@ struct settings {
     struct tls *tls;           /* owned; NULL: plain HTTP */
 };
 
-/* Fails like token_list_load and tls_load. The caller gets the only reference. */
+/* Copies `config` and loads the token and TLS files that it names. Returns the errors of
+ * token_list_load and tls_load. The caller gets the only reference. */
 MUST_CHECK enum varve_status settings_load(const struct service_config *config,
                                            struct settings **ret_settings,
                                            struct varve_error *ret_error);

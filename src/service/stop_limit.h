@@ -10,10 +10,12 @@
 
 #include "service/logger.h"
 
-/* Writes a log line and exits with `exit_code` after `limit_ms`, unless stop_limit_end is called
- * first. `what` is "closed" or "opened", for the log line. `logger` and `what` are borrowed until
- * then. If the thread cannot be created, logs a warning and returns NULL. */
 struct stop_limit;
+
+/* Starts a watchdog thread. Unless stop_limit_end is called within `limit_ms`, the thread logs "the
+ * store has not <what>" and ends the process with `exit_code`. `what` is "closed" or "opened".
+ * `logger` and `what` are borrowed until stop_limit_end. If the thread cannot be created, logs a
+ * warning and returns NULL. */
 struct stop_limit *stop_limit_begin(const struct logger *logger, const char *what,
                                     uint64_t limit_ms, int exit_code);
 void stop_limit_end(struct stop_limit *limit); /* accepts NULL */

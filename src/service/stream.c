@@ -19,7 +19,7 @@
 #include "service/limits.h"
 #include "service/meter.h"
 
-/* Extra space for the last line, which may exceed the size of a chunk. */
+/* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
 #define CHUNK_SLACK_BYTES (16u << 10)
 
 static void run_fill(struct thread_job *job)
@@ -44,7 +44,8 @@ static void take_chunk(struct exchange *exchange, enum varve_status status)
     stream->items = exchange->scan->count;
 }
 
-/* Starts to send the next chunk. Returns false if it is not ready. */
+/* Swaps the two chunks and, unless the scan has ended, has a scanner refill the one that was sent.
+ * Returns false if no next chunk is ready. */
 static bool turn(struct exchange *exchange)
 {
     struct stream *stream = &exchange->stream;

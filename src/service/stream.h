@@ -9,14 +9,16 @@
 
 #include "service/exchange.h"
 
-/* Waits for the first chunk of the exchange's scan and responds with the stream. */
+/* Has a scanner thread fill the first chunk from the exchange's scan. The response begins when that
+ * chunk is ready. */
 enum exchange_step stream_begin(struct exchange *exchange);
 
 #define STREAM_END (-1) /* the stream is complete */
 #define STREAM_CUT (-2) /* the scan was cancelled: close the connection */
 
-/* Copies the next bytes of the stream, at most `size`, and returns how many. Returns 0 after
- * suspending the connection until a scanner has filled the next chunk. */
+/* Copies the next bytes of the stream, at most `size`, and returns how many. If the next chunk is
+ * not ready, returns 0 and suspends the connection until it is. May also return STREAM_END or
+ * STREAM_CUT. */
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size);
 
 /* Called when a scanner has filled the next chunk, or failed, while the response is being sent. */

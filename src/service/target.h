@@ -47,7 +47,7 @@ struct target {
  * `key` and `key64`. `target` must be zeroed; deinit it in any case. */
 MUST_CHECK enum varve_status target_parse(struct target *target, enum request_method method,
                                           struct varve_slice raw, struct problem *ret_problem);
-void target_deinit(struct target *target); /* accepts a zeroed one */
+void target_deinit(struct target *target); /* accepts a zeroed target */
 
 /* Returns the host[:port] of a raw target in absolute form. The slice is empty, with NULL as data,
  * if the target has another form. */

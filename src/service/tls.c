@@ -1,7 +1,7 @@
 /*
- * libmicrohttpd requires a certificate when a daemon starts, so it is given the PEM texts of the
- * certificate and key. The certificate that clients see is set for each connection, so that it can
- * change while the daemon runs.
+ * MHD_start_daemon requires a certificate, so the PEM texts of the certificate and key are kept for
+ * it. The certificate that clients see is set for each connection, so that it can change without a
+ * restart.
  */
 #include "service/tls.h"
 
@@ -36,7 +36,7 @@ static gnutls_datum_t datum_of(const struct buf *text)
     return (gnutls_datum_t){.data = text->data, .size = (unsigned)text->size - 1};
 }
 
-/* The following functions return a GnuTLS result code, which is negative on failure. */
+/* add_key and make_credentials return a GnuTLS result code, which is negative on failure. */
 
 static int add_key(struct tls *tls, gnutls_x509_crt_t *chain, unsigned count)
 {
@@ -52,8 +52,8 @@ static int add_key(struct tls *tls, gnutls_x509_crt_t *chain, unsigned count)
     return result;
 }
 
-/* gnutls_certificate_set_x509_key_mem2 would be shorter, but leaks memory if a certificate is
- * malformed. */
+/* Imports the chain and the key separately. gnutls_certificate_set_x509_key_mem2 would do both, but
+ * leaks memory if a certificate is malformed. */
 static int make_credentials(struct tls *tls)
 {
     gnutls_datum_t text = datum_of(&tls->certificate);
@@ -110,8 +110,8 @@ void tls_free(struct tls *tls)
     free(tls);
 }
 
-/* Setting the low-water mark, even to its default, makes TCP signal unread data again. If that
- * fails, the connection waits for more data or for its timeout. */
+/* Setting the low-water mark, even to its default, makes the kernel report unread data to epoll
+ * again. If setsockopt fails, the connection waits for more data or for its timeout. */
 void tls_signal_unread(gnutls_session_t session)
 {
     const int fd = gnutls_transport_get_int(session), bytes = 1;

@@ -74,7 +74,7 @@ static size_t split(struct varve_slice line, struct varve_slice fields[FIELDS])
     }
 }
 
-/* The following functions return NULL or an error text. */
+/* The parse_* functions, add_token and take_line return NULL on success, or an error text. */
 
 static const char *parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_BYTES])
 {

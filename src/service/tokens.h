@@ -1,6 +1,6 @@
 /*
- * service/tokens.h: the clients' tokens and their scopes. The file contains only digests, so that
- * reading it does not reveal a token:
+ * service/tokens.h: the clients' tokens and their scopes. The token file contains only digests, so
+ * that reading it does not reveal a token:
  *
  *   # name   scopes       digest of the token, without a line feed
  *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
@@ -39,8 +39,9 @@ struct token {
 
 struct token_list;
 
-/* Accepts 1 to LIMIT_TOKENS tokens with unique names and digests. VARVE_INVALID, with the line in
- * `ret_error`, or VARVE_NO_MEMORY. Caller frees with token_list_free. */
+/* Parses the text of a token file, which must have 1 to LIMIT_TOKENS tokens with unique names and
+ * digests. Fails with VARVE_INVALID, with the number of any faulty line in `ret_error`, or
+ * VARVE_NO_MEMORY. Caller frees with token_list_free. */
 MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
                                               struct varve_error *ret_error);
 

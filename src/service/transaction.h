@@ -21,7 +21,8 @@ struct transaction {
     size_t value_bytes_max;
     bool may_block; /* reads may wait for the disk */
     bool is_own;    /* if true, reads see pending writes and become commit conditions */
-    const struct varve_snapshot *snapshot; /* for reads unless is_own; NULL: the latest state */
+    /* The snapshot to read from; NULL: the latest state. Set only while is_own is false. */
+    const struct varve_snapshot *snapshot;
 
     struct buf writes;               /* owned: an array of struct transaction_write, in order */
     struct buf conditions;           /* owned: an array of struct transaction_condition */
@@ -65,7 +66,8 @@ MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
 
-/* Reads a key like transaction_read. VARVE_CONFLICT: it does not have `revision` (0: absent). */
+/* Reads `key` with transaction_read. Returns VARVE_CONFLICT if its revision is not `revision`. An
+ * absent key has revision 0. */
 MUST_CHECK enum varve_status transaction_expect(struct transaction *transaction,
                                                 struct varve_slice key, uint64_t revision);
 
@@ -94,8 +96,8 @@ struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
 
 /* A read-only transaction calls this instead of committing. Checks that all its reads saw the same
- * state of the store. On VARVE_CONFLICT the transaction must be executed again. Otherwise fails
- * like varve_get. */
+ * state of the store. On VARVE_CONFLICT the transaction must be executed again. Other errors are
+ * those of varve_get. */
 MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
 
 /* Adds the conditions and writes between two savepoints to an empty batch. Fails like

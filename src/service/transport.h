@@ -19,7 +19,7 @@ struct transport {
     struct settings *settings; /* a reference that keeps the certificate alive; NULL without TLS */
     gnutls_session_t tls;      /* owned; NULL without TLS */
     bool has_greeted;          /* the handshake is done */
-    bool is_sending;           /* TLS has not sent all bytes of the last call yet */
+    bool is_sending;           /* TLS has not sent all bytes of the last transport_send */
 };
 
 enum {
@@ -27,7 +27,8 @@ enum {
     TRANSPORT_BROKEN = -2, /* the connection is broken */
 };
 
-/* Uses TLS if `settings` has a certificate. VARVE_NO_MEMORY; call transport_deinit in any case. */
+/* Uses TLS if `settings` has a certificate. May fail with VARVE_NO_MEMORY. Call transport_deinit
+ * even after a failure. */
 MUST_CHECK enum varve_status transport_init(struct transport *transport, int fd,
                                             struct settings *settings);
 void transport_deinit(struct transport *transport); /* leaves the descriptor open */

@@ -11,13 +11,14 @@
 
 #include "base/slice.h"
 
-/* Encodings of a value. If a response cannot use an encoding for a value, it falls back to the
- * previous one in this list. */
+/* Encodings of a value. If a response cannot use the requested encoding for a value, it falls back
+ * from either JSON encoding to VALUE_UTF8, and from VALUE_UTF8 to VALUE_BASE64. */
 enum value_encoding {
     VALUE_BASE64,
-    VALUE_UTF8,      /* a string */
-    VALUE_JSON,      /* embedded as a JSON value */
-    VALUE_JSON_LINE, /* like VALUE_JSON, unless the text has a line feed or blanks around it */
+    VALUE_UTF8, /* a string */
+    VALUE_JSON, /* embedded as a JSON value */
+    /* For NDJSON: embedded only if the value contains no line feed and has no blanks around it. */
+    VALUE_JSON_LINE,
 };
 
 #define VALUE_ENCODINGS "\"base64\", \"utf8\" or \"json\""

@@ -1,6 +1,7 @@
 /*
  * Encodes, decodes and parses a small request, once with varve's own base64 and JSON code and once
- * with the libraries. tests/show/codecs.sh counts the instructions of each function named run_*.
+ * with libb64 and Jansson. tests/show/codecs.sh counts the instructions of each function named
+ * run_*.
  */
 #include <stdlib.h>
 

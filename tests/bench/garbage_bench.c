@@ -7,7 +7,7 @@
  * The situations, each with KEYS values of 1,000 bytes that do not compress:
  *
  *   deleted    all keys but 1,000 are deleted; then nothing is written
- *   trickle    the same; then one key is written each second
+ *   trickle    all keys but 1,000 are deleted; then one key is written each second
  *   snapshot   all keys are overwritten while an iterator is open; then nothing is written
  *   queue      KEYS values pass through a queue of 1,000; then nothing is written
  *

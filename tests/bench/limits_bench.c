@@ -1,5 +1,5 @@
 /*
- * limits_bench.c: measures what the machine allows for components that every engine needs.
+ * limits_bench.c: measures how fast this machine runs the components that every engine needs.
  *
  *   limits_bench memcpy | crc32c | crc32c-software | tree | tree-in-order [DIVISOR]
  *
@@ -60,7 +60,7 @@ static double copy_rate(void)
     return PASSES * (double)area_bytes / took_s / 1e9;
 }
 
-/* Processes one block per call, as tables do. */
+/* Returns GB/s. Calls `extend` once per block, as the checksums of table files do. */
 static double crc_rate(uint32_t (*extend)(uint32_t crc, const void *data, size_t size))
 {
     uint8_t *area = area_make();

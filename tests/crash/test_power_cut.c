@@ -150,8 +150,10 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     return db;
 }
 
-/* Checks that the open store has the state after some number of commits, and returns that number.
- * It is at least `least`. */
+/*
+ * Checks that the open store has the state after the first n commits, for some n >= `least`.
+ * Returns n.
+ */
 static size_t image_verify(struct script *script, struct varve_db *db, size_t least)
 {
     struct model found = {0}, expected = {0};

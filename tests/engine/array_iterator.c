@@ -71,7 +71,7 @@ static uint8_t *copy(const struct buf *from)
     return bytes;
 }
 
-/* An index outside the array makes the iterator invalid. That includes -1, which wraps around. */
+/* Moves to entry `at`. An index outside the array, such as (size_t)-1, invalidates the iterator. */
 static void set_position(struct array_iterator *it, size_t at)
 {
     free(it->key);

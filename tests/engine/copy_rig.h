@@ -13,8 +13,8 @@
 #include "os/env.h"
 #include "prng.h"
 
-/* A store, and a model of what it contains. */
 struct varve_db;
+/* A store, and a model of what it contains. */
 struct copy_fixture {
     struct crash_env *crash;
     struct fault_env *fault;
@@ -54,7 +54,7 @@ struct copy_load *copy_load_start(struct varve_db *db, uint64_t seed);
 void copy_load_advance(struct copy_load *load, uint64_t writes);
 /* Stops the threads. The log remains until copy_load_free. */
 void copy_load_stop(struct copy_load *load);
-/* Fills an empty model with the content at that revision. Only after copy_load_stop. */
+/* Fills an empty model with the store's content at `revision`. Call copy_load_stop first. */
 void copy_load_model(const struct copy_load *load, uint64_t revision, struct model *model);
 void copy_load_free(struct copy_load *load);
 

@@ -96,7 +96,7 @@ static uint64_t scan(const struct store *store)
     return count;
 }
 
-/* Reads random keys and checks the values of those that should exist. */
+/* Reads random keys. Expired keys must be absent, and all others must have the right value. */
 static void sample(const struct store *store, bool expired)
 {
     uint8_t expected[VALUE_BYTES];

@@ -27,7 +27,10 @@ void clock_take(struct env *env);
 
 void disk_init(struct fixture *f, enum varve_compaction policy);
 
-/* Runs all queued background jobs; with `is_idle` also the work that the store does when idle. */
+/*
+ * Advances the fake clock by four seconds, and runs the background jobs and due retries after each
+ * second. With `is_idle`, also runs the work that the store does when idle.
+ */
 void work(struct fixture *f, bool is_idle);
 void settle(struct fixture *f); /* same as work(f, true) */
 

@@ -14,7 +14,7 @@
 #include "prng.h"
 
 #define MIB(n) ((size_t)(n) << 20)
-#define DEFAULT_BYTES MIB(256 + 64) /* for blocks and tables together */
+#define DEFAULT_BYTES MIB(256 + 64) /* default cache for blocks, indexes and filters */
 #define KEY_BYTES 16u
 #define STRIDE UINT64_C(2654435761) /* a prime, so its multiples visit each key once */
 
@@ -27,8 +27,8 @@ struct store {
 };
 
 /*
- * Opens the store without background threads. The memtables could fill the memory budget, so
- * indexes and filters get no memory beyond the block cache.
+ * Opens the store without background threads. The memory budget covers only the block cache and the
+ * maximum number of memtables, so indexes and filters get no memory beyond the block cache.
  */
 static void store_open(struct store *store, size_t cache_bytes, size_t open_tables_max)
 {
@@ -42,14 +42,14 @@ static void store_open(struct store *store, size_t cache_bytes, size_t open_tabl
     must_ok(db_open(store->dir, &options, fault_env_env(store->calls), true, &store->db, NULL));
 }
 
-/* The store contains only keys with even numbers. */
+/* Formats a key. Only even numbers are loaded, so an odd number gives a missing key. */
 static struct varve_slice key_of(uint64_t number, char key[32])
 {
     snprintf(key, 32, "%016" PRIu64, number);
     return varve_slice_of(key, KEY_BYTES);
 }
 
-/* Returns the number of tables. */
+/* Writes all keys to the store and closes it. Returns the number of its tables. */
 static size_t store_load(struct store *store)
 {
     char key[32];

@@ -1,5 +1,7 @@
-/* The entries are merged when a compaction starts. The result is installed in the version when it
- * ends. */
+/*
+ * A simulated compaction merges its entries when it starts, and installs the result in the version
+ * when it ends.
+ */
 #include "plan_sim.h"
 
 #include <check.h>
@@ -213,7 +215,7 @@ static void check_age(const struct sim *sim, const struct compaction_plan *plan,
         }
 }
 
-/* No table that stays in the output's run overlaps the range of the outputs. */
+/* Checks that the plan's key range overlaps no table that stays in the output run. */
 static void check_output_run(const struct sim *sim, const struct compaction_plan *plan)
 {
     struct key_range range = plan_range(plan);
@@ -243,7 +245,10 @@ static void plan_check(const struct sim *sim, const struct compaction_plan *plan
                    varve_slice_compare(plan->boundaries[c - 1], plan->boundaries[c]) < 0);
 }
 
-/* The merged entry of a key: the newest one, unless it can be dropped. */
+/*
+ * Returns the compaction's output for key `k`: the newest input entry, as a tombstone if it has
+ * expired. Returns a zeroed entry if there is none, or if the tombstone can be dropped.
+ */
 static struct sim_entry sim_merge_key(const struct sim *sim, const struct compaction_plan *plan,
                                       unsigned k)
 {
@@ -363,8 +368,10 @@ static void sim_check_reads(const struct sim *sim)
     }
 }
 
-/* After a manual compaction the keys of its range are only in the last level (tiered), or only
- * below level 0 (leveled). */
+/*
+ * Checks that a manual compaction left the keys of its range in a single level: the last level
+ * (tiered), or any level other than 0 (leveled).
+ */
 static void sim_check_manual(const struct sim *sim)
 {
     size_t levels = 0;

@@ -1,9 +1,10 @@
 /*
- * tests/engine/plan_sim.h: simulates a store that executes the planner's compactions. Entries
- * consist of a sequence and a kind only. The runs are random and cover the layouts that any
- * combination of options can produce. One or several compactions run at a time. Each plan must keep
- * the versions of each key in order, and tables of the output's run must not overlap. Reads may
- * only change for deleted or expired keys. Failures abort the program.
+ * tests/engine/plan_sim.h: simulates a store that executes the planner's compactions. Entries have
+ * a sequence, a kind and an expiry time, but no value. The runs are random and cover the layouts
+ * that any combination of options can produce. One or several compactions run at a time. Each plan
+ * must keep the versions of each key in order, and tables of the output's run must not overlap.
+ * After each compaction, a read must find the key's newest entry; deleted and expired keys must
+ * stay absent. Failures abort the program.
  */
 #ifndef TESTS_ENGINE_PLAN_SIM_H
 #define TESTS_ENGINE_PLAN_SIM_H

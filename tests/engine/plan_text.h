@@ -33,7 +33,7 @@
 /* Appends an internal key whose user key is one byte. */
 void plan_text_key(struct buf *key, char user_key);
 
-/* Splits `words` in place. The returned policy points into `words`. */
+/* Parses a policy. Splits `words` in place; the returned policy points into `words`. */
 struct compaction_policy plan_text_policy(char *words);
 
 /* The caller releases the version with version_unref. */

@@ -16,7 +16,7 @@ struct fixture {
     struct varve_db *db; /* NULL: not open */
     struct varve_options options;
 };
-void fixture_init(struct fixture *f); /* the store is open and has no spare segments */
+void fixture_init(struct fixture *f); /* opens a new store without spare WAL segments */
 void fixture_deinit(struct fixture *f);
 
 void die(struct fixture *f);  /* simulates the death of the process */
@@ -46,14 +46,16 @@ struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n);
 /* Damages the n-th frame of the segment, like a power cut that loses it. */
 void frame_damage(struct fixture *f, uint64_t segment, size_t n);
 
-/* Searches for files whose path begins with `prefix` and contains `part`. Returns their number, and
- * path and content of the first one. The caller frees the content with buf_deinit. */
 struct search {
     const char *prefix, *part;
     size_t count;
     char path[256];
     struct buf content;
 };
+/*
+ * Counts the files whose path begins with `prefix` and contains `part`. Stores the path and content
+ * of the first one in `ret`. The caller frees the content with buf_deinit.
+ */
 size_t files_find(struct fixture *f, const char *prefix, const char *part,
                   struct search *ret); /* `ret` may be NULL */
 

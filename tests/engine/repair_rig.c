@@ -45,7 +45,10 @@ uint64_t scene_expiry(uint64_t revision)
     return revision % 5 == 0 ? 4000000000u + revision % 1000 : 0;
 }
 
-/* A third of the deletes are written as puts that expire before the next round. */
+/*
+ * Puts or deletes the key, and records the write in the scene. A third of the deletes are written
+ * as puts that expire before the next round of writes_run.
+ */
 static void write_one(struct scene *scene, struct varve_db *db, unsigned key, bool deletes)
 {
     const struct varve_snapshot *now = NULL;

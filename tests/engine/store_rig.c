@@ -1,4 +1,4 @@
-/* Reads the store in every possible way, so that an error in only one of them is found. */
+/* Reads by forward scan, backward scan and get, to find a bug that affects only one of them. */
 #include "store_rig.h"
 
 #include <check.h>

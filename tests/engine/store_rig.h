@@ -37,9 +37,11 @@ struct varve_stats rig_stats(struct varve_db *db);
 /* Runs background jobs until none is left. */
 void rig_run_jobs(struct varve_db *db);
 
-/* Reads the whole store forwards into an empty model, and each key by get as well. Returns the
- * first failure of a read; the model then contains what was read before. Wrong results fail the
- * test. */
+/*
+ * Scans the whole store forwards into an empty model, and checks each key with a get. If a read
+ * fails, returns its status; the model then contains what was read so far. Wrong results fail the
+ * test.
+ */
 enum varve_status rig_try_read(struct varve_db *db, const struct varve_snapshot *snapshot,
                                struct model *model);
 

@@ -134,7 +134,7 @@ static void script_batch(struct script *script, unsigned number)
     varve_batch_free(batch);
 }
 
-/* Scans forwards or backwards. A scan that fails in the middle is restarted. */
+/* Scans all keys once, forwards or backwards. After a failure, TRY repeats the whole scan. */
 static enum varve_status scan_once(struct script *script, bool backwards)
 {
     struct varve_iterator *it = NULL;
@@ -343,7 +343,7 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     tmpdir_make(&dir);
     script.env.ops = env_posix()->ops;
     struct env_ops *ops = fake_clock_install(&script.env, 1000);
-    ops->hold_dir = NULL; /* hold_dir would undo the fake clock */
+    ops->hold_dir = NULL; /* hold_dir would return an env with the real clock */
     snprintf(script.path, sizeof script.path, "%s", tmpdir_path(&dir, "store"));
     allocations.calls = allocations.failed = 0;
     allocations.fail_at = fail_at;

@@ -58,7 +58,7 @@ static void world_deinit(struct world *world)
     crash_env_free(world->crash);
 }
 
-/* Overwrites the key of every letter and flushes. */
+/* Puts the keys "a" to "z" and flushes. */
 static void letters_put(struct varve_db *db, unsigned round)
 {
     char value[600];
@@ -144,7 +144,7 @@ TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
     model_deinit(&model);
 }
 
-/* A manual compaction ends, even if each step adds a new run to level 0. */
+/* A manual compaction ends, even if flushes keep adding runs to level 0 between its steps. */
 TEST_LOOP(manual_compaction_ends_beside_writers, 0, 2)
 {
     struct world world;
@@ -193,7 +193,7 @@ TEST(manual_compaction_includes_the_memtable)
     world_deinit(&world);
 }
 
-/* A store with seven levels that is reopened with four still compacts the seventh. */
+/* A store that is reopened with a smaller max_levels still compacts into its deepest level. */
 TEST(existing_levels_stay_in_use)
 {
     struct world world;

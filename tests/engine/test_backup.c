@@ -154,8 +154,10 @@ static void file_lengthen(struct env *env, const char *path, uint64_t bytes)
     must_ok(env_file_close(file));
 }
 
-/* Sizes are checked before files are read, so this simulates a file that is truncated in
- * between. */
+/*
+ * Simulates a file that is truncated after its size was checked, by asking for one byte more than
+ * the file has.
+ */
 TEST(test_file_that_shrinks_while_read)
 {
     struct copy_fixture f;
@@ -211,7 +213,9 @@ TEST(test_rejects_a_damaged_file)
     copy_fixture_deinit(&f);
 }
 
-/* Beyond the sealed length the segment contains old frames from before it was recycled. */
+/*
+ * Bytes beyond a segment's sealed length are not checked: a recycled segment has old frames there.
+ */
 TEST(test_segment_is_checked_up_to_its_sealed_length)
 {
     struct copy_fixture f;
@@ -347,7 +351,7 @@ TEST(test_finds_damage_during_the_backup)
     ck_assert(strstr(error.path, strrchr(path, '/')) != NULL);
     ck_assert(!copy_exists(f.env, "/second") && !copy_exists(f.env, "/second.partial"));
 
-    /* Now the damage is known, and the rest of the store can be backed up. */
+    /* Once the damage is known, a normal backup still fails, but a salvage backup succeeds. */
     struct varve_backup_info info = {0};
     rig_run_jobs(f.db);
     ck_assert_int_eq(varve_backup_create(f.db, "/second", NULL, &error), VARVE_CORRUPT);
@@ -362,7 +366,6 @@ TEST(test_finds_damage_during_the_backup)
     copy_fixture_deinit(&f);
 }
 
-/* A power cut at any time during backup or restore leaves a complete result or none. */
 struct cut_check {
     struct copy_fixture *f;
     const char *path;
@@ -391,6 +394,7 @@ static void cut_hook(void *context)
     }
 }
 
+/* A power cut at any time during backup or restore leaves a complete result or none. */
 TEST(test_power_cuts)
 {
     struct copy_fixture f;

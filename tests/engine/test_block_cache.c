@@ -14,7 +14,7 @@
 #define ADMISSION_PERIOD 8 /* a full shard admits only every Nth block */
 #define TABLES 2u
 #define ENTRIES 2000u
-#define BLOCK_BYTES_MAX (2 * TABLE_FILES_BLOCK_BYTES) /* with its overhead */
+#define BLOCK_BYTES_MAX (2 * TABLE_FILES_BLOCK_BYTES) /* includes the cache's overhead */
 #define ROOMY_BYTES (64u << 20)
 
 struct fixture {
@@ -280,7 +280,7 @@ TEST(charges_beyond_the_budget)
     f.memory.limit_bytes = (size_t)budget * 3;
     ck_assert(!block_cache_tables_are_over(f.cache, 0));
     ck_assert(block_cache_tables_are_over(f.cache, (size_t)budget));
-    f.memory.limit_bytes = (size_t)budget / 4 * 7; /* the tables exceed 90 % of this limit */
+    f.memory.limit_bytes = (size_t)budget / 4 * 7; /* the charges exceed 90 % of this limit */
     block_cache_trim(f.cache, 0);
     ck_assert(block_cache_tables_are_over(f.cache, 0));
     ck_assert_uint_eq(stats_of(&f).bytes, 0);

@@ -50,7 +50,7 @@ static void put_and_flush(void)
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
 }
 
-/* Sets whether the simulated page cache contains everything or nothing. */
+/* Simulates a page cache that contains nothing if `cold` is true, and everything otherwise. */
 static void page_cache_set(bool cold)
 {
     static const struct fault_rule rule = {

@@ -25,7 +25,7 @@
     (FAULT_OPEN | FAULT_WRITE | FAULT_SYNC | FAULT_TRUNCATE | FAULT_MAKE_DIR | FAULT_REMOVE_DIR |  \
      FAULT_SYNC_DIR | FAULT_RENAME | FAULT_REMOVE | FAULT_LINK | FAULT_LOCK)
 
-/* Rotates the WAL, but does not flush the full memtable yet. */
+/* Rotates the WAL and makes the active memtable immutable, but does not flush it yet. */
 static void rotate_without_flush(struct copy_fixture *f)
 {
     mutex_lock(&f->db->wal.lock);
@@ -82,7 +82,7 @@ TEST(test_of_an_empty_store)
     copy_fixture_deinit(&f);
 }
 
-/* Flushes the full memtable before the checkpoint selects its files. */
+/* Hook that flushes all immutable memtables before the checkpoint selects its files. */
 static void flush_now(void *context)
 {
     struct copy_fixture *f = context;
@@ -148,7 +148,7 @@ TEST(test_tables_stay_until_they_are_linked)
     ck_assert_uint_eq(copy_count_files(f.env, COPY, ".sst"), before);
     ck_assert_uint_lt(revision, f.revision);
     copy_expect(f.env, COPY, &then, revision);
-    /* The store removes the tables only after the checkpoint has linked them. */
+    /* Now that the checkpoint has linked the replaced tables, the store has removed them. */
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(copy_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
     rig_expect_model(f.db, NULL, &f.model, true);
@@ -208,7 +208,7 @@ TEST(test_verify_distinguishes_a_crash_from_damage)
     ck_assert_uint_eq(report.revision, f.revision);
     ck_assert_uint_eq(report.unfinished, 1);
 
-    /* An error in a sealed segment or a missing segment is damage. All damage is counted. */
+    /* A flipped bit in a sealed segment is damage, and so is a missing segment. Both count. */
     must_ok(filename_path(path, RIG_STORE, FILE_WAL, first));
     ck_assert(crash_env_flip_byte(f.crash, path, 5000, 1));
     ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, &error), VARVE_CORRUPT);

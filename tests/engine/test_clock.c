@@ -58,7 +58,7 @@ static void world_deinit(struct world *world)
     crash_env_free(world->crash);
 }
 
-/* The machine is off for some time, after a clean close or a power cut. */
+/* Closes the store (if `clean`) or cuts the power, then reopens the store `seconds` later. */
 static void machine_off(struct world *world, bool clean, uint64_t seconds)
 {
     if (clean)
@@ -83,7 +83,10 @@ static void put_at(struct world *world, const char *key, uint64_t expires_at)
     varve_batch_free(batch);
 }
 
-/* Computes the expiry from the wall clock, like a program that does not know store time. */
+/*
+ * Puts a key that expires in `seconds`. Computes the expiry from the wall clock, like a program
+ * that does not know store time.
+ */
 static void put_for(struct world *world, const char *key, uint64_t seconds)
 {
     put_at(world, key, world->wall_s + seconds);
@@ -179,7 +182,7 @@ TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
     world_deinit(&world);
 }
 
-/* Store time does not run ahead if the clock jumps back and forth. */
+/* If the clock keeps jumping an hour forward and back, store time gains that hour only once. */
 TEST(clock_that_jumps_back_and_forth)
 {
     struct world world;

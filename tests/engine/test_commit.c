@@ -386,7 +386,7 @@ static const struct {
 } delays[] = {
     {200, 0, 0, 100},
     {200, 30, 2, 70},
-    {200, 30, 3, 0},  /* all have arrived */
+    {200, 30, 3, 0},  /* all 3 expected writers have arrived */
     {200, 500, 0, 0}, /* the deadline has passed */
     {60000000, 0, 0, COMMIT_DELAY_US_MAX},
 };
@@ -442,7 +442,10 @@ static void *write_during_delay(void *context)
     return NULL;
 }
 
-/* The test removes each deadline, so a leader that waits in vain hangs. */
+/*
+ * The test sets each commit delay's deadline to infinity, so it hangs if a leader waits for a
+ * writer that never comes.
+ */
 TEST(leader_waits_for_the_writers_of_the_previous_group)
 {
     struct world *world = must_calloc(1, sizeof *world);

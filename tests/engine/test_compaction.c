@@ -55,8 +55,11 @@ static struct version *version_step(struct version *base, struct manifest_edit *
     return version;
 }
 
-/* Tables separated by spaces, as "level/run/file:a-k". "*9" is the number of entries (default 4).
- * "!" means that all of them are tombstones. */
+/*
+ * Builds a version from a list of tables separated by spaces. Each is "level/run/file:a-k", where
+ * a-k is its key range. The suffix "*9" gives it 9 entries (default 4), and "!" makes all its
+ * entries tombstones.
+ */
 static struct version *version_parse(const char *text)
 {
     struct version *version = NULL;
@@ -148,7 +151,7 @@ static const struct {
      * tier is compacted into the last level */
     {TIERED, DUE, "1/4/4:a-f*20 2/3/3:b-f*9 2/3/5:m-p*9 3/9/8:a-f*40 3/9/9:m-p*20",
      "2/3:5 3/9:9 -> 3/9 share"},
-    /* idle: two runs are enough */
+    /* an idle store compacts level 0 as soon as it has two runs */
     {TIERED, IDLE, "0/2/2:a-k 0/1/1:a-k 3/9/9:a-p*900", "0/2:2 0/1:1 -> 1/0 idle"},
     {TIERED, IDLE, "0/2/2:a-k 3/9/9:a-p*900", "nothing"},
     /* a level above its target size compacts one table into the next level */
@@ -171,9 +174,9 @@ TEST_LOOP(scripts_of_plans, 0, COUNT_OF(scripts))
 }
 
 /*
- * The expected compaction debt in percent, with the policy above. Level 0 has debt above 6 runs.
- * The debt of the tiers begins at 25 % of the last level plus 24,000 bytes, and reaches 100 % at
- * twice that size.
+ * The expected compaction debt in percent, with the policy of policy_make. Level 0 has debt if it
+ * has more than 6 runs. The tiers have debt if their size exceeds 24,000 bytes plus 25 % of the
+ * last level; their debt reaches 100 % at twice that size.
  */
 static const struct {
     int style;
@@ -240,7 +243,10 @@ static void table_add(struct tree *tree, struct manifest_edit *edit, uint32_t le
         return;
     must(tree->next_file < TABLES_MAX);
     tree->tables[tree->next_file] = *content;
-    /* Sometimes the deep levels are so large that runs accumulate in the tiers above them. */
+    /*
+     * Inflates the tables of level 2 and deeper by a random factor, so that runs sometimes
+     * accumulate in the tiers above them.
+     */
     uint64_t weight = level > 1 ? prng_between(&tree->prng, 1, 30) : 1;
     edit_add(edit, level, run, tree->next_file++, (char)('a' + first), (char)('a' + last), entries,
              tombstones, entries * 1000 * weight);
@@ -360,7 +366,7 @@ static bool tree_compact(struct tree *tree, const struct compaction_policy *poli
         tree->merges++;
         tree->moves += plan.move;
     }
-    /* The plan borrows from the version. */
+    /* The plan points into the old version, so keep a reference until the plan is freed. */
     struct version *base = tree->version;
     version_ref(base);
     struct version *next = NULL;

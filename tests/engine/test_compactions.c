@@ -88,7 +88,7 @@ static enum varve_status table_write(struct parts *p, const struct array *array,
     return status;
 }
 
-/* Adds a run to level 0 in which all keys have this sequence. */
+/* Adds a run to level 0. All its entries have sequence number `sequence`. */
 static void run_add(struct parts *p, uint64_t sequence)
 {
     struct array array = {0};
@@ -153,8 +153,10 @@ static const struct {
     {"a", "b", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT_EXPIRING, "short"},
 };
 
-/* A checksum proves that a block was not changed since it was written, not that its content is
- * valid. */
+/*
+ * A merge reports misordered, duplicate or malformed entries as damage. Checksums cannot catch
+ * these: they only prove that a block was not changed since it was written.
+ */
 TEST_LOOP(invalid_entries_are_damage, 0, COUNT_OF(unsound))
 {
     struct parts p;

@@ -110,7 +110,10 @@ static void *blocking_writer(void *context)
     return NULL;
 }
 
-/* A slot holds one request with its batch. The writer may reuse it once it is delivered. */
+/*
+ * Holds one request with its batch. The writer may reuse the slot once the store has delivered the
+ * request's result.
+ */
 struct async_slot {
     struct varve_write_request request; /* must be the first member */
     uint64_t count;
@@ -210,7 +213,7 @@ static bool goes_on(struct storm *storm)
     return atomic_load(&storm->writers_left) > 0;
 }
 
-/* Returns 0 if the key is absent. */
+/* Returns the number stored in the key's value, or 0 if the key is absent. */
 static uint64_t count_get(struct storm *storm, unsigned writer, unsigned number,
                           const struct varve_snapshot *snapshot)
 {

@@ -158,7 +158,7 @@ TEST(batch_with_only_conditions)
 static struct tmpdir dir;
 static struct varve_db *fixture_db;
 
-/* Until real_close, `db` is a store with threads and real files. */
+/* Replaces `db` with a store that uses threads and real files. real_close restores it. */
 static void real_open(size_t memtable_entries)
 {
     struct varve_options options;

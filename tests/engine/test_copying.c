@@ -15,8 +15,10 @@
 
 #define COPY "/copy"
 
-/* While a segment is copied, which may take long, writes, WAL rotations and flushes continue. The
- * segment keeps its content even if the store no longer needs it. */
+/*
+ * State for testing that writes, WAL rotations and flushes continue during the slow copy of a WAL
+ * segment. The segment must keep its content even if the store no longer needs it.
+ */
 struct copying {
     struct copy_fixture f;
     struct model then;
@@ -28,7 +30,7 @@ static void write_while_copied(void *context)
     struct copying *copying = context;
     struct copy_fixture *f = &copying->f;
     const struct wal_pin *pin = f->db->wal.pins.mu.first;
-    if (pin == NULL) /* not a copied log segment */
+    if (pin == NULL) /* no segment is being copied yet */
         return;
     fault_env_set_rule(f->fault, NULL);
     ck_assert(!mutex_is_held(&f->db->versions.manifest.mu.lock) &&
@@ -42,7 +44,10 @@ static void write_while_copied(void *context)
     ck_assert_uint_gt(atomic_load(&f->db->core.figures.first_live_segment), copying->pinned);
 }
 
-/* Writes after the initial flush, so that there is a segment to copy. */
+/*
+ * Writes keys after the checkpoint's flush, so that there is a WAL segment to copy. Then installs
+ * write_while_copied as the next hook.
+ */
 static void write_before_the_cut(void *context)
 {
     struct copying *copying = context;
@@ -89,7 +94,7 @@ TEST(test_writes_continue_while_segments_are_copied)
     copy_expect(f->env, COPY, &copying.then, revision);
     rig_expect_model(f->db, NULL, &f->model, true);
 
-    /* The segment is recycled or removed now: only live segments and spares remain. */
+    /* The copied segment has been recycled or removed: only live segments and spares remain. */
     const struct wal_set *wal = &f->db->wal;
     ck_assert_ptr_null(wal->pins.mu.first);
     uint64_t live = wal->next.id - atomic_load(&f->db->core.figures.first_live_segment) +
@@ -148,7 +153,7 @@ TEST(test_removes_interrupted_copies)
     copy_fixture_deinit(&f);
 }
 
-/* varve_interrupt stops a copy in the middle of a file. */
+/* A fault hook that interrupts the checkpoint while it is copying a table file. */
 static void interrupt_copy(void *context)
 {
     struct copy_fixture *f = context;

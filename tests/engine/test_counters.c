@@ -327,7 +327,8 @@ TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT_OF(forms))
     ops.mono_us = clock_read;
     fault_env_env(fault)->ops = &ops;
     struct varve_db *db = store_open(fault, form);
-    db->core.options.memtable_entries = MEMTABLE_ENTRIES; /* below the minimum of the option */
+    /* Set after the open, which would reject so small a value. */
+    db->core.options.memtable_entries = MEMTABLE_ENTRIES;
     fault_env_set_rule(fault, &rule);
     adders_run(adders, db);
     fault_env_set_rule(fault, NULL);

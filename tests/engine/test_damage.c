@@ -144,7 +144,10 @@ static void expect_salvage(struct fixture *f, bool backward)
     varve_iterator_free(it);
 }
 
-/* Returns the number of unreadable keys. Keys written since the damage must be readable. */
+/*
+ * Checks gets and scans against the model, and returns the number of unreadable keys. Keys written
+ * since the damage must be readable.
+ */
 static unsigned expect_reads(struct fixture *f)
 {
     unsigned failed = 0;
@@ -208,7 +211,10 @@ static void flush_many_times(struct fixture *f)
                       f->options.level0_trigger + quarantined_count(f));
 }
 
-/* False if the store does not open because the footer of a table is damaged. */
+/*
+ * Abandons the store and opens it again. Returns false if the open fails, as it may if the footer
+ * of a table is damaged.
+ */
 static bool reopen(struct fixture *f)
 {
     varve_snapshot_release(f->db, f->snapshot);
@@ -237,7 +243,10 @@ static void damage(struct fixture *f)
         (void)crash_env_flip_byte(f->crash, path, offset, 4);
 }
 
-/* Damages some tables, and continues to use the store for a long time. */
+/*
+ * Damages some tables, then continues to write, read, compact and reopen. Returns true if a table
+ * was quarantined during the first series of flushes and reads.
+ */
 static bool live_with_damage(uint64_t seed, enum varve_compaction style)
 {
     struct fixture f;
@@ -398,7 +407,10 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     ck_assert_uint_eq(expect_reads(&f), 0);
 
-    /* Failures for more than ten seconds count as damage. */
+    /*
+     * Read failures that last more than ten seconds count as damage. The test backdates the first
+     * failure instead of waiting.
+     */
     write_and_flush(&f, 30);
     table = f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
     snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
@@ -450,8 +462,10 @@ TEST_LOOP(test_opens_that_fail, 0, 2)
     fixture_deinit(&f);
 }
 
-/* Makes a store with one table, which contains "key" written by commit number `commits`. Returns
- * the path of the table. */
+/*
+ * Makes a store with one table by putting "key" `commits` times and flushing. Writes the path of
+ * the table to `ret_path`.
+ */
 static void make_small_store(const struct tmpdir *dir, const char *name, const char *value,
                              unsigned commits, char ret_path[FILENAME_BYTES_MAX])
 {
@@ -468,7 +482,10 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
     must_ok(varve_close(db));
 }
 
-/* A table with the right number and size that belongs to another store is never read. */
+/*
+ * A table file is replaced by one from another store, with the same file number and size. Both
+ * varve_verify and a get must report damage.
+ */
 TEST(test_table_of_another_store)
 {
     struct tmpdir dir;
@@ -523,7 +540,9 @@ static void *writer_run(void *context)
     return NULL;
 }
 
-/* Changes a byte of an existing table, if one can be opened. */
+/*
+ * Overwrites a random byte of a table in level 0 or 6. Does nothing if the chosen level is empty.
+ */
 static void damage_file(struct varve_db *db, struct prng *prng)
 {
     char path[FILENAME_BYTES_MAX];

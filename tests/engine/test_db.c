@@ -29,7 +29,7 @@ struct held_snapshot {
 struct cursor {
     struct varve_iterator *it;
     struct model model;
-    size_t low, high; /* indices of the model's entries within the bounds */
+    size_t low, high; /* the model's entries [low, high) are within the iterator's bounds */
     size_t at;
     bool stands;
     bool is_paused; /* paused on the entry `at` */
@@ -65,8 +65,10 @@ static void walk_status(const struct walk *walk, enum varve_status got, enum var
                   what, varve_status_name(got));
 }
 
-/* Keys of many kinds: prefixes of each other, with zero and 0xff bytes, some of the maximum
- * length. */
+/*
+ * Builds the key for `number`. Some keys are prefixes of others, some contain zero or 0xff bytes,
+ * and some have the maximum length.
+ */
 static struct varve_slice key_make(uint8_t key[VARVE_KEY_BYTES_MAX], uint64_t number)
 {
     size_t size = (size_t)snprintf((char *)key, 32, "%c%" PRIu64, (int)('a' + number % 7), number);
@@ -185,7 +187,7 @@ static void do_delete(struct walk *walk)
     (void)model_delete(&walk->model, key);
 }
 
-/* Uses few different keys, so that some occur twice in a batch. */
+/* Writes a random batch. Its keys come from a small set, so that some occur twice. */
 static void do_batch(struct walk *walk)
 {
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
@@ -288,7 +290,10 @@ static void cursor_open(struct walk *walk, struct cursor *cursor)
     cursor->stands = false;
 }
 
-/* Moves the iterator of the model to `at`, if that is within the bounds. */
+/*
+ * Sets the expected position to model entry `at`, and returns the expected status: VARVE_END if
+ * `there` is false or `at` is out of bounds.
+ */
 static enum varve_status cursor_place(struct cursor *cursor, size_t at, bool there)
 {
     cursor->stands = there && at >= cursor->low && at < cursor->high;
@@ -331,7 +336,10 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
 }
 
-/* Usually resumes the paused iterator. Otherwise it has no position until the next seek. */
+/*
+ * Resumes the paused iterator in 80 % of calls. An iterator that is not resumed has no position
+ * until the next seek.
+ */
 static void cursor_resume(struct walk *walk, struct cursor *cursor)
 {
     cursor->is_paused = false;

@@ -1,5 +1,7 @@
-/* Iterators of a store, compared with a simple model: random entries, snapshots, bounds and moves;
- * failures; and that skipping many hidden entries needs only a few seeks. */
+/*
+ * Compares the store's iterator with a simple model, using random entries, snapshots, bounds and
+ * moves. Also tests failures, and that skipping many hidden entries needs only a few seeks.
+ */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -30,7 +32,7 @@ struct source {
     struct entry_source base;
     struct fixture *fixture;
     _Atomic bool outdated;
-    bool may_free; /* another thread frees the entries as soon as the iterator is paused */
+    bool may_free; /* a pause frees the entries, as another thread could in a real store */
     bool lacks_memory;
     int renewed, freed;
     uint64_t garbage_count;
@@ -273,7 +275,7 @@ static void assert_slices(struct varve_slice a, struct varve_slice b)
     ck_assert_int_eq(varve_slice_compare(a, b), 0);
 }
 
-/* The number of visible keys below `key`; with `or_equal` also `key` itself. */
+/* Counts the visible keys that are < `key`, or <= `key` if `or_equal` is set. */
 static size_t rank(const struct fixture *f, struct varve_slice key, bool or_equal)
 {
     size_t count = 0;
@@ -332,8 +334,10 @@ static void assert_position(const struct fixture *f, enum varve_status status, s
     ck_assert_uint_eq(varve_iterator_revision(f->it), f->shown[at].revision);
 }
 
-/* Continues a paused move until it is done. A paused iterator is not valid. Errors are collected
- * for a single assertion, because the Check library's assertions are slow. */
+/*
+ * Resumes a paused move until it is done, and checks that next and prev return VARVE_INVALID during
+ * each pause. Uses a single assertion, because the Check library's assertions are slow.
+ */
 static enum varve_status resume(struct fixture *f, enum varve_status status)
 {
     bool astray = false;
@@ -487,7 +491,7 @@ TEST(initially_invalid)
     tear_down(&f);
 }
 
-/* A value too short for its expiry is damage, not an absent key. */
+/* An expiring value that is too short to hold its expiry time is damage, not an absent key. */
 TEST(short_expiring_value)
 {
     struct fixture f;
@@ -567,9 +571,11 @@ TEST(hidden_keys_are_skipped_once)
     }
 }
 
-/* There are many hidden keys between two visible ones: deleted ones, or newer than the snapshot.
- * Each step of a paused move skips a limited number of them, in both directions, and a seek cancels
- * a paused move. */
+/*
+ * Many hidden keys (deleted, or newer than the snapshot) lie between two visible keys. A move in
+ * either direction pauses each time it has skipped a limited number of them. A seek cancels a
+ * paused move.
+ */
 TEST(hidden_keys_are_skipped_in_steps)
 {
     enum { KEYS = 2000, HIDDEN_MAX = 50, MOVES_MAX = 4 * HIDDEN_MAX };

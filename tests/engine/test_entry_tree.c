@@ -19,8 +19,8 @@ struct fixture {
 };
 
 /*
- * Common key prefixes that the tree is told to expect, rightly or wrongly. Each test runs with each
- * prefix.
+ * Common key prefixes that the tree is told to expect, rightly or wrongly. Most tests run once with
+ * each prefix.
  */
 static const struct varve_slice expectations[] = {
     {NULL, 0},
@@ -132,7 +132,10 @@ TEST_LOOP(empty, 0, EXPECTATIONS)
     tear_down(&f);
 }
 
-/* Short prefixes are padded with zeros, but keys may contain zeros as well. */
+/*
+ * The tree pads the prefix of a short key with zeros, and must not confuse this padding with zero
+ * bytes in a key.
+ */
 TEST_LOOP(short_keys_and_zero_bytes, 0, EXPECTATIONS)
 {
     static const char zeros[12] = "a";

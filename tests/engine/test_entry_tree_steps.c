@@ -95,8 +95,11 @@ struct fixture {
     uint64_t highest, lowest;
 };
 
-/* Most keys share their first eight bytes: the first byte of the number and zeros. The whole number
- * is at the end of the key, most significant byte first. */
+/*
+ * Builds the key for `number`. The key ends with the number in big-endian order. A 16-byte key
+ * starts with the number's top byte and seven zeros, so that many keys share their first eight
+ * bytes.
+ */
 static void key_of(const struct fixture *f, uint64_t number, uint8_t *key)
 {
     memset(key, 0, f->key_bytes);
@@ -167,7 +170,7 @@ static void insert_noted(struct fixture *f, uint64_t number)
     f->inserted[f->inserted_count++] = number;
 }
 
-/* Makes one or more inserts and undoes their stores. */
+/* Inserts one or more entries, recording each memory store, and then undoes these stores. */
 static void insert_some(struct fixture *f, int order)
 {
     store_count = 0;
@@ -266,7 +269,7 @@ TEST_LOOP(searches_during_inserts, 0, 8)
     }
     ck_assert_uint_ge(f->tree.levels, 3);
     const bool learns = f->key_bytes > sizeof(uint64_t) && f->keys[ENTRIES - 1] >> 56 == 0;
-    /* The tree must have learned the zero prefix exactly if all keys share it. */
+    /* The tree must have learned a prefix if and only if all keys start with eight zeros. */
     ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns);
     arena_deinit(&f->arena, NULL, 0);
     free(f);

@@ -55,7 +55,7 @@ static void reopen(struct world *world)
     world->db = rig_open(crash_env_env(world->crash), &world->options);
 }
 
-/* Cuts the power: unsynced data is lost. */
+/* Cuts the power, which loses unsynced data, and reopens the store. */
 static void power_cut(struct world *world)
 {
     struct crash_env *image = crash_env_cut(world->crash, 1, CRASH_CUT_NONE);
@@ -224,7 +224,10 @@ TEST(batches_with_expiries)
         if (i == 2)
             ck_assert_int_eq(varve_batch_delete(batch, name), VARVE_OK);
     }
-    /* An empty value. The expiry does not count towards the size limit of values. */
+    /*
+     * Adds an empty value, and lowers the value size limit to the size of "value". The batch must
+     * still be accepted, because the expiry time does not count towards the limit.
+     */
     world.options.value_bytes_max = 5;
     reopen(&world);
     ck_assert_int_eq(
@@ -276,7 +279,10 @@ static void move(struct world *world, enum move how)
     }
 }
 
-/* Also tests the extremes: a key that expires at once, and the greatest possible expiry time. */
+/*
+ * A key is visible until just before its expiry second. The test includes the extremes: a key that
+ * expires at once, and the greatest possible expiry time.
+ */
 TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
 {
     struct world world;
@@ -331,7 +337,10 @@ TEST(visible_in_older_snapshots)
     world_deinit(&world);
 }
 
-/* The first compaction drops the value. The key is dropped once no older run can contain it. */
+/*
+ * The first compaction turns an expired entry into a tombstone. The tombstone is dropped once no
+ * older run can contain the key.
+ */
 TEST(expired_keys_are_dropped_like_tombstones)
 {
     struct world world;
@@ -350,7 +359,8 @@ TEST(expired_keys_are_dropped_like_tombstones)
     put(&world, "l", "newer");
     flush(&world);
     ck_assert_uint_eq(version_now(&world)->levels[0].run_count, 2);
-    while (version_now(&world)->levels[0].run_count > 0) /* compacts to a tier above the old "k" */
+    /* Compacts level 0 into level 1. The old "k" stays in the last level. */
+    while (version_now(&world)->levels[0].run_count > 0)
         ck_assert(db_step(world.db));
     ck_assert_uint_eq(version_now(&world)->levels[1].run_count, 1);
     expect_counts(&world, 2, 27, 1, 0);
@@ -478,7 +488,8 @@ TEST_LOOP(clock_set_back, 0, 2 * MOVES)
     put(&world, "other", "value"); /* the frame of this write records the time */
     move(&world, (enum move)(_i / 2));
     expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "l", "value", 10); /* the key lives for 10 more seconds */
+    /* "l" had 10 seconds left when the clock was set back to 0, so it reports expiry at 10. */
+    expect(&world, NULL, "l", "value", 10);
     compact(&world);
     expect(&world, NULL, "k", NULL, 0);
     expect_counts(&world, 1, 2, 0, 1);
@@ -568,7 +579,10 @@ TEST(statistics_of_expiring_entries)
     world_deinit(&world);
 }
 
-/* Many keys, each with its own expiry second, while time passes. */
+/*
+ * Many keys expire over 100 seconds. At each step, scans and compacted tables must contain only the
+ * keys that are still alive.
+ */
 TEST(many_keys)
 {
     uint64_t keys = budget_is_long() ? 1000000 : 20000, alive = 0;

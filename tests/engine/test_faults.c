@@ -154,7 +154,7 @@ static void keys_check(struct fault_run *run, struct varve_db *db, bool visible)
         key_check(run, db, i, visible);
 }
 
-/* A scan either fails or returns exactly the keys that gets return. */
+/* Checks that a scan returns the expected number of keys. It may fail only after a fault. */
 static void scan_check(struct fault_run *run, struct varve_db *db)
 {
     struct model found = {0};
@@ -310,7 +310,10 @@ static void script(struct fault_run *run)
     }
 }
 
-/* Reads must continue, and a failed sync must not be repeated. */
+/*
+ * Removes the fault and checks that reads still work. Persistent I/O errors of syncs must have made
+ * the store read-only, and a read-only store must not sync again.
+ */
 static void end_check(struct fault_run *run)
 {
     if (run->db == NULL)
@@ -379,7 +382,10 @@ static void recovers_check(struct fault_run *run)
                varve_status_name(status));
 }
 
-/* Executes one run. Returns how many calls matched the rule, including the failed one. */
+/*
+ * Runs the script with this fault rule and checks the store. Returns how many calls matched the
+ * rule, including those that failed.
+ */
 static uint64_t run_once(const struct fault_rule *rule, const char *kind)
 {
     struct fault_run run = {.rule = *rule, .prng = prng_make(budget_number("VARVE_SEED", 5))};

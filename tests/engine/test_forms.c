@@ -39,7 +39,7 @@ static void fixture_deinit(struct fixture *f)
     crash_env_free(f->crash);
 }
 
-/* Adds a table to level 0 whose values compress well. */
+/* Flushes one table of highly compressible values to level 0. */
 static void fill(struct fixture *f, char letter)
 {
     char key[16], value[200];
@@ -163,7 +163,8 @@ TEST(moved_tables_of_the_same_form_stay)
     db_idle(f.db);
     work(&f);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    expect_form(&f, LAST, COMPRESSION_NONE, 14); /* more filter bits than needed do no harm */
+    /* The tables keep level 0's larger filters: extra filter bits are no reason for a rewrite. */
+    expect_form(&f, LAST, COMPRESSION_NONE, 14);
     ck_assert_uint_eq(compactions_of(&f), 0);
     fixture_deinit(&f);
 }

@@ -31,13 +31,13 @@ static void collect(struct varve_write_receiver *receiver, struct varve_write_re
         ((struct collector *)receiver)->count++;
 }
 
-/* Removes all free space: no existing file can grow by a block. */
+/* Shrinks the disk to one byte, so that even deleting files makes no space available. */
 static void remove_all_space(struct fixture *f)
 {
     crash_env_set_capacity(f->crash, 1);
 }
 
-/* Another program uses all free space. The store can only use what it frees itself. */
+/* Simulates another program taking all free space. The store can only use what it frees itself. */
 static void remove_free_space(struct fixture *f, uint64_t capacity)
 {
     crash_env_set_capacity(f->crash, capacity - crash_env_free_bytes(f->crash));
@@ -140,8 +140,10 @@ TEST(torn_tail_is_saved_once_there_is_space)
     fixture_deinit(&f);
 }
 
-/* A crash after a WAL rotation, before the old segment is sealed, is followed by an open on a full
- * disk. */
+/*
+ * The store crashes after a WAL rotation, before the old segment is sealed. It is then opened on a
+ * full disk.
+ */
 TEST_LOOP(two_unsealed_segments, 0, 2)
 {
     struct fixture f;
@@ -152,7 +154,8 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
     must_ok(manual_flush_begin(&f.db->room, &full));
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
     power_cut(&f, CRASH_CUT_ALL);
-    if (_i == 1) /* the first segment lost its end, so the second one is dropped as well */
+    /* Damages the end of the first segment, so that recovery drops the second segment too. */
+    if (_i == 1)
         frame_damage(&f, full, 1);
     for (int i = 0; i < 2; i++) {
         remove_all_space(&f);
@@ -521,7 +524,7 @@ TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* With enough space segments are kept for reuse, and counted. */
+/* If the disk has enough space, old WAL segments are kept for reuse and show in the statistics. */
 TEST(spare_segments_are_kept_with_enough_space)
 {
     struct fixture f;

@@ -78,8 +78,10 @@ TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
-/* Puts values of `bytes` until the disk is full, and deletes all of them. The log fills the disk
- * before there is any table. */
+/*
+ * Puts values of size `bytes` until the disk is full, and deletes all of them. The log fills the
+ * disk before there is any table.
+ */
 static void delete_large_values(enum varve_compaction policy, size_t bytes)
 {
     struct fixture f;

@@ -159,7 +159,7 @@ TEST_LOOP(store_works_without_a_system_call, GAP_NONE, GAP_COUNT)
     tmpdir_remove(&dir);
 }
 
-/* For every form of the path the parent directory of the new store is synced. */
+/* Creating a store syncs its real parent directory, however the path is spelled. */
 TEST(parent_of_a_new_store_is_synced)
 {
     static const struct {

@@ -320,7 +320,10 @@ TEST_LOOP(log_size_follows_the_load, 0, 2)
     world_deinit(&world);
 }
 
-/* If a quiet store trimmed what it has just preallocated, it would write the same zeros often. */
+/*
+ * WAL space that was just preallocated must not be eligible for trimming. Otherwise a quiet store
+ * would trim it and write the same zeros again and again.
+ */
 TEST(preallocation_is_not_trimmed)
 {
     struct world world;
@@ -333,7 +336,10 @@ TEST(preallocation_is_not_trimmed)
     world_deinit(&world);
 }
 
-/* During a slow flush, writes only wait once the active memtable is full. */
+/*
+ * No background job runs here, so one memtable keeps waiting for its flush. Writes must not stall
+ * while the active memtable has room, although the WAL grows long.
+ */
 TEST_LOOP(long_log_stalls_no_writes, 0, 2)
 {
     struct world world;

@@ -46,7 +46,7 @@ static struct varve_db *store_open(struct env *env, const char *path)
     return db;
 }
 
-/* A write with a condition on a revision of another copy must fail. */
+/* Checks that a conditional write fails if it expects `revision`, which another copy assigned. */
 static void expect_conflict(struct varve_db *db, uint64_t revision)
 {
     struct varve_batch *batch = NULL;
@@ -59,10 +59,8 @@ static void expect_conflict(struct varve_db *db, uint64_t revision)
     varve_batch_free(batch);
 }
 
-/*
- * Three copies are written alongside the original store. They are restored backups if `_i` is 0,
- * and otherwise checkpoints that are opened directly.
- */
+/* The test writes to a store and to three copies of it. The copies are restored backups if `_i` is
+ * 0, and otherwise checkpoints that are opened directly. */
 TEST_LOOP(copies_share_no_revision, 0, 2)
 {
     static const char *const paths[COPIES] = {"/copy0", "/copy1", "/copy2"};
@@ -271,7 +269,7 @@ TEST_LOOP(revisions_do_not_run_out, 0, 3)
         ck_assert_uint_gt(last, next + 100);
         ck_assert_uint_lt(last, LINEAGE_REVISION_LIMIT);
     }
-    /* Beyond the limit revisions still grow, but not above the format's maximum. */
+    /* Beyond LINEAGE_REVISION_LIMIT, revisions still grow, but not above the format's maximum. */
     last = LINEAGE_REVISION_LIMIT;
     for (unsigned i = 0; i < 3000; i++)
         last = lineage_after_crash(lineage_after_copy(last, random), random);

@@ -34,7 +34,7 @@ static void pair_deinit(struct pair *pair)
     manifest_state_deinit(&pair->applied);
 }
 
-/* Each table has its own key range, so that it fits into any run. */
+/* Adds table number `at` to the edit. Each table has its own key range, so it fits into any run. */
 static void add(struct manifest_edit *edit, uint32_t level, size_t at)
 {
     char key[8];
@@ -126,10 +126,10 @@ TEST(invalid_edits_are_rejected)
         case 0: /* removes a table that is not there */
             take_out(&edit, 1, 5);
             break;
-        case 1: /* removes it from the wrong level */
+        case 1: /* removes a table from the wrong level */
             take_out(&edit, 2, 4);
             break;
-        case 2: /* removes it twice */
+        case 2: /* removes a table twice */
             take_out(&edit, 1, 4);
             take_out(&edit, 1, 4);
             break;

@@ -174,7 +174,8 @@ static void *compact_and_wait(void *context)
     return ret_status;
 }
 
-/* Blocks the first compaction at its log message until a second compaction has logged too. */
+/* State of hold_for_second, a log callback that blocks the first compaction until a second
+ * compaction has logged too. */
 struct pair {
     atomic_uint merged;
     atomic_bool together;
@@ -215,7 +216,7 @@ TEST(concurrent_manual_compactions)
     struct varve_options options;
     struct varve_db *db = NULL;
     struct model model = {0};
-    /* Two separate groups of tables in the first tier, above the last level. */
+    /* Creates two groups of tables with disjoint key ranges in level 1, above the last level. */
     options_make(&options, VARVE_COMPACTION_TIERED);
     options.compression_bottom = VARVE_COMPRESSION_NONE;
     options.level0_trigger = 2;

@@ -194,9 +194,9 @@ static struct varve_iterator *pin(struct varve_db *db)
     return it;
 }
 
-/* Idle iterators keep memtables in memory until 90 % of the budget is used. Then the active
- * memtable is flushed early, and above the limit new iterators are refused. The store continues
- * however much memory iterators pin, and returns to normal when they move or pause. */
+/* Idle iterators pin memtables. Once 90 % of the budget is used, the active memtable is flushed
+ * early; above 100 %, new iterators are refused. The store keeps working no matter how much memory
+ * the iterators pin, and returns to normal when they move or pause. */
 TEST(pinned_memtables)
 {
     enum { PINS = 24 };
@@ -292,7 +292,7 @@ TEST(writes_wait_for_flushes)
     crash_env_free(crash);
 }
 
-/* A full cache shrinks first: no memtable is flushed early because of it. */
+/* When memory is short, the store shrinks a full cache instead of flushing a memtable early. */
 TEST(cache_shrinks_first)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -404,8 +404,8 @@ TEST(indexes_larger_than_the_cache)
 
     options.memory_budget_bytes = MIB(4); /* leaves tables no memory beyond the cache */
     db = rig_open(fault_env_env(calls), &options);
-    for (uint64_t i = 0; i < LONG_KEYS;
-         i++) /* the stride visits each table often, so evicted tables are reopened */
+    /* The stride of 101 visits each table often, so evicted tables are reopened. */
+    for (uint64_t i = 0; i < LONG_KEYS; i++)
         get_long(db, i * 101 % LONG_KEYS);
     opens = fault_env_calls(calls, FAULT_OPEN);
     get_all_long(db);
@@ -465,7 +465,8 @@ static size_t together_bytes(const struct varve_options *options)
     return bytes;
 }
 
-/* Blocks and tables may use 64 MiB more than the cache size, as far as the budget allows it. */
+/* Cached blocks and open tables together may exceed block_cache_bytes by 64 MiB, if the memory
+ * budget has room for that. */
 TEST(limit_of_blocks_and_tables)
 {
     struct varve_options options;

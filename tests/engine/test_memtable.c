@@ -148,7 +148,9 @@ TEST_LOOP(chunks_are_allocated_ahead, 0, 2)
                      VARVE_OK);
     memtable_pool_preallocate(pool, workers);
     ck_assert_int_eq(memtable_new(pool, 1, varve_slice_of(NULL, 0), &memtable), VARVE_OK);
-    if (short_of_memory) /* 90 % of the limit has space for three chunks, not for four */
+    /* Three chunks fit into 90 % of the limit. This charge and the memtable's two chunks leave no
+     * room to preallocate another. */
+    if (short_of_memory)
         memory_budget_charge(&memory, MEMORY_READS, CHUNK_BYTES);
     static uint8_t value[1000];
     uint64_t sequence = 0;
@@ -287,7 +289,7 @@ TEST(filter_has_no_false_negatives)
 enum { ENTRIES = 20000, READERS = 3, KEY_BYTES = 24 };
 
 /* The workloads: many versions of few keys, and one version each of many keys in random or
- * ascending order. All keys have a common prefix, which the memtable learns. */
+ * ascending order. All keys have a common prefix, which the memtable detects by itself. */
 static const struct workload {
     uint64_t keys;
     bool is_ordered;
@@ -309,7 +311,8 @@ static struct varve_slice key_of(const struct shared *shared, uint64_t sequence,
     return varve_slice_of(at, KEY_BYTES);
 }
 
-/* A lookup returns the newest write of the key at or below `visible`, with its value. */
+/* Looks up a random key at sequence `visible`. Returns true if the lookup finds the key's newest
+ * write up to that sequence, with the right value. */
 static bool reader_get(struct shared *shared, struct prng *prng, uint64_t visible)
 {
     uint64_t sequence =
@@ -324,7 +327,8 @@ static bool reader_get(struct shared *shared, struct prng *prng, uint64_t visibl
     return tag == entry_tag(sequence, ENTRY_PUT) && value == hash_mix(~sequence);
 }
 
-/* A scan returns everything that was visible when it started, in strict order. */
+/* Scans the memtable. Returns true if the entries are in strict order and include all those with a
+ * sequence up to `visible`. */
 static bool reader_scan(struct shared *shared, uint64_t visible, bool backward)
 {
     struct entry_iterator *it = NULL;

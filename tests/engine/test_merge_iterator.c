@@ -59,8 +59,8 @@ static void tear_down(struct fixture *f)
     array_deinit(&f->all);
 }
 
-/* Makes one random move of the iterator and returns the matching index in the array. An index
- * beyond the array is the end. */
+/* Makes one random move of the iterator, which is at index `at` of `f->all`. Returns the index
+ * where it should be afterwards. An index outside the array means that it should be invalid. */
 static size_t move(struct fixture *f, size_t at)
 {
     struct entry_iterator *it = f->merged;
@@ -181,7 +181,7 @@ TEST(no_children_and_one_child)
     entry_iterator_free(it);
 }
 
-/* A forward scan moves each child once per entry. */
+/* A forward scan seeks each child once, and then advances only one child per entry. */
 TEST(forward_scan_moves_each_child_once)
 {
     struct fixture f;

@@ -1,5 +1,5 @@
-/* Limits, errors and options of a store; and that a running store recovers by itself from a lack of
- * disk space or file descriptors. */
+/* Tests a store's limits, errors and options. Also tests that a running store recovers by itself
+ * from a full disk, and that it works with few file descriptors. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -323,8 +323,8 @@ static void world_check(const struct world *world)
     }
 }
 
-/* Encodes the structure of a store. It contains no absolute sequences or times: only which
- * snapshots see an entry, and time differences. */
+/* Appends a number to `shape`, the encoding of a store's structure. Instead of sequence numbers and
+ * absolute times, a shape records which snapshots see each entry, and time differences. */
 static void shape_number(struct buf *shape, uint64_t number)
 {
     must_ok(buf_append(shape, &number, sizeof number));
@@ -460,7 +460,8 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
     struct order_list from = {0};
     struct buf shape = {0};
     struct varve_stats stats = {0};
-    uint64_t ran = 0, sampled = budget_choose(5, 3, 1); /* stride through the longest sequences */
+    /* Of the longest sequences, only one in every `sampled` is executed. */
+    uint64_t ran = 0, sampled = budget_choose(5, 3, 1);
 
     order_list_add(&from, &(struct order){0});
     for (size_t n = 1; n <= length; n++) {
@@ -490,7 +491,7 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
     buf_deinit(&shape);
 }
 
-/* Parses the sequence in VARVE_ORDER, if it is set. */
+/* Parses `text`, the value of VARVE_ORDER. Returns false if it is NULL or blank. */
 static bool order_parse(const char *text, const struct style **ret_style, struct order *ret_order)
 {
     char *copy = must_strdup(text != NULL ? text : "");

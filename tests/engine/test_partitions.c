@@ -35,10 +35,8 @@ static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
     return varve_slice_of(key, KEY_BYTES);
 }
 
-/*
- * The memtables could fill the memory budget, so indexes and filters get no memory beyond the block
- * cache.
- */
+/* Opens the store with memtable limits that exceed the memory budget, so that indexes and filters
+ * get no memory beyond the block cache. */
 static void store_open(size_t cache_bytes, size_t open_tables_max)
 {
     struct varve_options options;
@@ -72,8 +70,9 @@ static void store_make(void)
 
 static void store_free(void)
 {
+    /* If a failed test left its store open, freeing would abort and hide the test's message. */
     if (fault_env_handles(fault) != 0)
-        return; /* a failed test has left its store open; an abort would hide its message */
+        return;
     fault_env_free(fault);
     crash_env_free(crash);
 }
@@ -89,7 +88,7 @@ static enum varve_status get(uint64_t number, bool may_wait)
     return status;
 }
 
-/* Returns the bytes read per get. */
+/* Looks up `count` random keys, and returns the average number of bytes read from disk per get. */
 static uint64_t get_random(uint64_t seed, unsigned count, bool missing)
 {
     struct prng prng = prng_make(seed);
@@ -203,7 +202,8 @@ TEST_LOOP(damaged_reads, 1, 4)
     must_ok(varve_close(db));
 }
 
-/* Compactions load the whole filter of a table in quarantine. */
+/* Loading a table's whole filter, as compactions do for a quarantined table, charges the memory
+ * budget. Loading it again charges nothing more. */
 TEST(whole_filters_are_charged)
 {
     struct table_handle *handle = NULL;

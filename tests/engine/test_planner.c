@@ -49,7 +49,7 @@ static bool sim_is_all_in_one_run(const struct sim *sim)
     return runs <= 1;
 }
 
-/* Selects a random key range. Only manual compactions have one. */
+/* Clears the policy's key range. For a manual compaction, may then set a random one. */
 static void sim_pick_range(struct sim *sim)
 {
     struct compaction_policy *policy = &sim->policy;
@@ -79,7 +79,7 @@ static void sim_pick_policy(struct sim *sim)
         prng_chance(&sim->prng, 70) ? UINT64_MAX : prng_below(&sim->prng, sim->sequence + 1);
     policy->compression_bottom = prng_chance(&sim->prng, 50) ? COMPRESSION_LZ4 : COMPRESSION_NONE;
     sim_pick_range(sim);
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) /* the cursors are not kept across a reopen */
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) /* resets the cursors, as a reopen does */
         policy->cursors[l] = (struct varve_slice){0};
 }
 
@@ -139,7 +139,7 @@ TEST(simulated_stores_with_damaged_tables)
     sims(SIM_DAMAGED);
 }
 
-/* Concurrent compactions. */
+/* The maximum number of simulated compactions that run at the same time. */
 #define SIM_COMPACTIONS 3u
 
 struct walk {

@@ -17,7 +17,7 @@
 #include "tmpdir.h"
 
 #define WRITES_UNDER_FAULT 300
-#define WRITES_UNTIL_RECOVERY_MAX 6000 /* one write every 2 ms; only guards against a hang */
+#define WRITES_UNTIL_RECOVERY_MAX 6000 /* tries are 2 ms apart; guards against a hang */
 #define TRIES_UNTIL_REMOVED_MAX 10000
 
 struct rig {
@@ -128,7 +128,8 @@ static void write_until_recovery(struct rig *rig)
     }
 }
 
-/* Replaced tables are removed by a background job a little later. */
+/* Checks that only the live tables and one manifest remain. Polls, because a background job removes
+ * replaced tables a little later. */
 static void expect_no_leftovers(struct rig *rig)
 {
     struct varve_stats stats = {0};

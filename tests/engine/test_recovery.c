@@ -134,7 +134,8 @@ TEST(truncated_segment_is_rejected)
     fixture_deinit(&f);
 }
 
-/* Small and large values, which recovery handles differently, in several segments and tables. */
+/* Recovery handles small and large values differently. The test writes enough of both that recovery
+ * reads several segments and writes several tables. */
 TEST(values_of_all_sizes_are_recovered)
 {
     static char value[8000];
@@ -345,10 +346,9 @@ TEST_LOOP(salvage_survives_power_cuts, 0, 2)
     fixture_deinit(&base);
 }
 
-/*
- * A call fails, or a read returns a changed byte, during a salvage (read-only or permanent). The
- * open may fail with a reason, but the next open must still find all undamaged writes.
- */
+/* Salvages a copy of `base` while `rule` makes a file operation fail or a read return a changed
+ * byte. The salvage may be read-only or permanent. If it fails, it must give an error text. In any
+ * case the next open must find all undamaged writes. */
 static void failure_try(const struct fixture *base, const struct fault_rule *rule, bool *ret_chosen)
 {
     struct varve_db *db = NULL;
@@ -501,7 +501,8 @@ TEST(linked_segment_is_not_recycled)
     fixture_deinit(&f);
 }
 
-/* A value contains a complete old frame of the segment, and the frame with this value is torn. */
+/* A value contains a complete frame copied from an earlier segment. The frame that holds this value
+ * is torn, and recovery must not replay the embedded frame. */
 TEST(forged_frame_in_a_value_is_not_replayed)
 {
     struct fixture f;

@@ -32,7 +32,7 @@ static void parts_recover(struct parts *p, struct env *env)
     must_ok(recovery_run(&p->wal, NULL));
 }
 
-/* Nothing is flushed or sealed, as in a crash. */
+/* Frees the components without flushing or sealing anything, as in a crash. */
 static void parts_drop(struct parts *p)
 {
     version_set_deinit(&p->versions);

@@ -105,7 +105,7 @@ TEST(missing_current_beside_data_is_rejected)
     fixture_deinit(&f);
 }
 
-/* Power cuts at each operation of creating a store. The next open creates it again. */
+/* Cuts the power at each operation of a store's creation. The next open creates the store again. */
 TEST(interrupted_creation_is_repeated)
 {
     uint64_t cuts = 0;
@@ -198,7 +198,7 @@ TEST(exchanged_tables_are_rejected)
         case 0:
             must_ok(env_remove(f.env, tables[1].path));
             break;
-        case 1: /* replaced with the other table */
+        case 1: /* overwrites the newer table with the older one */
             file_write(&f, tables[1].path, tables[0].content.data, tables[0].content.size);
             break;
         case 2:

@@ -92,7 +92,7 @@ TEST_LOOP(frames_after_a_lost_end_are_dropped, 0, 2)
     ck_assert_uint_eq(lost.content.size, cut);
     buf_deinit(&lost.content);
 
-    /* Revisions that readers may have seen are not used again, and the store continues. */
+    /* The recovered store accepts a new write, which survives another crash. */
     rig_put(f.db, "e", "5", VARVE_SYNC_ON);
     die(&f);
     reopen(&f);
@@ -189,7 +189,7 @@ TEST(frames_after_the_sealed_end_are_rejected)
     f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
     f.options.accept_data_loss = true;
     reopen(&f);
-    ck_assert_uint_eq(f.db->core.recovery.truncated_frames, 0); /* kept, not truncated */
+    ck_assert_uint_eq(f.db->core.recovery.truncated_frames, 0); /* salvage keeps the frame */
     rig_expect(f.db, "a", "1");
     fixture_deinit(&f);
 }
@@ -213,7 +213,8 @@ TEST(synced_write_seals_the_full_segment_first)
     fixture_deinit(&f);
 }
 
-/* The background job after a rotation creates the next segment, which is empty after a crash. */
+/* After a rotation, a background job creates the next segment in advance. Recovery accepts this
+ * empty segment after a crash. */
 TEST(next_segment_is_created_ahead)
 {
     struct fixture f;
@@ -246,7 +247,8 @@ static enum varve_status try_put(struct varve_db *db, const char *key)
     return varve_put(db, varve_slice_str(key), varve_slice_str("value"), VARVE_SYNC_OFF, NULL);
 }
 
-/* Whichever error the sync returns, the store becomes read-only and reports it. */
+/* A failed sync of the old segment makes the store read-only, even if the error is only
+ * VARVE_NO_SPACE. Writes then return VARVE_READ_ONLY. */
 TEST(failed_sync_of_the_full_segment)
 {
     struct crash_env *crash = crash_env_new(1);
@@ -286,7 +288,7 @@ TEST(no_frame_follows_a_torn_frame)
     struct varve_db *db = rig_open(fault_env_env(fault), &options);
     must_ok(try_put(db, "a"));
     must_ok(manual_flush_begin(&db->room, &full));
-    wal_maintain(&db->wal); /* the next segment exists, so the rotation needs no space */
+    wal_maintain(&db->wal); /* creates the next segment, so a rotation needs no space */
     must_ok(try_put(db, "b"));
 
     const struct fault_rule rule = {.operations = FAULT_WRITE,
@@ -298,8 +300,8 @@ TEST(no_frame_follows_a_torn_frame)
     ck_assert_int_eq(try_put(db, "c"), VARVE_OUTCOME_UNKNOWN);
     ck_assert_int_eq(try_put(db, "d"), VARVE_NO_SPACE);
     fault_env_set_rule(fault, NULL);
-    db->reserve.mu.retry_at_us =
-        0; /* skips the delay until the store tries to restore its reserve */
+    /* Lets the store try to restore its disk space reserve at once, without the retry delay. */
+    db->reserve.mu.retry_at_us = 0;
     must_ok(try_put(db, "e"));
 
     struct crash_env *image = crash_env_cut(crash, 1, CRASH_CUT_ALL);

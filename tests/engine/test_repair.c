@@ -126,7 +126,8 @@ static enum varve_status repair(struct trial *t, struct env *env, enum repair_mo
     return status;
 }
 
-/* If several segments are lost together, the report names only one of them. */
+/* True if the reported loss includes entry `e`. Segment ids are not compared: if several segments
+ * are lost together, the report names only one of them. */
 static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
 {
     return loss->file.kind == e->file.kind &&
@@ -264,10 +265,8 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
     return false;
 }
 
-/*
- * Reads all keys, and closes the store. A salvage keeps damaged tables, so reads of their keys may
- * fail.
- */
+/* Checks all keys against the model, and that a new write gets a higher revision than all earlier
+ * ones. Then abandons `db`. A salvage keeps damaged tables, so reads of their keys may fail. */
 static void expect_content(struct trial *t, struct varve_db *db, bool salvaged,
                            bool ret_is_current[SCENE_KEYS])
 {
@@ -298,10 +297,8 @@ static void sum_add(void *context, const char *path, struct varve_slice content)
         sums->of[sums->count++] = crc32c_extend(0, content.data, content.size);
 }
 
-/*
- * Repairs `disk`, and frees it. The repair must preserve the content of each original file
- * somewhere on the disk.
- */
+/* Repairs the store on `disk`, checks its files and keys after a power cut, and frees `disk`. The
+ * repair must preserve the content of each original file somewhere on the disk. */
 static void expect_repaired(struct trial *t, struct crash_env *disk, struct env *env,
                             bool ret_is_current[SCENE_KEYS])
 {

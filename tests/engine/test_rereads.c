@@ -92,8 +92,8 @@ static void store_open(struct world *world)
     options.level0_trigger = 4;
     options.open_tables_max = 16;
     world->db = rig_open(fault_env_env(world->fault), &options);
-    world->db->core.options.memtable_entries =
-        MEMTABLE_ENTRIES; /* below the minimum of the option */
+    /* Set after the open, which would reject such a small value. */
+    world->db->core.options.memtable_entries = MEMTABLE_ENTRIES;
 }
 
 static void slot_fill(struct world *world, struct slot *slot)
@@ -175,7 +175,7 @@ static struct slot *next_accepted(struct world *world, size_t count, uint64_t re
     return next;
 }
 
-/* Whether the checked key had this revision at any time during the round. */
+/* Whether `key` had this revision at any time during the round. */
 static bool was_revision(const struct world *world, const struct key_model before[KEYS],
                          size_t count, unsigned key, uint64_t revision)
 {
@@ -210,8 +210,9 @@ static void slot_check_refused(struct world *world, const struct slot *slot,
     world->failed++;
 }
 
-/* Replays all writes in the order of their revisions, and checks each against the state before
- * it. */
+/* Applies the committed writes to the model in revision order, and checks that the condition of
+ * each held when it committed. Also checks the refused writes, and that each result arrived
+ * once. */
 static void slots_check(struct world *world, size_t count)
 {
     struct key_model before[KEYS];

@@ -203,7 +203,8 @@ TEST(iterators_outlive_compactions)
     fixture_deinit(&f);
 }
 
-/* A table is moved to a lower level and then compacted, before an older iterator has opened it. */
+/* An iterator can still read a table that it has not opened yet, even after that table was moved to
+ * a deeper level and then replaced by a compaction. */
 TEST(moved_table_stays_for_older_iterators)
 {
     struct fixture f;

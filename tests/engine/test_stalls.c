@@ -27,8 +27,10 @@
 #include "suite.h"
 
 #define STEPS_MAX 8u
-#define WRITES_AFTER 8u /* each write fills a memtable; level 0 holds far fewer */
-#define JOBS_MAX 200u   /* far more than the possible number of jobs */
+/* The number of writes after each sequence. Each fills a memtable, so together they produce far
+ * more runs than level 0 can hold. */
+#define WRITES_AFTER 8u
+#define JOBS_MAX 200u /* far more than the possible number of jobs */
 #define TRIGGER 2u
 #define PAUSE_US 60000000u
 #define WAIT_S_MAX 60 /* reached only if the test hangs */
@@ -142,7 +144,7 @@ static void world_open(struct world *world)
     options.level0_stop = world->style->level0_stop;
     options.max_levels = 3;
     world->db = rig_open(fault_env_env(world->fault), &options);
-    world->db->core.options.memtable_entries = 1; /* below the minimum of the option */
+    world->db->core.options.memtable_entries = 1; /* the open would reject such a small value */
     rig_run_jobs(world->db);
     for (size_t run = 0; run + 1 < options.level0_stop; run++) {
         world_write(world, true);
@@ -224,7 +226,8 @@ TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
     for (size_t length = 1; length < 4; length++)
         orders_run(style, length, 1);
     orders_run(style, 4, budget_choose(37, 7, 1));
-    orders_run(style, 7, budget_choose(100003, 10007, 11)); /* prime strides vary all steps */
+    /* The strides are prime, so that the sampled sequences vary in every position. */
+    orders_run(style, 7, budget_choose(100003, 10007, 11));
 }
 
 /* Reads of tables block until the test releases them. */

@@ -22,7 +22,7 @@ struct fixture {
     struct varve_db *db;
 };
 
-/* Only manual compactions run. */
+/* Opens a store in which only manual compactions run. */
 static void fixture_init(struct fixture *f, size_t bloom_bits)
 {
     *f = (struct fixture){.crash = crash_env_new(1)};
@@ -119,7 +119,7 @@ TEST(compactions_by_level_and_reason)
     fixture_deinit(&f);
 }
 
-/* Runs all jobs. Returns the number of bytes that the largest compaction has read. */
+/* Runs all queued jobs. Returns the number of bytes that the largest compaction among them read. */
 static uint64_t largest_compaction(const struct fixture *f)
 {
     uint64_t largest = 0, read = rig_stats(f->db).compaction_bytes_read;
@@ -261,7 +261,7 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
     fixture_deinit(&f);
 }
 
-/* Stores with write stalls, whose clock the test controls. */
+/* A store for the tests of write stalls. The test controls its clock. */
 struct stall_fixture {
     enum varve_status (*opens)(struct env *, const char *, unsigned, struct env_file **);
     struct crash_env *crash;
@@ -309,7 +309,7 @@ static void expect_stall(struct stall_fixture *f, enum varve_stall stall,
     ck_assert_uint_eq(stats.debt_percent, debt_percent);
 }
 
-/* Adds a run to level 0 that no compaction removes. */
+/* Adds a run to level 0. It stays there until the test lets a compaction run. */
 static void run_add(struct stall_fixture *f)
 {
     rig_put(f->db, "key", "value", VARVE_SYNC_OFF);
@@ -332,7 +332,7 @@ TEST(level_0_slows_writes)
     ck_assert_str_eq(f.log_text,
                      "slowed down: level 0 has too many runs\n"); /* reported only once */
 
-    /* The stall ends and starts again too soon for its end to be logged. */
+    /* The stall ends, but starts again so soon that its end is not logged. */
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     clock_us += 4999999;
@@ -353,7 +353,8 @@ TEST(level_0_slows_writes)
     stall_fixture_deinit(&f);
 }
 
-/* The fixture whose statistics note_waiting checks while a stalled writer waits for a job. */
+/* The fixture of the current test, for the callbacks note_waiting and open_or_fail. note_waiting
+ * checks its statistics while a stalled writer waits for a job. */
 static struct stall_fixture *waiting;
 
 static void note_waiting(void *context, enum varve_log_level level, const char *text)
@@ -506,7 +507,8 @@ static void count_delivered(struct varve_write_receiver *receiver, struct varve_
     }
 }
 
-/* Each commit group takes 7 s, and the last write waits for all of them. */
+/* The reported wait includes the time in the write queue. Opening a log segment takes 7 s here, and
+ * the last requests stay queued during several such opens. */
 TEST(writes_waiting_in_the_queue_are_reported)
 {
     enum { REQUESTS = 12 };

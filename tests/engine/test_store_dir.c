@@ -74,7 +74,7 @@ static void fill(struct varve_db *db, char letter)
     }
 }
 
-/* The number of existing keys that begin with `letter`. */
+/* Returns how many of the keys that fill() writes for `letter` exist in the store. */
 static int count(struct varve_db *db, char letter)
 {
     char key[16];
@@ -230,7 +230,8 @@ static void ignore(struct varve_write_receiver *receiver, struct varve_write_req
     (void)list;
 }
 
-/* A forked child uses the store of its parent. Each call is refused, and none blocks. */
+/* Runs in a forked child and uses the parent's store. Each call must be refused without blocking.
+ * Returns the child's exit status: 0 if all calls were refused. */
 static int child_calls(struct varve_db *db, struct varve_iterator *it, struct varve_value *value,
                        const struct varve_snapshot *snapshot)
 {
@@ -339,8 +340,8 @@ TEST(forked_child_holds_no_lock)
     close(ready[1]);
 }
 
-/* A daemon closes its standard streams, but still prints. No file of the store may have the
- * descriptor number of such a stream. */
+/* A program closes its standard streams, but still prints to them. So the store must not use the
+ * descriptors 0, 1 and 2 for its files. */
 TEST(standard_streams_never_reach_store_files)
 {
     pid_t child = fork();
@@ -370,7 +371,8 @@ TEST(standard_streams_never_reach_store_files)
     close_store(db);
 }
 
-/* Several stores whose open tables would use up all file descriptors of the process. */
+/* Three stores must all stay readable when the process has only one free file descriptor for their
+ * tables. */
 TEST(stores_share_scarce_descriptors)
 {
     static const char *const names[] = {"one", "two", "three"};
@@ -420,7 +422,7 @@ TEST(files_of_other_engines_are_not_changed)
     ck_assert(!exists("other"));
 }
 
-/* Other users may write to the backup directory. Links that they create there are not followed. */
+/* Other users might create links in the backup directory. A backup must not follow them. */
 TEST(backup_follows_no_symbolic_links)
 {
     struct varve_error error = {0};
@@ -471,7 +473,8 @@ TEST(lost_current_can_be_restored)
     must(chdir("/") == 0);
 }
 
-/* A torn tail is saved in lost/, which must be a real directory of the store. */
+/* Recovery saves the torn tail of the log in lost/. If lost/ is a symbolic link, opening the store
+ * must fail. */
 TEST(recovery_follows_no_symbolic_links)
 {
     struct varve_options options;
@@ -505,7 +508,7 @@ TEST(recovery_follows_no_symbolic_links)
     close_store(db);
 }
 
-/* A named pipe in place of a file would block a reader forever. */
+/* Opening a store must fail if CURRENT is a named pipe. Reading the pipe would block forever. */
 TEST(named_pipes_do_not_block)
 {
     struct varve_db *db = NULL;
@@ -557,9 +560,9 @@ TEST(name_of_a_new_store_is_durable)
         }
 }
 
-/* From the k-th call on, `operations` fail with `fault`, as if files had disappeared or appeared.
- * Reads and writes of an existing key may succeed or fail, but must not pass the fault on as a
- * normal result such as "key not found". */
+/* Makes `operations` fail with `fault` from the k-th call on, as if files had disappeared or
+ * appeared. Reads and writes of an existing key may succeed or fail, but must not pass the fault on
+ * as a normal result such as "key not found". Returns true if a fault was injected. */
 static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t k)
 {
     struct varve_options options;

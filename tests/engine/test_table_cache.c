@@ -220,7 +220,7 @@ TEST(dropped_table)
     fetcher->release(fetcher, &kept);
     table_cache_release(f.cache, other);
     table_cache_drop(f.cache, 6);
-    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* the pinned table stays open */
+    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* table 3 is still acquired */
     ck_assert_uint_eq(sstable_reader_file_id(table_handle_reader(handle)), 3);
     table_cache_release(f.cache, handle);
     ck_assert_uint_eq(table_cache_open_count(f.cache), 0);
@@ -381,7 +381,8 @@ TEST(run_random_moves)
     tear_down(&f);
 }
 
-/* Returns position `at` if it is in [low, high), otherwise SIZE_MAX for an invalid iterator. */
+/* Returns `at` if it is in [low, high). Otherwise returns SIZE_MAX, which means that the iterator
+ * must be invalid. */
 static size_t place_within(size_t at, size_t low, size_t high)
 {
     return at >= low && at < high ? at : SIZE_MAX;

@@ -1,6 +1,6 @@
 /*
- * varve-tool from the command line: its output, its exit status, and that verifying changes
- * nothing. The environment variable VARVE_TOOL names the program.
+ * Runs varve-tool and checks its output and exit status. Also checks that `verify` changes no file.
+ * The environment variable VARVE_TOOL names the program.
  */
 #include <fcntl.h>
 #include <jansson.h>
@@ -45,7 +45,7 @@ static void write_some(struct fixture *f, struct varve_db *db, unsigned from, un
     }
 }
 
-/* A closed store with two tables. */
+/* Creates a store with two tables, and closes it. */
 static void fixture_init(struct fixture *f)
 {
     struct varve_db *db = NULL;
@@ -186,7 +186,7 @@ TEST(test_verifying_changes_nothing)
     fixture_init(&f);
     snprintf(store, sizeof store, "%s", path_of(&f, "store"));
 
-    /* A store after a crash, with frames in an unsealed segment. */
+    /* Write to the store and abandon it as in a crash, leaving frames in an unsealed segment. */
     must_ok(db_open(store, &f.options, env_posix(), true, &db, NULL));
     write_some(&f, db, 100, 150);
     ck_assert_int_eq(run_tool(&f, "verify", store, NULL), 3);

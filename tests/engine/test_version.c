@@ -63,7 +63,8 @@ static void assert_refused(struct version *base, struct manifest_edit *edit)
     *edit = (struct manifest_edit){0};
 }
 
-/* Level 0: runs 5 (table 3) and 4 (table 2); level 1: run 2 (tables 11, 12, 13). */
+/* Returns a version with runs 5 (table 3) and 4 (table 2) in level 0, and run 2 (tables 11, 12, 13)
+ * in level 1. */
 static struct version *make_base(struct drops *drops)
 {
     *drops = (struct drops){.owner.dropped = note_drop};

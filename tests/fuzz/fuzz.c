@@ -1,6 +1,6 @@
 /*
- * Stores the input as a file, for decoders that read files. Uses an in-memory file system where
- * there is one, because a fuzzer writes many thousand inputs.
+ * Stores the input as a file, for decoders that read files. The file is under TMPDIR (default
+ * /tmp). An in-memory file system is best there, because a fuzzer writes thousands of inputs.
  */
 #include "fuzz.h"
 

@@ -63,7 +63,9 @@ static void compare_readers(struct varve_slice text, bool is_operation)
         json_t *tree = json_loadb((const char *)text.data, text.size,
                                   JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY, NULL);
         bool has_nul = memchr(text.data, 0, text.size) != NULL; /* jansson ignores NUL bytes */
-        if (status == VARVE_OK) /* jansson also rejects duplicates of unknown members */
+        /* jansson may reject an object that the fast parser read, if an unknown member appears
+         * twice. The fast parser has then recorded an error in reader.status. */
+        if (status == VARVE_OK)
             must(json_is_object(tree) || reader.status != VARVE_OK);
         else
             must(!json_is_object(tree) || has_nul);

@@ -23,7 +23,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-/* Encoding and decoding an edit again must give the same bytes. */
+/* Encodes the edit, decodes the result and encodes it again. Both encodings must be equal. */
 static enum varve_status edit_check(void *context, const struct manifest_edit *edit)
 {
     struct buf first = {0}, second = {0};

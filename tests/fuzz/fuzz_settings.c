@@ -85,7 +85,8 @@ static void try_tokens(struct varve_slice text)
     token_list_free(list);
 }
 
-/* Tries the text as it is, and with a correct checksum in its last line. */
+/* Decodes the text as a backup's file list: first as it is, then with a correct checksum line
+ * appended. */
 static void try_backup_list(struct varve_slice text)
 {
     struct backup_list list = {0};

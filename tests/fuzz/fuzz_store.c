@@ -39,7 +39,9 @@ static size_t file_count;
 
 static void file_add(void *context, const char *path, struct varve_slice content)
 {
-    if (content.size == 0 || strstr(path, "LIVE") != NULL) /* the corpus does not count LIVE */
+    /* Skip empty files and LIVE. The file indexes in the saved corpus assume a list without
+     * LIVE. */
+    if (content.size == 0 || strstr(path, "LIVE") != NULL)
         return;
     must(file_count < FILES_MAX && strlen(path) < sizeof files[0].path);
     strcpy(files[file_count].path, path);
@@ -142,8 +144,8 @@ static void changes_apply(struct env *env, struct varve_slice input, bool fix_ch
     }
 }
 
-/* Scans forwards and backwards to the end. With corrected checksums the keys may be in any
- * order. */
+/* Scans the whole store in both directions, and checks only that the scans end. A changed file with
+ * corrected checksums may have its keys in any order. */
 static void store_walk(struct varve_db *db)
 {
     struct varve_iterator *it = NULL;
@@ -183,8 +185,8 @@ static void finding_check(void *context, const struct repair_finding *finding, c
     must(finding->text[0] != 0 && strchr(line, '\n') == NULL);
 }
 
-/* A repair must produce a valid store, unless the files seem to come from a newer version or exceed
- * a limit. */
+/* Repairs a copy of `image`. The repair must produce a valid store, unless the files seem to come
+ * from a newer version of varve or exceed a limit. */
 static void copy_repair(struct crash_env *image)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_check};

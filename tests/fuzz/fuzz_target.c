@@ -31,7 +31,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-/* The cursor of a page must describe the same range, starting after the page's last key. */
+/* Encodes and decodes the cursor for the next page of `range`. The cursor must still describe that
+ * range, and name the last key of the current page. */
 static void cursor_check(const struct range_query *range)
 {
     struct buf text = {0}, bytes = {0};

@@ -1,6 +1,7 @@
 /*
- * Fuzz target: replays a log segment and classifies its tail, both unsealed and sealed. Then
- * repeats that with corrected checksums, which would otherwise reject nearly every mutation.
+ * Fuzz target: replays a log segment and classifies its tail, once as an unsealed segment and once
+ * as a sealed one. Checksums reject nearly every mutation, so each input is then tried again with
+ * corrected checksums.
  */
 #include "fix_checksums.h"
 #include "format/batch_codec.h"

@@ -27,8 +27,8 @@ static char *join(char path[PATH_BYTES], const char *dir, const char *name)
     return path;
 }
 
-/* Writes one batch of puts, puts with expiry and deletes to the model, and to `db` unless it is
- * NULL. */
+/* Applies one batch of writes (puts, expiring puts, deletes) to the model, and also to `db` unless
+ * `db` is NULL. */
 static void round_write(struct varve_db *db, struct model *model, unsigned round)
 {
     struct varve_batch *batch = NULL;
@@ -53,7 +53,8 @@ static void round_write(struct varve_db *db, struct model *model, unsigned round
     varve_batch_free(batch);
 }
 
-/* The store has a table in the last level, two in level 0, and two frames in the log. */
+/* Creates a store with one table in the last level, two tables in level 0 and two frames in the
+ * log. Returns the open store. */
 static struct varve_db *store_write(const char *path, enum varve_compression bottom)
 {
     struct varve_options options;

@@ -118,7 +118,8 @@ static bool name_is(const char *line, size_t name_bytes, const char *name)
     return name_bytes == strlen(name) && strncasecmp(line, name, name_bytes) == 0;
 }
 
-/* Parses a header line. False if it is malformed. */
+/* Parses a header line. Returns false if it is malformed, or if it is a Transfer-Encoding, which
+ * this client does not support. */
 static bool parse_header(const char *line, size_t bytes, struct http_response *response,
                          uint64_t *length, bool *has_length)
 {

@@ -59,11 +59,12 @@ struct http_client {
 int http_client_open(struct http_client *client, const char *address);
 void http_client_close(struct http_client *client);
 
-/* Sends all bytes. False if the connection was closed. */
+/* Sends all bytes. Returns false if the connection was closed or timed out. */
 bool http_client_send(struct http_client *client, const void *data, size_t bytes);
 
-/* Reads the next response. Its body is borrowed until the next call. False if the connection was
- * closed or the response is not valid HTTP. */
+/* Reads the next response. Its body points into the client's buffer and is valid until the next
+ * response is read. Returns false if the connection was closed or timed out, or if the response is
+ * not valid HTTP. */
 bool http_client_receive(struct http_client *client, struct http_response *ret_response);
 
 /* Sends one request without a body and waits for its response. */

@@ -40,7 +40,8 @@ struct client {
     bool failed;
 };
 
-/* A counter as it was read: its number and revision; both 0 if it is absent. */
+/* The result of reading a counter. `number` is its value. `number` and `revision` are 0 if the
+ * counter does not exist. */
 struct reading {
     unsigned counter;
     uint64_t number;
@@ -147,7 +148,8 @@ static void *client_work(void *argument)
     return NULL;
 }
 
-/* Returns the number of wrong counters. The out-parameters receive the sums over all counters. */
+/* Returns how many counters differ from their number of acknowledged increments. Adds the values of
+ * all counters to `*ret_found`, and all acknowledged increments to `*ret_added`. */
 static unsigned compare(const struct run *run, struct client *clients, uint64_t *ret_found,
                         uint64_t *ret_added)
 {

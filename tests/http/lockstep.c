@@ -64,7 +64,7 @@ static void prepare_request(struct run *run, unsigned number)
     text_deinit(&body);
 }
 
-/* A failed client is not used any more. */
+/* Counts a failure and closes the client's connection. Later rounds skip this client. */
 static void fail_client(struct run *run, struct client *client, const char *why)
 {
     if (run->failures < 5)
@@ -89,7 +89,9 @@ static void send_request(struct run *run, struct client *client)
                             client->request.bytes - client->sent, MSG_NOSIGNAL);
         if (sent < 0 && errno == EINTR)
             continue;
-        if (sent < 0) { /* such a small request always fits into the buffer of an idle connection */
+        /* Even EAGAIN is a failure: such a small request always fits into the send buffer of an
+         * idle connection. */
+        if (sent < 0) {
             fail_client(run, client, strerror(errno));
             return;
         }
@@ -97,9 +99,9 @@ static void send_request(struct run *run, struct client *client)
     }
 }
 
-/* Connects all clients. Each sends its first request immediately. Connecting the others may take
- * longer than the server's header timeout, because the kernel retries only after seconds when the
- * listener's backlog is full. */
+/* Connects all clients. Each sends its first request at once, so that the server's header timeout
+ * does not close its connection while the others connect. That can take long: when the listener's
+ * backlog is full, the kernel retries only after seconds. */
 static int connect_all(struct run *run)
 {
     for (unsigned i = 0; i < run->clients_count; i++) {

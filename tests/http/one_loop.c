@@ -1,4 +1,4 @@
-/* The thread pool has no threads: the test runs the workers' jobs itself. */
+/* Implements one_loop.h. The service's thread pools have no threads: the test runs their jobs. */
 #include "one_loop.h"
 
 #include <arpa/inet.h>
@@ -139,8 +139,8 @@ void service_stop(void)
     tmpdir_remove(&dir);
 }
 
-/* Gets an in-memory key through the client `other`. If this function ran on the event loop's
- * thread, it would wait forever. */
+/* Sends a GET for a key in the memtable through the client `other`, and counts a 200 response in
+ * others_answered. If called on the event loop's thread, it gets no response and times out. */
 void ask_for_other(void *context)
 {
     struct http_response response = {0};
@@ -174,7 +174,8 @@ void run_job(void)
     run_job_of(service.workers);
 }
 
-/* Reads the response for the client `asker`. It must have `status`, and `part` in its body. */
+/* Reads the next response of the client `asker`. Checks that its status is `status` and that its
+ * body contains `part`. */
 void expect_response(int status, const char *part)
 {
     struct http_response response = {0};

@@ -46,13 +46,14 @@ void client_open(struct http_client *client, const char *address);
 void put(const char *key, const char *value);
 bool is_stored(const char *key, const char *value);
 
-/* Gets an in-memory key through the client `other`. If this function ran on the event loop's
- * thread, it would wait forever. */
+/* Sends a GET for a key in the memtable through the client `other`, and counts a 200 response in
+ * others_answered. If called on the event loop's thread, it gets no response and times out. */
 void ask_for_other(void *context);
 
 /* Sends a request through the client `asker`. */
 void send_request(const char *method, const char *target, const char *fields, const char *body);
-/* Reads the response for the client `asker`. It must have `status`, and `part` in its body. */
+/* Reads the next response of the client `asker`. Checks that its status is `status` and that its
+ * body contains `part`. */
 void expect_response(int status, const char *part);
 
 /* Waits until a job is queued in `pool`, and runs it. */

@@ -81,7 +81,8 @@ static void happen(enum event event)
 
 static atomic_bool loop_ended;
 
-/* Runs jobs until the event loop ends. The loop needs jobs to close its iterators. */
+/* Runs jobs until the event loop ends. The loop cannot end without this, because it submits jobs to
+ * close its iterators. */
 static void *run_jobs(void *context)
 {
     while (!atomic_load(&loop_ended)) {
@@ -143,7 +144,7 @@ TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
     const enum event *order = orders[_i % ORDERS];
     fill_store();
     ck_assert(http_client_send(&asker, stage->request, strlen(stage->request)));
-    ask_for_other(NULL); /* gives the event loop time to see the first request */
+    ask_for_other(NULL); /* gives the event loop time to see the request of `asker` */
     for (unsigned i = 0; i < stage->jobs; i++)
         run_next_job();
     for (size_t i = 0; i < 3; i++)

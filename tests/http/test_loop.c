@@ -64,8 +64,8 @@ void *__wrap_realloc(void *memory, size_t size)
 
 /* The tests and their helpers. */
 
-/* Empties the simulated page cache, and makes the first read of a table so slow that the other
- * client is served meanwhile. */
+/* Empties the simulated page cache, and makes the first read of a table wait until the client
+ * `other` has sent a request and received the response. */
 static void disk_is_slow(void)
 {
     static const struct fault_rule cold = {
@@ -170,7 +170,7 @@ TEST(scan_does_not_block_the_loop)
 
 #define HIDDEN_STEPS 3u
 
-/* Deletes so many keys that skipping them takes several steps. */
+/* Writes so many tombstones that a scan needs several steps to skip them. */
 static void delete_many(void)
 {
     struct varve_batch *batch = NULL;
@@ -184,8 +184,8 @@ static void delete_many(void)
     varve_batch_free(batch);
 }
 
-/* The scan runs in steps, so that other requests are served in between. Only reads from disk run on
- * workers. */
+/* The scan skips the deleted keys in several steps, and the loop serves other requests in between.
+ * Each step is a job of service.scanners; service.workers gets no job. */
 TEST(page_over_deleted_keys_does_not_block_the_loop)
 {
     delete_many();
@@ -250,9 +250,9 @@ TEST(large_batch_does_not_block_the_loop)
     expect_response(200, "\"revision\":4");
 }
 
-/* The k-th allocation fails while a request is processed. The response must still report the result
- * of the write correctly. Key and value are so long that the request, the batch and the response
- * need more memory than an exchange retains between requests. */
+/* The next test makes each allocation of a PUT fail in turn. The response must report the result of
+ * the write correctly, or say that it is unknown. Key and value are so long that the request, the
+ * batch and the response need more memory than an exchange retains between requests. */
 
 #define LONG_KEY_BYTES 4096
 #define LONG_VALUE_BYTES 9000
@@ -370,9 +370,8 @@ TEST(small_json_runs_on_the_loop)
     ck_assert(!thread_pool_step(service.workers));
 }
 
-/* Runs a job on a separate thread. In the next test that job waits for a compaction that is blocked
- * on disk. */
-
+/* A thread's main function: runs one worker job. In the next test that job waits for a compaction
+ * that is blocked on disk. */
 static void *run_job_elsewhere(void *context)
 {
     run_job();
@@ -427,7 +426,8 @@ TEST(time_to_live_counts_from_store_time)
 static void leave_during_read(void *context)
 {
     const struct linger at_once = {.l_onoff = 1};
-    uint64_t seen_ms = atomic_load(&loop->heartbeat_ms) + 1100; /* the loop checks twice a second */
+    /* The loop checks for disconnected clients twice a second. */
+    uint64_t seen_ms = atomic_load(&loop->heartbeat_ms) + 1100;
     must(setsockopt(asker.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
     http_client_close(&asker);
     while (atomic_load(&loop->heartbeat_ms) < seen_ms)

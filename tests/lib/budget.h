@@ -34,7 +34,8 @@ static inline uint64_t budget_number(const char *name, uint64_t standard)
     return text != NULL && *text != '\0' ? strtoull(text, NULL, 10) : standard;
 }
 
-/* The first case (0 to stride - 1) when only every `stride`-th one is run. */
+/* For a test that runs only every `stride`-th case: returns the case to start with, from 0 to
+ * stride - 1. VARVE_SEED selects it. */
 static inline uint64_t budget_offset(uint64_t stride)
 {
     return budget_number("VARVE_SEED", 0) % stride;

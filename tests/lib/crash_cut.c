@@ -35,7 +35,8 @@ static struct crash_inode *copier_find(const struct copier *copier, const struct
     return NULL;
 }
 
-/* Adds a copy of an inode. The copier owns its first reference until copier_deinit. */
+/* Creates an empty inode and records it as the copy of `old`; the caller fills it. The copier holds
+ * a reference to the new inode until copier_deinit. */
 static struct crash_inode *copier_add(struct copier *copier, const struct crash_inode *old)
 {
     if (copier->pair_count == copier->pair_capacity) {
@@ -73,8 +74,8 @@ static void choose_names(struct copier *copier)
     }
 }
 
-/* How many of a file's pending changes survive: the first n writes of each sector, and the first n
- * changes of the size. */
+/* Which of a file's pending changes survive: the first `sectors[i]` writes to sector i, and the
+ * first `sizes` changes of the file size. */
 struct data_choice {
     size_t sizes;
     uint32_t *sectors;
@@ -147,8 +148,9 @@ static void content_extend(struct buf *content, uint64_t end)
         must_ok(buf_append_zeros(content, (size_t)(end - content->size)));
 }
 
-/* A sector write can survive even if the size change that extended the file is lost. If a
- * truncation is lost, later writes beyond the truncated size are lost too. */
+/* Applies the surviving changes to `content`. A sector write can survive even if the size change
+ * that extended the file is lost. If a truncation is lost, later writes beyond the truncated size
+ * are lost too. */
 static void apply_choice(const struct crash_inode *inode, struct data_choice *choice,
                          struct buf *content)
 {

@@ -240,7 +240,8 @@ static enum varve_status crash_open(struct env *env, const char *path, unsigned 
     return crash_end(crash, status);
 }
 
-/* Copies the names, so that the callback runs without the lock. */
+/* Calls `each` for every name in a directory. Copies the names first, so that `each` runs without
+ * the mutex. */
 static enum varve_status crash_list(struct env *env, const char *path, env_list_fn each,
                                     void *context)
 {

@@ -49,10 +49,11 @@ struct env *crash_env_env(struct crash_env *crash);
  * that creates its file. Operations that fail (VARVE_NOT_FOUND etc.) do not count. */
 uint64_t crash_env_operations(struct crash_env *crash);
 
-/* Cuts the power during operation k + 1. This operation reports VARVE_IO; its changes are made but
- * unsynced (a sync or sync_dir does nothing). After it everything fails with VARVE_IO and changes
- * nothing, except close, unlock, the clocks and the random source. Call this function again with a
- * greater k or CRASH_NEVER to continue. */
+/* Schedules a power cut during operation k + 1, as counted by crash_env_operations. That operation
+ * reports VARVE_IO; its changes are made but unsynced (a sync or sync_dir does nothing). Later
+ * calls fail with VARVE_IO and change nothing, except that close still frees the handle. Unlock,
+ * the clocks and the random source keep working. To restore the power, call this function again
+ * with a greater k or CRASH_NEVER. */
 void crash_env_set_cut_after(struct crash_env *crash, uint64_t k);
 bool crash_env_is_cut(struct crash_env *crash);
 
@@ -62,17 +63,17 @@ bool crash_env_is_cut(struct crash_env *crash);
  * caller frees the image with crash_env_free. */
 struct crash_env *crash_env_cut(struct crash_env *crash, uint64_t seed, enum crash_cut mode);
 
-/* Returns an exact copy, unsynced changes included, but without open files and locks. */
+/* Returns a copy that includes the unsynced changes. Open files, locks, the capacity limit and the
+ * power cut (scheduled or past) are not copied. */
 struct crash_env *crash_env_clone(struct crash_env *crash);
 
-/* Limits the disk to `bytes`. Operations that would exceed it fail with VARVE_NO_SPACE and change
- * nothing. Directory entries need no space. 0: no limit (the default, also for images). */
+/* Limits the disk to `bytes`. Writes that would exceed the limit fail with VARVE_NO_SPACE and
+ * change nothing. Directory entries need no space. 0: no limit (the default, also for images). */
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes);
 uint64_t crash_env_free_bytes(struct crash_env *crash);
 
-/* Only the next two functions change the wall clock and the uptime; the monotonic clock is real.
- * Setting the wall clock imitates an administrator or a time server: the uptime does not
- * advance. */
+/* Sets the wall clock, as an administrator or a time server would: the uptime does not advance.
+ * Neither of these two clocks runs by itself; the monotonic clock is the real one. */
 void crash_env_set_wall_ms(struct crash_env *crash, uint64_t wall_ms);
 /* Advances both the wall clock and the uptime. */
 void crash_env_pass_ms(struct crash_env *crash, uint64_t ms);
@@ -80,7 +81,8 @@ void crash_env_pass_ms(struct crash_env *crash, uint64_t ms);
 /* Simulates media corruption: XORs a byte with `mask` in both the current and the durable content.
  * False if there is no such file or byte. */
 bool crash_env_flip_byte(struct crash_env *crash, const char *path, uint64_t offset, uint8_t mask);
-/* Truncates a file; its current content becomes durable. */
+/* Truncates a file to `bytes` and makes the remaining content durable. False if there is no such
+ * file or it is shorter than `bytes`. */
 bool crash_env_cut_file(struct crash_env *crash, const char *path, uint64_t bytes);
 
 /* Calls `each` for every current file (not for directories) with its full path, in alphabetical

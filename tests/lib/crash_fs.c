@@ -71,7 +71,8 @@ void crash_entries_deinit(struct crash_entries *entries)
 
 struct crash_inode *crash_inode_new(bool is_directory)
 {
-    static _Atomic uint64_t born_ns = (uint64_t)1 << 60; /* large, for a fixed varint length */
+    /* The counter starts high, so that every creation time encodes to an equally long varint. */
+    static _Atomic uint64_t born_ns = (uint64_t)1 << 60;
     struct crash_inode *inode = must_calloc(1, sizeof *inode);
     inode->refs = 1;
     inode->born_ns = ++born_ns;
@@ -158,7 +159,8 @@ void crash_inode_sync(struct crash_inode *inode)
     buf_clear(&inode->pending_bytes);
 }
 
-/* Returns the next component of a path and its length in `ret_size`, or NULL at the end. */
+/* Returns the next component of `*path` and advances `*path` past it. `ret_size` receives the
+ * component's length. Skips "." and returns NULL at the end of the path. */
 static const char *path_part(const char **path, size_t *ret_size)
 {
     for (;;) {

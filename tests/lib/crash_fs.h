@@ -60,8 +60,8 @@ struct crash_inode {
     struct crash_entries names_now, names_durable;
 };
 
-/* An unsynced change to one directory entry. A crash_name_op holds one, or two for a rename, and
- * survives as a whole or not at all. */
+/* An unsynced change to one directory entry. A crash_name_op holds one such change (two for a
+ * rename) and survives a power cut as a whole or not at all. */
 struct crash_name_change {
     struct crash_inode *dir;
     char *name;
@@ -109,8 +109,8 @@ void crash_fs_rename(struct crash_fs *fs, struct crash_inode *from_dir, const ch
 /* Makes the pending changes to `dir` durable, along with the earlier changes they depend on. */
 void crash_fs_sync_dir(struct crash_fs *fs, struct crash_inode *dir);
 
-/* Visits all current files and directories with their full paths, in alphabetical order within a
- * directory, each directory before its content. */
+/* crash_fs_walk passes the full path of every current file and directory to these callbacks, in
+ * alphabetical order within a directory, each directory before its content. */
 #define CRASH_PATH_BYTES_MAX 1024
 struct crash_walk {
     crash_env_file_fn each_file;

@@ -9,8 +9,8 @@
 
 extern uint64_t clock_us;
 
-/* Makes `env` read clock_us; each read first advances the clock by `step_us`. Returns the new
- * function table of `env`, which the test may change further. The table is static, so all
+/* Makes clock_us the monotonic clock of `env`; each reading first advances it by `step_us`. Returns
+ * the new function table of `env`, which the test may change further. The table is static, so all
  * environments that use the clock at the same time must have the same implementation. */
 struct env_ops *fake_clock_install(struct env *env, uint64_t step_us);
 

@@ -1,7 +1,7 @@
 /*
- * Each call first passes fault_check, which counts it and returns the status that it must report.
- * Only calls without an injected error reach the base environment. Files remember their path,
- * because rules match paths.
+ * Each call that can fail first goes through fault_check_two, which counts the call and returns the
+ * error to inject, if any. A call with an injected error does not reach the base environment,
+ * except for a close or a short write. Files remember their path, because rules match paths.
  */
 #include "fault_env.h"
 
@@ -53,7 +53,7 @@ static bool path_matches(const char *pattern, const char *path)
     return fnmatch(pattern, slash != NULL ? slash + 1 : path, 0) == 0;
 }
 
-/* Counts a matching call. True, with the rule in `ret_rule`, if the rule selects it. */
+/* Counts the call and copies the current rule to `ret_rule`. True if the rule selects the call. */
 static bool rule_chooses(struct fault_env *fault, enum fault_operation operation, const char *path,
                          const char *other_path, struct fault_rule *ret_rule)
 {
@@ -103,7 +103,7 @@ static void handles_add(struct fault_env *fault, int change)
     mutex_unlock(&fault->mu.lock);
 }
 
-/* Corrupts the result of a successful read. */
+/* Shortens or corrupts the result of a successful read, if `rule->read` asks for that. */
 static void read_corrupt(const struct fault_rule *rule, uint8_t *data, size_t *ret_size)
 {
     if (rule->read == FAULT_READ_SHORT)
@@ -231,7 +231,7 @@ static enum varve_status fault_open(struct env *env, const char *path, unsigned 
         status = env_open(fault->base, path, flags, &base);
     if (status != VARVE_OK)
         return status;
-    /* Handle allocation failure here, because some tests inject it. */
+    /* Report an allocation failure instead of aborting, because some tests inject such failures. */
     struct fault_file *file = calloc(1, sizeof *file);
     char *own_path = strdup(path);
     if (file == NULL || own_path == NULL) {

@@ -48,10 +48,10 @@ struct fault_rule {
     /* A shell pattern for the last component of the path, such as "*.wal"; NULL: any. For rename
      * and link either path may match. Must stay valid while the rule is set. */
     const char *pattern;
-    uint64_t at;                 /* the first matching call that fails, counted from 1 */
-    bool for_good;               /* all later matching calls fail too */
-    uint64_t every;              /* if not 0 and not for_good: every n-th later call fails */
-    enum varve_status status;    /* the error to inject; with VARVE_OK the call proceeds */
+    uint64_t at;                 /* the first matching call to select, counted from 1 */
+    bool for_good;               /* all later matching calls are selected too */
+    uint64_t every;              /* if not 0 and not for_good: select every n-th later call too */
+    enum varve_status status;    /* what a selected call returns; VARVE_OK lets it proceed */
     bool short_write;            /* a failing write still writes the first half of its data */
     enum fault_read read;        /* whether a selected read is short or has a changed byte */
     uint64_t offset, end_offset; /* if end_offset > 0, reads outside this range do not fail */
@@ -62,8 +62,8 @@ struct fault_rule {
 
 struct fault_env;
 
-/* `base` must outlive the environment. The caller frees it with fault_env_free after closing all
- * files and locks. */
+/* Creates an environment that wraps `base`, which must outlive it. The caller frees the new
+ * environment with fault_env_free after closing all files and locks. */
 struct fault_env *fault_env_new(struct env *base);
 void fault_env_free(struct fault_env *fault); /* accepts NULL */
 
@@ -78,10 +78,11 @@ void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule);
 uint64_t fault_env_matched(struct fault_env *fault);
 uint64_t fault_env_chosen(struct fault_env *fault);
 
-/* The number of all calls of these kinds, failed ones included. */
+/* The number of calls so far whose kind is in the mask `operations`, failed ones included.
+ * FAULT_READ_CACHED is ignored. */
 uint64_t fault_env_calls(struct fault_env *fault, unsigned operations);
 
-/* Adds an offset to the base's wall clock. */
+/* Makes this environment's wall clock report the time of the base environment plus `offset_ms`. */
 void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms);
 
 /* The number of prefetch requests, and their total size. */

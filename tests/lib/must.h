@@ -9,12 +9,13 @@
 
 #include "base/status.h"
 
-/* Prints what failed and aborts unless `condition`. */
+/* If `condition` is false, prints it and aborts. */
 #define must(condition) ((condition) ? (void)0 : must_fail(__FILE__, __LINE__, #condition))
 #define must_ok(status) must((status) == VARVE_OK)
 __attribute__((noreturn)) void must_fail(const char *file, int line, const char *what);
 
-/* Zeroed memory. The caller frees it with free(). */
+/* Like calloc, reallocarray and strdup, but they abort when out of memory. The caller frees the
+ * result with free(). */
 void *must_calloc(size_t count, size_t size);
 void *must_realloc(void *memory, size_t count, size_t size);
 char *must_strdup(const char *text);

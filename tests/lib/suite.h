@@ -4,7 +4,7 @@
  * A test registers itself, so none can be forgotten. Tests run in the order of their lines, each as
  * a case of its own: CK_RUN_CASE=name runs one. Time limits are in meson.build.
  *
- * suite_main.c has the main function. A program that needs a fixture defines its own.
+ * suite_main.c has the main function. A program that needs a fixture defines its own main.
  */
 #ifndef TESTS_LIB_SUITE_H
 #define TESTS_LIB_SUITE_H

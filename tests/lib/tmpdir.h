@@ -16,7 +16,8 @@ void tmpdir_make(struct tmpdir *dir);
 /* Removes the directory and its content. Accepts a zeroed struct. */
 void tmpdir_remove(struct tmpdir *dir);
 
-/* Returns "path/name" in a thread-local buffer, valid until the fourth call after this one. */
+/* Returns the path of `name` inside `dir`. Each thread uses four buffers in rotation, so the fourth
+ * call after this one overwrites the result. */
 const char *tmpdir_path(const struct tmpdir *dir, const char *name);
 
 #endif

@@ -280,8 +280,8 @@ static enum varve_status prepare(struct bench *bench)
     return VARVE_OK;
 }
 
-/* Returns `status`, or the first error of the cleanup if `status` is VARVE_OK.
- *  */
+/* Closes the store, removes it if it is temporary, and frees the key set, checksums and value pool.
+ * Returns `status` if that is an error, otherwise the result of the cleanup. */
 static enum varve_status clean_up(struct bench *bench, enum varve_status status)
 {
     struct varve_error ignored = {0};

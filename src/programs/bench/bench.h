@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "programs/bench/options.h"
 
-/* Stops at the first failure. Always removes a temporary store. */
+/* Stops at the first failure. A temporary store is removed even then, unless closing it fails. */
 MUST_CHECK enum varve_status bench_run(const struct bench_options *options, FILE *out,
                                        struct varve_error *ret_error);
 

@@ -1,5 +1,5 @@
-/* Child processes get the arguments of this process plus an --engine option at the end, which
- * overrides earlier ones. */
+/* Child processes get the arguments of this process, except --compare and --rounds. An --engine and
+ * a --json option are appended, and override earlier ones. */
 #include "programs/bench/compare.h"
 
 #include <errno.h>
@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #define ENGINE_ARGUMENT_BYTES 32
-#define WHOLE_FROM 100 /* larger figures are printed without decimals */
+#define WHOLE_FROM 100 /* figures of at least this value are printed without decimals */
 
 extern char **environ;
 
@@ -37,8 +37,9 @@ double *compare_figure(const struct compare_figures *figures, size_t engine, siz
                                round];
 }
 
-/* The value of the field `name` in a JSON line; NULL if there is none. Quotes within strings are
- * escaped, so a string cannot contain something that looks like a field. */
+/* Returns where a field's value starts in a JSON line, or NULL if the field is missing. `name`
+ * includes the quotes and the colon. Quotes within strings are escaped, so a string cannot contain
+ * something that looks like a field. */
 static const char *field(const char *line, const char *name)
 {
     const char *found = strstr(line, name);
@@ -126,7 +127,7 @@ static void print_ratio(FILE *out, const struct compare_figures *figures, size_t
         fprintf(out, " |");
 }
 
-/* Prints the workload's name, followed by a number from its second occurrence on. */
+/* Prints the workload's name. Repeats of a workload are numbered: "readseq", "readseq 2". */
 static void print_name(FILE *out, const struct bench_options *options, size_t workload)
 {
     size_t turn = 1;
@@ -207,7 +208,7 @@ static int spawn(char **arguments, pid_t *ret_pid, FILE **ret_output)
     return error;
 }
 
-/* Reads the output up to its end, even after an invalid line. */
+/* Parses a child's output into `figures`. Reads to the end, even after an invalid line. */
 static enum varve_status read_output(FILE *output, const struct compare_figures *figures,
                                      size_t engine, size_t round)
 {

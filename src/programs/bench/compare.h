@@ -34,7 +34,7 @@ MUST_CHECK enum varve_status compare_take(const struct bench_options *options, c
 void compare_print(FILE *out, const struct compare_figures *figures);
 
 /* Runs all rounds and prints the table. `arguments` are those that the options were parsed from.
- * Stops at the first failure; the child process has then printed the reason to standard error. */
+ * Stops at the first failure; a child process prints its own errors to standard error. */
 MUST_CHECK enum varve_status compare_run(const struct bench_options *options, size_t count,
                                          char *const *arguments, FILE *out,
                                          struct varve_error *ret_error);

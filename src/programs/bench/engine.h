@@ -82,7 +82,7 @@ struct engine {
     /* Blocks while the store stalls writes. */
     enum varve_status (*put)(void *store, struct varve_slice key, struct varve_slice value,
                              bool sync, struct varve_error *ret_error);
-    /* Like put. Succeeds whether or not the key exists. */
+    /* Blocks during a write stall, as put does. Succeeds whether or not the key exists. */
     enum varve_status (*remove)(void *store, struct varve_slice key, bool sync,
                                 struct varve_error *ret_error);
     /* VARVE_NOT_FOUND when the key is absent. */
@@ -93,7 +93,8 @@ struct engine {
     enum varve_status (*iterator_new)(void *store, void **ret_iterator,
                                       struct varve_error *ret_error);
     void (*iterator_free)(void *iterator);
-    /* The first entry whose key is >= `key`, which may be empty. VARVE_END if there is none. */
+    /* Moves to the first entry whose key is >= `key`; VARVE_END if there is none. `key` may be
+     * empty. */
     enum varve_status (*iterator_seek)(void *iterator, struct varve_slice key,
                                        struct engine_entry *ret_entry,
                                        struct varve_error *ret_error);

@@ -216,8 +216,8 @@ static enum varve_status leveldb_engine_compact(void *self, struct varve_error *
 }
 
 /* LevelDB reports the bytes written by flushes and compactions only in a human-readable table, in
- * whole MiB per level: level, files, size, seconds, read, written. All its writes use write calls,
- * so the kernel's counter has the total. */
+ * whole MiB per level. The columns are level, files, size, seconds, read, written. LevelDB writes
+ * all files with write(2), so `all_bytes` can come from the kernel's counter. */
 static void leveldb_engine_written(void *self, struct engine_written *ret_written)
 {
     struct leveldb_store *store = self;

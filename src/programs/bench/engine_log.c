@@ -33,7 +33,7 @@ static enum varve_status log_open(const struct engine_settings *settings, void *
         return fail(VARVE_NO_MEMORY, settings->path, ret_error);
     }
     if (settings->create)
-        (void)mkdir(settings->path, 0777); /* opening the file reports errors */
+        (void)mkdir(settings->path, 0777); /* if the directory is missing, the open below fails */
     enum varve_status status = line_log_open((const char *)path.data, settings->create, &store->fd);
     buf_deinit(&path);
     if (status != VARVE_OK) {

@@ -60,7 +60,8 @@ static int compression_of(const struct engine_settings *settings)
     return kinds[settings->compression];
 }
 
-/* RocksDB's defaults are leveled compaction and checksum verification in reads and compactions. */
+/* Leveled compaction and checksum verification (in reads and compactions) are not set here, because
+ * they are RocksDB's defaults. */
 static void store_set_options(struct rocksdb_store *store, const struct engine_settings *settings)
 {
     store->tables = rocksdb_block_based_options_create();
@@ -234,8 +235,8 @@ static enum varve_status rocksdb_engine_compact(void *self, struct varve_error *
     return VARVE_OK;
 }
 
-/* The summary is in GiB with two decimals. All RocksDB's writes use write calls, so the kernel's
- * counter has the total. */
+/* `table_bytes` comes from RocksDB's compaction summary, which gives GiB with two decimals. RocksDB
+ * writes all files with system calls, so `all_bytes` can come from the kernel's counter. */
 static void rocksdb_engine_written(void *self, struct engine_written *ret_written)
 {
     static const char mark[] = "Cumulative compaction: ";

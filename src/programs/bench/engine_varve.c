@@ -57,8 +57,9 @@ static enum varve_status varve_engine_close(void *store, struct varve_error *ret
     return status == VARVE_OK ? VARVE_OK : fail(status, "close", ret_error);
 }
 
-/* The other stores block stalled writers; varve can return VARVE_BUSY instead. The waiting time
- * counts as part of the write in both cases. True: try the write again. */
+/* After VARVE_BUSY, sleeps briefly and returns true so that the caller retries the write, at most
+ * BUSY_WAITS_MAX times. The other stores block stalled writers themselves. In both cases the wait
+ * counts as part of the write. */
 static bool wait_while_busy(enum varve_status status, unsigned *waits)
 {
     if (status != VARVE_BUSY || *waits == BUSY_WAITS_MAX)

@@ -20,17 +20,17 @@
 #define FLOW_GRAIN_NS 10000u
 
 struct flow {
-    uint64_t begin_ns;            /* set before the threads start */
+    uint64_t begin_ns;            /* start of the run; set before its first operation */
     atomic_uint_fast64_t last_ns; /* the last recorded end of an operation */
     atomic_uint_fast64_t longest_pause_ns;
     atomic_uint_fast64_t silent_seconds; /* whole seconds in which no operation finished */
     struct {
         atomic_uint_fast64_t ops;
         uint8_t padding[CACHE_LINE_BYTES - sizeof(atomic_uint_fast64_t)];
-    } lanes[FLOW_LANES]; /* one per thread, which is its only writer */
+    } lanes[FLOW_LANES]; /* one per thread; a thread writes only to its own lane */
 };
 
-/* Resets the figures at the start of a run, before its threads start. */
+/* Resets the figures at the start of a run, before its first operation. */
 void flow_begin(struct flow *flow, uint64_t now_ns);
 
 /* Records the end of an operation. `ops` is the number of operations that the thread of this lane

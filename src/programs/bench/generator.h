@@ -53,11 +53,11 @@ struct permutation {
 };
 /* `num` > 0. */
 struct permutation permutation_make(uint64_t num, uint64_t seed);
-/* The number at `place`, which is below num. */
+/* The number at index `place` of the permutation. Requires `place` < num. */
 uint64_t permutation_at(const struct permutation *permutation, uint64_t place);
 
-/* The set of numbers whose keys are in the store. One thread may change it while no other one reads
- * it. */
+/* The set of numbers whose keys are in the store. Threads may read it concurrently, but a change
+ * needs exclusive access. */
 struct key_set {
     uint64_t *words;
     uint64_t num, count;
@@ -68,13 +68,12 @@ MUST_CHECK enum varve_status key_set_init(struct key_set *set, uint64_t num);
 void key_set_deinit(struct key_set *set); /* accepts a zeroed struct */
 /* Empties the set and restores its initial range. */
 void key_set_clear(struct key_set *set);
-/* Extends the range to `num` numbers; the new ones are not members. VARVE_NO_MEMORY leaves the set
- * unchanged.
- *  */
+/* Extends the range to `num` numbers; the new ones are not members. On VARVE_NO_MEMORY the set is
+ * unchanged. */
 MUST_CHECK enum varve_status key_set_grow(struct key_set *set, uint64_t num);
 void key_set_add(struct key_set *set, uint64_t number);
 void key_set_add_all(struct key_set *set);
-/* Removes all members of `others`, a set with the same range. */
+/* Removes from `set` every number that is in `others`. Both must have the same range. */
 void key_set_remove_all(struct key_set *set, const struct key_set *others);
 /* The first member >= `number`, wrapping around at the end. The set must not be empty. */
 uint64_t key_set_from(const struct key_set *set, uint64_t number);
@@ -87,7 +86,7 @@ struct value_pool {
     uint8_t *data;
     size_t cuts; /* number of offsets at which a value may begin */
 };
-/* The caller frees it with value_pool_deinit. VARVE_NO_MEMORY. */
+/* The caller frees the pool with value_pool_deinit. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes,
                                              uint64_t seed);
 void value_pool_deinit(struct value_pool *pool); /* accepts a zeroed struct */
@@ -101,23 +100,23 @@ struct generator {
     uint8_t *value;
 };
 /* `key_bytes` is at most GENERATOR_KEY_BYTES_MAX and large enough for the digits of every number.
- * The caller frees it with generator_deinit. VARVE_NO_MEMORY. */
+ * The caller frees the generator with generator_deinit. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status generator_init(struct generator *generator,
                                             const struct value_pool *pool, size_t key_bytes,
                                             size_t value_bytes, struct random random);
 void generator_deinit(struct generator *generator); /* accepts a zeroed struct */
 
-/* The key of a number: decimal, padded with zeros. Valid until the next key. */
+/* The key of a number: decimal, padded with zeros. Valid until the next key is generated. */
 struct varve_slice generator_key(struct generator *generator, uint64_t number);
 /* Parses a key. False if it is not the key of a number below `num`. */
 bool generator_key_number(const struct generator *generator, struct varve_slice key, uint64_t num,
                           uint64_t *ret_number);
 /* A key that is never written and sorts directly after the key of `number`. Valid until the next
- * key. */
+ * key is generated. */
 struct varve_slice generator_missing_key(struct generator *generator, uint64_t number);
 /* Generates a value for the key of `number`. It is valid until the next call. */
 struct varve_slice generator_value(struct generator *generator, uint64_t number);
-/* True if the value has the right size and begins with the number of this key. */
+/* True if the value has the right size and begins with `number`, the number of its key. */
 bool generator_owns_value(const struct generator *generator, uint64_t number,
                           struct varve_slice value);
 

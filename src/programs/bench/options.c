@@ -29,7 +29,7 @@ typedef enum varve_status (*option_fn)(struct bench_options *options, const stru
 
 struct option {
     const char *name;
-    const char *value; /* placeholder in the help text; NULL: the value is optional */
+    const char *value; /* placeholder in the help text; NULL for a flag, which needs no value */
     const char *text;
     option_fn set;
     size_t field; /* offset of the field in struct bench_options, for shared setters */
@@ -297,7 +297,7 @@ static enum varve_status check_engine(const struct bench_options *options,
 }
 
 /* Checks the options of a comparison, which uses a new store for each round and prints only a
- * table. */
+ * table. With or without --compare, also checks that each engine in use supports the options. */
 static enum varve_status check_comparison(const struct bench_options *options,
                                           struct varve_error *ret_error)
 {

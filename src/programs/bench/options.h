@@ -34,9 +34,9 @@ struct bench_options {
     const char *db; /* borrowed from the arguments; NULL: a temporary directory */
 };
 
-/* Parses the arguments without the program's name. VARVE_INVALID, VARVE_NOT_FOUND (unknown engine)
- * or VARVE_UNSUPPORTED (engine not built in), with a text for the user in `ret_error`. With --help
- * the other arguments are ignored. */
+/* Parses `arguments`, which must not include the program's name. VARVE_INVALID, VARVE_NOT_FOUND
+ * (unknown engine) or VARVE_UNSUPPORTED (engine not built in), with a text for the user in
+ * `ret_error`. With --help the other arguments are ignored. */
 MUST_CHECK enum varve_status bench_options_parse(size_t count, char *const *arguments,
                                                  struct bench_options *ret_options,
                                                  struct varve_error *ret_error);

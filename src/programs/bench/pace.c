@@ -1,7 +1,7 @@
 /*
- * A sleep ends late by the kernel's timer slack (50 us) and by the time until the thread is
- * scheduled. So the thread sleeps until shortly before the start and then polls the clock. Between
- * two polls it yields the processor, because the store's own threads may need it.
+ * A sleep lasts longer than requested, because of the kernel's timer slack (50 us) and scheduling
+ * delay. So the thread sleeps until shortly before an operation is due and then polls the clock.
+ * Between two polls it yields the processor, because the store's own threads may need it.
  */
 #include "programs/bench/pace.h"
 

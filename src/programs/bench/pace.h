@@ -36,7 +36,7 @@ bool pace_plan(struct pace *pace, uint64_t now_ns, uint64_t *ret_start_ns);
 /* Waits for the start of the next operation. False if there is none. */
 bool pace_next(struct pace *pace);
 
-/* Ends the current operation and returns its duration. */
+/* Ends the current operation and returns its latency, measured from `since_ns`. */
 uint64_t pace_end(struct pace *pace, uint64_t now_ns);
 
 #endif

@@ -36,7 +36,7 @@ struct runner {
 };
 
 struct member {
-    struct thread_job job; /* must be the first field: a job is cast to its member */
+    struct thread_job job; /* must be the first field: the job is cast to struct member */
     struct runner *runner;
     task_fn run;
     bool measured;
@@ -81,7 +81,8 @@ static struct random numbers_of(const struct run_config *config, size_t index)
                        config->step * STREAMS_PER_STEP + index * STREAMS_PER_THREAD);
 }
 
-/* Workloads with a time limit have no limit on operations. */
+/* Returns the pace of one thread, with its share of `ops`. --rate and --duration apply only to
+ * random workloads; --duration replaces the limit on operations. */
 static struct pace pace_of(const struct run_config *config, const struct task *task, uint64_t ops)
 {
     const struct bench_options *options = config->options;

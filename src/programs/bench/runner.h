@@ -32,9 +32,9 @@ struct run_result {
     struct histogram times_ns;
 };
 
-/* `ret_result` must be zeroed; it is large. Returns the store's errors, VARVE_CORRUPT for wrong
- * results of the store, VARVE_NOT_FOUND if the workload needs keys and the store has none,
- * VARVE_NO_MEMORY and VARVE_IO. */
+/* Runs the workload. The caller must zero *ret_result, a large struct, beforehand. Returns the
+ * store's errors, VARVE_CORRUPT for wrong results of the store, VARVE_NOT_FOUND if the workload
+ * needs keys and the store has none, VARVE_NO_MEMORY and VARVE_IO. */
 MUST_CHECK enum varve_status runner_run(const struct run_config *config,
                                         struct run_result *ret_result,
                                         struct varve_error *ret_error);

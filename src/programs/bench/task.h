@@ -15,7 +15,7 @@ enum varve_status task_wrong(struct task *task, const char *what, struct varve_s
 
 /* Starts the next operation, after waiting for its scheduled time. False if there is none. */
 bool task_next(struct task *task);
-/* Counts and records a successful operation. */
+/* Counts a successful operation and records its latency. */
 void task_done(struct task *task);
 /* For operations that are timed without `pace`: records the latency since *last_ns, then sets
  * *last_ns to the current time. */

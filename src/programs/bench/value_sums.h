@@ -1,6 +1,6 @@
 /*
  * programs/bench/value_sums.h: a model of the store for --verify: a checksum of the last value of
- * each key. Scans compare the values that they read with it.
+ * each key. Scans check each value against its checksum.
  *
  * Not thread safe: there is one writer and no concurrent reader. A zeroed struct is disabled: it
  * records nothing and accepts every value.
@@ -16,11 +16,11 @@
 #include "base/status.h"
 
 struct value_sums {
-    uint64_t *sums; /* indexed by the key's number; 0: not written */
+    uint64_t *sums; /* indexed by the key's number; 0: never written, or removed */
     uint64_t num;
 };
 
-/* Creates a model without values for the keys 0 to num - 1. The caller frees it with
+/* Creates an empty model with room for the keys 0 to num - 1. The caller frees it with
  * value_sums_deinit. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status value_sums_init(struct value_sums *sums, uint64_t num);
 void value_sums_deinit(struct value_sums *sums); /* accepts a zeroed struct */

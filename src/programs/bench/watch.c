@@ -15,7 +15,7 @@ struct watch {
     struct thread_pool *pool;
     const char *path;          /* may be NULL */
     struct progress *progress; /* may be NULL */
-    uint64_t most_bytes;       /* peak table size; private to the thread until it ends */
+    uint64_t most_bytes;       /* peak size of all tables; private to the thread until it ends */
     struct {
         struct mutex lock;
         struct cond ends;

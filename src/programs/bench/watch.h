@@ -13,12 +13,13 @@
 struct watch;
 
 /* Starts a thread that measures the tables below `path` and updates `progress` several times a
- * second until watch_stop. Either may be NULL; both must stay valid until then. VARVE_NO_MEMORY,
- * VARVE_IO. */
+ * second until watch_stop. `path` and `progress` may each be NULL; otherwise they must stay valid
+ * until then. VARVE_NO_MEMORY, VARVE_IO. */
 MUST_CHECK enum varve_status watch_start(const char *path, struct progress *progress,
                                          struct watch **ret_watch);
 
-/* Stops and frees the watch and returns the peak size in bytes. Returns 0 for NULL. */
+/* Stops and frees the watch and returns the peak size of the tables in bytes. Returns 0 for
+ * NULL. */
 uint64_t watch_stop(struct watch *watch);
 
 #endif

@@ -1,8 +1,8 @@
 /*
  * Without a rate an operation is timed from the end of the previous one. Its time therefore
  * includes generating the key and the value, which is the same for all stores, and each operation
- * reads the clock only once. Even one clock read is too costly for a step of a scan, so only one in
- * SCAN_TIMED_STEP is timed.
+ * reads the clock only once. Even one clock read is too costly for a step of a scan, so only one
+ * step in SCAN_TIMED_STEP is timed.
  */
 #include "programs/bench/workload.h"
 
@@ -48,7 +48,8 @@ static enum varve_status run_fill(struct task *task)
     return VARVE_OK;
 }
 
-/* Draws from the keys that existed at the start, so some are deleted twice. */
+/* Deletes random keys. They are drawn from the keys that existed at the start of the run, so some
+ * are deleted twice. */
 static enum varve_status run_delete(struct task *task)
 {
     while (task_next(task)) {
@@ -109,7 +110,8 @@ static enum varve_status run_read_missing(struct task *task)
 }
 
 /* Checks an entry of a scan: keys must be strictly ascending (descending when backwards), and every
- * value must have the right size and be the last one written. */
+ * value must have the right size. With --verify, the value must also be the last one written to its
+ * key. */
 static enum varve_status entry_check(struct task *task, const struct engine_entry *entry,
                                      bool backwards, uint8_t *last_key, size_t *last_bytes)
 {
@@ -212,7 +214,7 @@ static enum varve_status run_seek_random(struct task *task)
     return VARVE_OK;
 }
 
-/* Writes at least once, even if the readers finish first. */
+/* The background writer: overwrites random keys until the readers finish, but at least once. */
 static enum varve_status run_writer(struct task *task)
 {
     enum varve_status status = VARVE_OK;

@@ -20,7 +20,7 @@
 
 /* The state of one thread in a run. */
 struct task {
-    /* set by the runner; borrowed until the run is over */
+    /* Inputs, set by the runner. The pointers are borrowed until the run is over. */
     const struct workload *workload;
     const struct engine *engine;
     void *store;
@@ -73,9 +73,9 @@ struct workload {
     uint64_t (*choose)(struct task *task, uint64_t i);
 };
 
-/* NULL: no workload has this name. */
+/* Returns the workload with this name, or NULL if there is none. */
 const struct workload *workload_find(const char *name);
-/* Lists all workloads in the order of --help; NULL at the end. */
+/* Returns the i-th workload in the order of --help, or NULL if `i` is past the last one. */
 const struct workload *workload_at(size_t i);
 
 /* True for random workloads: those whose operation count comes from --writes or --reads, and whose

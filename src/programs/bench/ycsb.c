@@ -1,8 +1,8 @@
 /*
- * Inserted keys are numbered from the end of the key set, round-robin across the threads. So a
- * thread knows without synchronization which of these keys exist: those that it has inserted
- * itself. "Newest keys" are a thread's own inserts, newest first, and then the key set from its
- * end.
+ * Inserted keys get the numbers that follow the key set's range, dealt round-robin to the threads.
+ * A thread picks only those inserted keys that it wrote itself, so it knows without synchronization
+ * that they exist. draw_latest ranks a thread's own inserts first, from newest to oldest, and then
+ * the key set in descending order.
  */
 #include "programs/bench/ycsb.h"
 
@@ -23,7 +23,8 @@ uint64_t ycsb_inserted_number(const struct task *task, uint64_t first, uint64_t 
     return first + inserted * task->threads + task->index;
 }
 
-/* Hashes the rank, so that popular keys are scattered over the key space. */
+/* Draws a key number. The Zipfian rank is hashed, so that popular keys are scattered over the key
+ * space. */
 static uint64_t draw_scattered(struct task *task)
 {
     uint64_t rank = zipfian_draw(task->zipfian, &task->numbers);

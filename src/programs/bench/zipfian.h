@@ -17,7 +17,7 @@ struct zipfian {
     double zeta, eta;
 };
 
-/* `num` > 0. */
+/* Returns a distribution over `num` ranks. `num` must be at least 1. */
 struct zipfian zipfian_make(uint64_t num);
 /* A rank from 0 to num - 1; the probability of rank i is proportional to 1 / (i + 1) ^
  * ZIPFIAN_SKEW. */

@@ -30,7 +30,8 @@ static bool has_other_members(json_t *line)
     return known != json_object_size(line);
 }
 
-/* Returns false if the line is not an operation. A line without "op" is an item of an export. */
+/* Adds the line's operation to the batch. Returns false if the line is not a valid operation. A
+ * line without "op", such as an item of an export, is a put. */
 static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
 {
     struct varve_client_op *op = &batch->ops[batch->count];

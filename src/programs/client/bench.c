@@ -65,7 +65,8 @@ static void run_worker(struct thread_job *job)
     }
 }
 
-/* Runs all workers once. */
+/* Has the workers run one operation of `kind` on every key. Prints throughput and latency, except
+ * for deletes. */
 static enum cli_exit run_round(struct bench *bench, struct worker *workers, const char *name,
                                enum varve_client_op_kind kind)
 {

@@ -135,10 +135,11 @@ enum cli_exit cli_fail(enum cli_exit result, const char *format, ...) PRINTF_LIK
 enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                              const struct varve_slice *key);
 
-/* Returns a key from the command line. With --key64 it is decoded in place, so call this only once
- * for each key. */
+/* Converts the command-line argument `text` to a key. With --key64, `text` is decoded in place, so
+ * call this only once for each argument. */
 enum cli_exit cli_read_key(const struct cli *cli, char *text, struct varve_slice *ret_key);
-/* Returns the range from the options and the first operand, if there is one. */
+/* Sets the range's prefix from the first operand, or its bounds from --start and --end. Giving both
+ * a prefix and a bound is a usage error. */
 enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
                              struct varve_client_range *ret_range);
 enum varve_client_sync cli_sync(const struct cli *cli);

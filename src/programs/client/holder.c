@@ -14,7 +14,7 @@
 #define LISTENS 0x0au /* TCP_LISTEN */
 #define ADDRESS_BYTES (INET6_ADDRSTRLEN + 8)
 
-/* Returns 0 if the process is unknown. */
+/* Returns the PID of the process that holds the directory's lock, or 0 if it is unknown. */
 static long find_process(const struct stat *directory)
 {
     char line[256];
@@ -50,8 +50,8 @@ static int has_socket(long pid, unsigned long inode)
     return found;
 }
 
-/* Formats the address in a line of /proc/net/tcp: words in the machine's byte order, each with
- * eight hexadecimal digits. */
+/* Formats an address from /proc/net/tcp or tcp6 as "host:port". `digits` has eight hexadecimal
+ * digits for each 32-bit word of the address, and the words are in the machine's byte order. */
 static void format_address(const char *digits, unsigned port, char *ret_text, size_t size)
 {
     uint32_t words[4] = {0};

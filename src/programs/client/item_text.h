@@ -6,7 +6,7 @@
 
 #include "client/item.h"
 
-/* Replaces the content of `line`. VARVE_NO_MEMORY. */
+/* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
 static inline enum varve_status item_text_write(struct buf *line,
                                                 const struct varve_client_item *item)
 {

@@ -35,7 +35,7 @@ static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_
 /* Sets the bound to the first key after `key`. */
 static inline void key_bound_after(struct key_bound *bound, struct varve_slice key)
 {
-    if (key.size >= sizeof bound->data) { /* maximum length: no longer key has `key` as a prefix */
+    if (key.size >= sizeof bound->data) { /* `key` has the maximum length and cannot be extended */
         key_bound_after_prefix(bound, key);
         return;
     }

@@ -52,8 +52,9 @@ static enum varve_status print_item(void *context, const struct varve_client_ite
     return status == VARVE_OK ? print_end(listing) : status;
 }
 
-/* Prints the part of a key up to the next slash, once for all keys with the same part. VARVE_END:
- * skip the rest of the folder. */
+/* Prints each folder once. A key's folder is the key up to the first slash after the listing's
+ * prefix; a key without such a slash is printed whole. Returns VARVE_END to make list_folders seek
+ * past the rest of the folder. */
 static enum varve_status print_folder(void *context, const struct varve_client_item *item)
 {
     struct listing *listing = context;

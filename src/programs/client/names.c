@@ -23,8 +23,8 @@
 #define MEMTABLE_ENTRIES_MIN 1000ul
 #define TEXT_BYTES 512u
 
-/* Runs a command of varve on `url`, unless VARVE_URL is set. Values are printed with a line feed at
- * the end. */
+/* Runs the varve command `name` on `url`. VARVE_URL overrides `url`, and a NULL `url` selects the
+ * default server. Values are printed with a line feed at the end. */
 static enum cli_exit run_on(char *url, const char *name, int count, char **arguments)
 {
     struct cli cli = {.in_shell = true};
@@ -81,7 +81,8 @@ static const char *option_text(const char *name, int *at, int count, char **argu
     return argument[size] == '\0' && *at + 1 < count ? arguments[++*at] : NULL;
 }
 
-/* --max-memtable-size counts entries, and --sstable-prefix becomes the data directory. */
+/* Runs varved for lsm serve. --max-memtable-size becomes --memtable-entries, --sstable-prefix
+ * becomes --data-dir, and --port becomes --listen. */
 static enum cli_exit run_lsm_serve(int count, char **arguments)
 {
     char directory[TEXT_BYTES] = "--data-dir=sstable", entries[TEXT_BYTES] = "",

@@ -9,7 +9,8 @@
 
 #include "programs/client/command.h"
 
-/* Returns false if `arguments[0]` is not one of these names. */
+/* Runs the alias that `arguments[0]` names, and stores its exit code in `*ret_result`. Returns
+ * false if `arguments[0]` is not an alias. */
 bool names_run(int count, char **arguments, enum cli_exit *ret_result);
 
 #endif

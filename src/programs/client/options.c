@@ -1,4 +1,4 @@
-/* One table defines the options for the parser, the help texts and the completion. */
+/* Parses options and prints their help texts, both from the table CLI_OPTION_MAP. */
 #include <ctype.h>
 #include <errno.h>
 #include <getopt.h>
@@ -23,7 +23,7 @@ static const struct {
 #undef OPTION_ROW
 };
 
-/* Converts if_absent to if-absent. */
+/* Returns the name of option `i` as spelled on the command line: if_absent becomes if-absent. */
 static const char *option_name(size_t i, char name[NAME_BYTES])
 {
     snprintf(name, NAME_BYTES, "%s", options[i].name);

@@ -15,7 +15,7 @@
 #define DRAW_MS 100u
 #define BAR_WIDTH 30
 
-static int write_error; /* the first error of standard output */
+static int write_error; /* errno of the first failed write to standard output; 0: none */
 
 bool output_is_terminal(void)
 {

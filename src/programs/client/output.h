@@ -25,12 +25,12 @@ MUST_CHECK enum varve_status output_format(const char *format, ...) PRINTF_LIKE(
 bool output_is_terminal(void);
 bool output_has_failed(void);
 
-/* Flushes the output. Returns `result`, or the exit code for a failure of the output. Prints an
- * error, unless the reader has closed the pipe. */
+/* Flushes standard output. Returns `result` if all output was written. Otherwise returns
+ * CLI_PIPE_CLOSED if the reader has closed the pipe, or prints the error and returns CLI_OTHER. */
 enum cli_exit output_end(enum cli_exit result);
 
-/* A progress line on stderr. It is not shown if stderr is not a terminal, or if the output goes to
- * the same terminal. */
+/* A progress line on stderr. It is shown only if stderr is a terminal, and not if the command also
+ * prints its output (`has_output`) to a terminal. */
 struct progress {
     const char *what;     /* such as "keys" */
     uint64_t done, total; /* total 0: unknown */

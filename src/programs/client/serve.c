@@ -15,7 +15,7 @@ static enum cli_exit serve(struct cli *cli, int count, char **arguments)
     char path[PATH_MAX];
     ssize_t size = readlink("/proc/self/exe", path, sizeof path - sizeof PROGRAM);
     char *slash = size > 0 ? memrchr(path, '/', (size_t)size) : NULL;
-    arguments[0] = PROGRAM; /* `arguments` begins with "serve" */
+    arguments[0] = PROGRAM; /* replaces "serve" */
     (void)cli, (void)count;
     if (slash != NULL) {
         memcpy(slash + 1, PROGRAM, sizeof PROGRAM);

@@ -50,7 +50,7 @@ const struct command command_health = {
     .run = health,
 };
 
-/* Prints every number and text with its path, such as disk.free_bytes. */
+/* Prints every scalar in the JSON `value` with its path, such as disk.free_bytes. */
 static enum varve_status print_flat(const char *name, json_t *value)
 {
     const char *member = NULL;

@@ -41,8 +41,8 @@ static bool is_end(const char *word)
     return strcasecmp(word, "quit") == 0 || strcasecmp(word, "exit") == 0;
 }
 
-/* Runs a command on a copy of the options, so that its options do not affect later commands. It
- * inherits only the shell's connection options. */
+/* Runs a command on a copy of the shell's options, so that options given to one command do not
+ * affect later ones. The command inherits only the connection options. */
 static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
                                  char **words, bool is_capital)
 {
@@ -83,7 +83,8 @@ static void run_words(struct shell *shell, int count, char **words)
     }
 }
 
-/* Finds a word like {"on":true}, from which the tokenizer would remove the double quotes. */
+/* Returns whether the line has an unquoted word like {"on":true}, from which the tokenizer would
+ * remove the double quotes. */
 static bool has_unquoted_json(const char *line)
 {
     char quote = '\0';
@@ -224,7 +225,8 @@ static void read_terminal(struct shell *shell)
     const char *home = getenv("HOME"), *line = NULL;
     int size = 0;
     HistEvent event;
-    /* libedit drops bytes that are invalid in the locale. Like the output, the input is UTF-8. */
+    /* Select a UTF-8 locale, because libedit drops bytes that are invalid in the locale. The input
+     * is taken to be UTF-8, like the output. */
     if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
         setlocale(LC_CTYPE, "");
     History *history_lines = history_init();

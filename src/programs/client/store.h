@@ -1,7 +1,7 @@
 /*
- * programs/client/store.h: the interface between varve's commands and a store, which is a server or
- * a directory that is opened without one. The functions behave like those of varve/client.h with
- * the same names, and their results are borrowed in the same way. Not thread safe.
+ * programs/client/store.h: the interface between varve's commands and a store. The store is either
+ * behind a server, or a directory that this process opens itself. The functions behave like their
+ * counterparts in varve/client.h, and their results are borrowed in the same way. Not thread safe.
  */
 #ifndef PROGRAMS_CLIENT_STORE_H
 #define PROGRAMS_CLIENT_STORE_H
@@ -38,7 +38,8 @@ struct store_ops {
                                 struct varve_client_backup *ret_backup);
     /* Describes the last failure. */
     const struct varve_client_failure *(*failure)(const struct store *store);
-    /* Frees `store`. For a directory, VARVE_OK means that all writes are on stable storage. */
+    /* Frees this handle. Closing the last handle of a directory also closes the store; VARVE_OK
+     * then means that all writes are on stable storage. */
     enum varve_status (*close)(struct store *store);
 };
 
@@ -47,7 +48,8 @@ struct store {
     const struct store_ops *ops;
 };
 
-/* Caller frees with store->ops->close. The texts of `options` are borrowed until then. */
+/* Opens a handle to a server. The caller frees it with store->ops->close. The strings in `options`
+ * are borrowed until then. */
 MUST_CHECK enum varve_status store_open_server(const struct varve_client_options *options,
                                                struct store **ret_store,
                                                struct varve_error *ret_error);

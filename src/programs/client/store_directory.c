@@ -1,6 +1,6 @@
 /*
- * A store that the engine opens in this process. The gets of a batch are read before the commit, so
- * they are only consistent with it if no other thread that shares the store writes the same keys.
+ * A store that the engine opens in this process. A batch's gets run before its commit, not
+ * atomically with it. Their results may be stale if another thread writes the same keys.
  */
 #include <stdatomic.h>
 #include <stdio.h>
@@ -153,7 +153,8 @@ static enum varve_status run_op(struct directory *dir, struct varve_client_op *o
     return status_raise(VARVE_INVALID);
 }
 
-/* Sets the current revisions of the keys whose checks failed. */
+/* Records the failure of a batch and returns `status`. On a conflict, each failed check in `ops`
+ * receives the current revision of its key. */
 static enum varve_status fail_write(struct directory *dir, struct varve_client_op *ops,
                                     size_t count, enum varve_status status)
 {
@@ -373,7 +374,7 @@ static const struct varve_client_failure *directory_failure(const struct store *
     return &of(store)->failure;
 }
 
-/* The last user of the store closes it. */
+/* Frees this handle, and closes the store if no other handle shares it. */
 static enum varve_status directory_close(struct store *store)
 {
     struct directory *dir = of(store);

@@ -15,7 +15,7 @@ struct sample {
     uint64_t at_ms;
 };
 
-/* Returns the increase per second since the previous sample; 0 if there is none. */
+/* Returns the increase per second of the statistic at `path`; 0 if there is no previous sample. */
 static double rate_of(const struct sample *before, const struct sample *now, const char *path)
 {
     if (before->stats == NULL || now->at_ms <= before->at_ms)

@@ -1,7 +1,8 @@
 /*
  * varve export and varve import. The format is the stream of GET /kv/range: one item per line, and
  * a last line with the number of items. Import checks that number, so that it detects a truncated
- * file. The items before the end are written nevertheless; importing them again does no harm.
+ * file. The complete items of a truncated file are still written; importing them again does no
+ * harm.
  */
 #include <errno.h>
 #include <stdlib.h>

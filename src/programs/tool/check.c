@@ -24,8 +24,9 @@ struct copy {
     const char *from, *to;
 };
 
-/* Links the tables, because they are immutable, and copies all other files, because opening the
- * copy may change them. */
+/* Adds one file to the copy. A table is hard-linked, because it is immutable. WAL segments,
+ * manifests and CURRENT are copied, because opening the copy may change them. Other files are
+ * skipped. */
 static enum varve_status copy_file(void *context, const char *name)
 {
     const struct copy *copy = context;
@@ -147,7 +148,7 @@ static int check_copy(const char *path, const char *scratch)
     return sound ? TOOL_OK : TOOL_DAMAGED;
 }
 
-/* Locks the store while it is copied. */
+/* Copies the store while holding its lock. */
 static enum varve_status copy_store(const struct copy *copy)
 {
     struct env *env = env_posix();

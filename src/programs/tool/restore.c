@@ -24,7 +24,7 @@ static int run(char **operands, bool json)
     return TOOL_OK;
 }
 
-/* Verifies and opens the new store, as a service would. */
+/* Verifies the restored store, then opens it with the default options and closes it. */
 static enum varve_status try_store(const char *path, struct varve_verify_report *ret_report,
                                    struct varve_error *ret_error)
 {

@@ -85,7 +85,8 @@ static void fail_store(struct worker *worker, const char *what)
                 worker->store->ops->failure(worker->store)->text);
 }
 
-/* Adds a put or delete of a slot that is not in the batch yet. */
+/* Draws a slot and adds a put or delete of it to the batch and to the model's pending write. Does
+ * nothing if the slot is already in the batch. */
 static void add_op(struct worker *worker, struct varve_client_op *ops,
                    char keys[][STRESS_KEY_BYTES], uint32_t *count)
 {
@@ -202,7 +203,8 @@ static void run_scan(struct worker *worker, bool is_interrupted)
     stress_check_range(model, worker->scanner, &scan);
 }
 
-/* Each second's quota of operations runs in one burst, so that the workers run concurrently. */
+/* Returns whether the workers must pause because this second's quota of operations is used up. The
+ * quota is spent in one burst, so that the workers run concurrently even at a low rate. */
 static bool is_ahead_of_rate(const struct stress *stress)
 {
     return stress->rate != 0 && !atomic_load(&stress->model->kill_is_near) &&
@@ -267,7 +269,8 @@ static void run_workers(const struct stress *stress, struct store *store)
         return;
     }
     for (uint32_t i = 0; i < stress->workers; i++) {
-        /* Each process uses different random numbers. */
+        /* Mix the operation count into the seed, so that a restarted process does not repeat the
+         * random numbers of the previous one. */
         uint64_t begun = atomic_load(&stress->model->operations);
         workers[i] = (struct worker){
             .job = {.run = run_worker},
@@ -293,8 +296,8 @@ static void run_workers(const struct stress *stress, struct store *store)
     free(workers);
 }
 
-/* Runs in a process that has the store open: checks what the previous process has left, then runs
- * the workers. */
+/* Runs in the child process: opens the store, checks what the previous process has left, runs the
+ * workers, and checks all keys again. */
 static void run_process(const struct stress *stress)
 {
     struct stress_model *model = stress->model;
@@ -369,7 +372,8 @@ static void kill_process(const struct stress *stress, pid_t child)
         check_exit(stress->model, status);
 }
 
-/* Returns the number of kills. */
+/* Runs the test in a child process, which --kill-every repeatedly kills and restarts. Returns the
+ * number of kills. */
 static uint64_t run_all_processes(const struct stress *stress)
 {
     uint64_t end_ms = now_ms() + stress->seconds * 1000, kills = 0;

@@ -86,7 +86,7 @@ struct range_check {
     struct stress_model *model;
     struct stress_scan scan;
     uint32_t *versions; /* expected version of slot scan.from + i; 0 for other workers' slots */
-    uint32_t at, end;   /* slots that are still to be checked, from `at` to `end` */
+    uint32_t at, end;   /* next slot to check; first slot past the range, in scan order */
     struct buf scratch;
 };
 
@@ -100,7 +100,8 @@ static void advance(struct range_check *check)
     check->at += check->scan.reverse ? -1u : 1u;
 }
 
-/* The scan skipped the slots before `slot`. Checks that the model also has them as absent. */
+/* Advances check->at to `slot`. The scan returned none of the slots passed over, so the model must
+ * have them as absent. */
 static void check_gap(struct range_check *check, uint32_t slot)
 {
     struct stress_model *model = check->model;

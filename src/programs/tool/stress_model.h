@@ -48,15 +48,15 @@ MUST_CHECK enum varve_status stress_model_new(uint64_t seed, uint32_t keys, uint
                                               struct stress_model **ret_model);
 void stress_model_free(struct stress_model *model);
 
-/* Returns "varve-stress/SEED/SLOT", so that several runs can use one store. Valid until `text`
- * changes. */
+/* Returns the slot's key, "varve-stress/SEED/SLOT", which points into `text`. The key includes the
+ * seed so that several runs can use one store. */
 struct varve_slice stress_key(const struct stress_model *model, uint32_t slot,
                               char text[STRESS_KEY_BYTES]);
-/* Replaces the content of `value`. */
+/* Replaces the content of `value` with the value that the slot has at `version`. */
 MUST_CHECK enum varve_status stress_value(const struct stress_model *model, uint32_t slot,
                                           uint32_t version, struct buf *value);
 
-/* Records a failure, unless there was one before. */
+/* Records the first failure and asks the workers to stop. Later failures are ignored. */
 void stress_fail(struct stress_model *model, const char *format, ...) PRINTF_LIKE(2, 3);
 
 #define STRESS_ALL UINT32_MAX
@@ -79,8 +79,8 @@ void stress_check_range(struct stress_model *model, struct store *store,
 uint64_t stress_check_counter(struct stress_model *model, struct store *store,
                               uint64_t *ret_revision);
 
-/* After a kill: finds out which pending writes have happened. Each batch must have happened
- * completely or not at all. */
+/* After a kill: finds out which pending writes the store has applied, and updates the model.
+ * Records a failure if a batch was applied only in part. */
 void stress_settle(struct stress_model *model, struct store *store);
 
 #endif

@@ -14,7 +14,10 @@
 #include "programs/tool/tool.h"
 #include "json/json_writer.h"
 
-/* Collects findings as JSON, or prints them at once. */
+/*
+ * The output of a verification. With `json`, findings are collected in `text`; otherwise each is
+ * printed at once.
+ */
 struct findings {
     bool json;
     struct buf text;
@@ -58,7 +61,7 @@ struct figure {
     uint64_t value;
 };
 
-/* Returns the exit code. */
+/* Completes the JSON report, prints it and frees its buffer. Returns the exit code. */
 static int json_end(struct findings *findings, enum varve_status status,
                     const struct figure *figures, size_t count)
 {

@@ -72,8 +72,8 @@ bool model_value_check(uint64_t seed, const char *key, const char *value, size_t
 
 void model_apply(uint64_t state[PRIVATE_KEYS], const struct op *op);
 
-/* Records the acknowledgement of the oldest unanswered operation. Returns false if its revision
- * is not greater than all that this writer has seen. */
+/* Records the acknowledgement of the oldest unanswered operation. Returns false if its revision is
+ * not greater than that of the writer's previous acknowledgement. */
 bool model_acknowledge(struct writer_model *model, uint64_t revision);
 
 #endif

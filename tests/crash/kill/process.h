@@ -2,7 +2,7 @@
  * process.h: starts the daemon as a child process, waits until it is ready, ends it.
  *
  * Not thread safe. The daemon listens on a free port of 127.0.0.1 and writes its log to a file.
- * Only the given settings are in its environment.
+ * It gets `settings` as VARVE_ environment variables, and inherits no other VARVE_ variables.
  */
 #ifndef TESTS_CRASH_KILL_PROCESS_H
 #define TESTS_CRASH_KILL_PROCESS_H
@@ -22,7 +22,7 @@ struct process {
     pid_t pid;
 };
 
-/* Starts the daemon and returns at once: 0, or -1 for a failure. */
+/* Starts the daemon without waiting for it. Returns 0, or -1 if fork fails. */
 int process_start(struct process *process);
 
 /* Waits until /health/ready reports success. False if the daemon exited or a timeout expired. */

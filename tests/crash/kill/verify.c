@@ -61,8 +61,10 @@ static bool note_item(struct found *found, const json_t *item)
     return false;
 }
 
-/* Records the items of a page. `ret_cursor` is NULL after the last page. The caller frees it with
- * free. */
+/*
+ * Records the items of a page in `found`. Sets `ret_cursor` to the next page's cursor, which the
+ * caller frees, or to NULL after the last page.
+ */
 static bool note_page(struct found *found, const struct http_response *response, char **ret_cursor)
 {
     json_t *page = json_loadb(response->body, response->body_bytes, 0, NULL);
@@ -142,8 +144,10 @@ static int count_done(const struct writer_model *model, const uint64_t *found)
     return done;
 }
 
-/* True if one of the writer's first `done` unanswered operations can have written this value to the
- * shared key. */
+/*
+ * True if one of the writer's first `done` unanswered operations leaves the shared key `key` with
+ * the value numbered `counter`. A `counter` of 0 means that the key is deleted.
+ */
 static bool may_have_left(const struct writer_model *model, int done, unsigned key,
                           uint64_t counter)
 {
@@ -196,7 +200,7 @@ static void adopt(struct writer_model *const models[WRITERS], const struct found
     for (unsigned w = 0; w < WRITERS; w++) {
         memcpy(models[w]->state, found->state[w], sizeof models[w]->state);
         models[w]->flight_count = 0;
-        models[w]->revision = highest; /* later revisions must be greater than all of these */
+        models[w]->revision = highest; /* each later write must get a greater revision */
         for (unsigned key = 0; key < SHARED_KEYS; key++)
             models[w]->shared[key] = (struct shared_write){
                 .revision = found->shared[key].counter ? found->shared[key].revision : highest,

@@ -6,7 +6,7 @@
 #include "must.h"
 #include "suite.h"
 
-/* Tests the values around every power of two. */
+/* edge(0) to edge(EDGES - 1) are the values 2^k - 1, 2^k and 2^k + 1 for k from 0 to 63. */
 #define EDGES (64 * 3)
 static uint64_t edge(unsigned i)
 {
@@ -140,7 +140,7 @@ TEST(truncated_slices_are_rejected)
     ck_assert(!slice_take_prefixed(&in, &bytes));
     ck_assert(!slice_take_bytes(&in, 4, &bytes));
     ck_assert(!slice_take_bytes(&in, SIZE_MAX, &bytes));
-    three[0] = 3; /* the length is one byte too large */
+    three[0] = 3; /* the length prefix claims 3 bytes, but only 2 follow */
     ck_assert(!slice_take_prefixed(&in, &bytes));
     ck_assert_ptr_eq(in.data, three);
     ck_assert_uint_eq(in.size, 3);

@@ -73,7 +73,7 @@ TEST(hidden_characters)
     ck_assert_uint_eq(escape_plain_size(varve_slice_of(NULL, 0)), 0);
 }
 
-/* A character whose escaped form does not fit into the buffer is omitted entirely. */
+/* The output ends before the first character whose escaped form does not fit completely. */
 TEST(room)
 {
     static const char text[] = "a\xe2\x80\xae\xc3\xa9";

@@ -1,4 +1,4 @@
-/* Percentiles are accurate to one bucket at every magnitude, even with concurrent recording. */
+/* Percentiles are accurate to one bucket at every magnitude. Concurrent recording loses nothing. */
 #include <pthread.h>
 #include <string.h>
 
@@ -52,7 +52,7 @@ TEST(percentiles_are_within_a_bucket)
     }
 }
 
-/* If only one value is recorded, every percentile equals it, and it is in the right bucket. */
+/* A single recorded value is counted in the right bucket and is reported exactly as the median. */
 TEST(every_magnitude_has_its_bucket)
 {
     for (unsigned shift = 0; shift < 64; shift++) {

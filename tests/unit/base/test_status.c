@@ -37,7 +37,7 @@ TEST(errors_are_filled)
     ck_assert_int_eq(status_raise(VARVE_BUSY), VARVE_BUSY);
 }
 
-/* The hash of the empty input is published. The other values were computed once with libxxhash. */
+/* The hash of the empty input is published. That of "varve" was computed once with libxxhash. */
 TEST(hash_is_xxh3)
 {
     ck_assert_uint_eq(hash_bytes("", 0), 0x2d06800538d394c2ull);

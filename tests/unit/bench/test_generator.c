@@ -244,8 +244,9 @@ TEST(long_sums_are_precise)
     }
 }
 
-/* The frequencies of the first two ranks match the Zipf distribution closely, the others
- * approximately. A few ranks account for half of all draws, but the last ranks occur too. */
+/* The cumulative frequencies match the Zipf distribution: closely for the first two ranks,
+ * approximately for the rest. So a few ranks get half of all draws, but the last ranks occur
+ * too. */
 TEST(zipf_prefers_few_ranks)
 {
     enum { RANKS = 1000, DRAWS = 200000 };

@@ -78,7 +78,7 @@ TEST(run_ends_by_count_or_time)
     ck_assert(pace_plan(&pace, BEGIN + S - 1, &start_ns));
     ck_assert(!pace_plan(&pace, BEGIN + S, &start_ns));
 
-    /* The thread does not wait for an operation that is scheduled exactly at the end of the run. */
+    /* An operation that is scheduled exactly at the end of the run is dropped, not waited for. */
     pace = make(10, 1, 0);
     pace.duration_ns = S;
     for (size_t i = 0; i < 10; i++)

@@ -28,8 +28,8 @@ enum cheat {
     FAIL,             /* affects put, remove, get, next, prev */
 };
 
-/* The lock guards everything that puts change, except values: an existing key keeps its value
- * unless takes_new_values is set. */
+/* The lock guards everything that puts change, but readers access `values` without it. That is safe
+ * as long as takes_new_values is false, because an existing key then keeps its value. */
 struct memory_store {
     pthread_mutex_t lock;
     enum cheat cheat;
@@ -46,7 +46,7 @@ struct memory_iterator {
     uint8_t key[KEY_BYTES + 1];
 };
 
-#define WRONG_NUMBER 1234 /* the key for which the store returns a wrong result */
+#define WRONG_NUMBER 1234 /* the key number at which some cheats occur or begin */
 
 static uint64_t number_of(struct varve_slice key)
 {
@@ -71,8 +71,8 @@ static enum varve_status memory_put(void *self, struct varve_slice key, struct v
     pthread_mutex_lock(&store->lock);
     store->puts++;
     store->syncs += sync;
-    /* By default an existing key keeps its value, because concurrent readers take no lock. All
-     * values of a key begin with the same bytes. */
+    /* By default an existing key keeps its value, because readers access values without the lock.
+     * The old value still passes their check: all values of a key begin with the same bytes. */
     if (!store->present[number] || store->takes_new_values) {
         memcpy(store->values[number], value.data, VALUE_BYTES);
         store->present[number] = 1;
@@ -133,7 +133,8 @@ static enum varve_status memory_iterator_new(void *self, void **ret_iterator,
     return VARVE_OK;
 }
 
-/* Stepping back from key 0 wraps around to a number beyond the last key, which ends the scan. */
+/* Returns the entry at the iterator's position, skipping absent keys in the direction of `step`.
+ * Stepping back from key 0 wraps around to a number beyond the last key, which ends the scan. */
 static enum varve_status entry_give(struct memory_iterator *iterator, int step,
                                     struct engine_entry *ret_entry)
 {
@@ -320,8 +321,8 @@ TEST(fills_write_each_key_once)
     }
 }
 
-/* After the run the key set is reconstructed by replaying the random sequence. It must match what
- * was written. */
+/* After a random fill, the runner reconstructs the key set by replaying the random numbers. The set
+ * must match the keys in the store. */
 TEST(random_fills_are_remembered)
 {
     ck_assert_int_eq(run("fillrandom", 3), VARVE_OK);
@@ -395,7 +396,7 @@ TEST(hot_reads_use_the_first_keys)
     ck_assert_uint_gt(store.most_read, NUM / 2);
 }
 
-/* The key set and the model must record the deletes, else the following reads fail. */
+/* deleterandom must also remove its keys from the key set, or later reads would expect them. */
 TEST(deleted_keys_are_not_expected)
 {
     for (uint64_t threads = 1; threads <= 3; threads++) {
@@ -557,7 +558,7 @@ TEST(scans_are_checked_against_the_model)
     ck_assert_int_ne(run("readseq", 1), VARVE_OK);
     ck_assert_msg(strstr(error.text, "written last") != NULL, "%s", error.text);
     value_sums_clear(&sums);
-    ck_assert_int_ne(run("readseq", 1), VARVE_OK); /* the cleared sums expect no key */
+    ck_assert_int_ne(run("readseq", 1), VARVE_OK); /* cleared sums match only an empty store */
 }
 
 TEST(workloads_have_the_requested_number_of_operations)

@@ -1,7 +1,7 @@
 /*
- * tests/unit/format/small_files.h: creates one small file of each kind, using every feature of its
- * format. The files serve as fuzz seeds and for tests that corrupt every byte. Failures abort the
- * program.
+ * tests/unit/format/small_files.h: creates one small file of each kind, using the main features of
+ * its format. The files serve as fuzz seeds and for tests that corrupt every byte. Failures abort
+ * the program.
  */
 #ifndef TESTS_UNIT_FORMAT_SMALL_FILES_H
 #define TESTS_UNIT_FORMAT_SMALL_FILES_H
@@ -29,11 +29,12 @@ struct small_wal {
     uint64_t synced[SMALL_WAL_FRAMES];
 };
 
-/* Writes frames of 0 to 3 batches, some of them after a sync. Sequences have no gaps. */
+/* Writes a log segment whose frames hold 0 to 3 batches each, and syncs it before some of the
+ * frames. Sequence numbers have no gaps. */
 void small_wal_make(const char *path, struct small_wal *ret_wal);
 
-/* A table with several data blocks (most of them compressed, unless `compression` is NONE), a
- * filter, tombstones and several versions of some keys. */
+/* Writes a table with several data blocks (most of them compressed, unless `compression` is NONE),
+ * a filter, tombstones and two versions of each key. */
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes);
 
 /* Like small_table_make, but with just enough data blocks to get a partition map. */
@@ -47,8 +48,8 @@ void small_table_seal_properties(struct buf *table);
 /* Gives the partition map an unknown tag, so that readers see a table without a map. */
 void small_table_hide_map(struct buf *table);
 
-/* Writes a manifest with every kind of field. `ret_offsets` receives the offset of each record,
- * followed by the file size. */
+/* Writes a manifest whose edits set counters, add and remove tables, seal segments and record a
+ * clean shutdown. `ret_offsets` receives the offset of each record, followed by the file size. */
 void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_EDITS + 1]);
 
 /* Appends an encoded batch with every kind of operation. */

@@ -28,9 +28,10 @@ struct fixture {
 void fixture_init(struct fixture *f);
 void fixture_deinit(struct fixture *f);
 
-/* Adds random entries, up to `count`. The sequences of a key's versions have gaps. */
+/* Adds random entries until the fixture has `count`. Each user key gets 1 to `versions_max`
+ * versions, with gaps between their sequence numbers. */
 void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64_t seed);
-/* The first entry whose key is >= `target`; `count` if there is none. */
+/* Returns the index of the first entry whose key is >= `target`, or `f->count` if there is none. */
 size_t entries_lower_bound(const struct fixture *f, struct varve_slice target);
 
 /* The first two functions write the entries to the fixture's `path`; table_open opens that file. */

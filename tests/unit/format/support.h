@@ -19,7 +19,7 @@ void support_file_write(const char *path, struct varve_slice content);
 /* Sets `ret` to the internal key for `user_key`, `sequence` and `kind`. */
 void support_key(struct buf *ret, const char *user_key, uint64_t sequence, enum entry_kind kind);
 
-/* A fetcher without a cache, which counts pinned blocks and fetches. */
+/* A block fetcher that has no cache. It counts its fetches and the currently pinned blocks. */
 struct support_fetcher {
     struct block_fetcher base;
     size_t pinned;

@@ -1,4 +1,4 @@
-/* Blocks: iteration in both directions compared with a plain array, and malicious bytes. */
+/* Blocks: iteration in both directions matches a plain array, and corrupt bytes are harmless. */
 #include "format/block.h"
 
 #include <stdio.h>
@@ -14,8 +14,8 @@ struct table_of_entries {
     size_t count;
 };
 
-/* Creates keys with shared prefixes of all lengths, some with several versions, some with empty
- * values. */
+/* Creates `count` sorted entries whose keys share prefixes of various lengths. Some keys have
+ * several versions, and some values are empty. */
 static void entries_make(struct table_of_entries *t, size_t count, uint64_t seed)
 {
     struct prng prng = prng_make(seed);

@@ -151,8 +151,8 @@ TEST(scan_reports_damage)
     teardown();
 }
 
-/* If filling the readahead buffer fails, the block is read through the block fetcher. The fetch
- * reports the failure if it persists. */
+/* If filling the readahead buffer fails, the block is read through the block fetcher, which would
+ * report a persistent error. Here only one read fails, so the scan succeeds. */
 TEST(failed_readahead_falls_back_to_fetch)
 {
     setup(COMPRESSION_NONE);

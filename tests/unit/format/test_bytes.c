@@ -1,8 +1,8 @@
 /*
  * Corrupts each kind of file at every byte, and truncates it at every length. Then either the
  * damage is detected, or the content is exactly the same, or the tail of an unsealed log is lost
- * and classified correctly. A read never returns a wrong value. Only VARVE_BUDGET=long tests all of
- * these; other budgets test a sample that depends on the seed.
+ * and classified correctly. A read never returns a wrong value. Only VARVE_BUDGET=long tests every
+ * byte and length; other budgets test a sample that depends on the seed.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -109,7 +109,7 @@ static void ck_prefix(const struct replay *right, const struct replay *got, size
         ck_slice_eq(buf_slice(&got->content[i]), buf_slice(&right->content[i]));
 }
 
-/* Checks the tail when only frame `bad` is broken. */
+/* Checks how the replay classified the log's tail, given that only frame `bad` is broken. */
 static void ck_tail(const struct small_wal *wal, const struct replay *got, size_t bad)
 {
     bool shown_synced = false;
@@ -162,7 +162,8 @@ TEST(log_bytes)
                 damaged += got.tail.kind == WAL_TAIL_DAMAGED;
                 replay_run(f.path, end, &got);
                 ck_prefix(&right, &got, bad);
-                ck_status(got.ended, VARVE_CORRUPT); /* always corruption in a sealed segment */
+                /* In a sealed segment, a broken frame is always reported as corruption. */
+                ck_status(got.ended, VARVE_CORRUPT);
             }
         }
         byte_change(&f, at, 0);
@@ -209,8 +210,8 @@ TEST(truncated_log)
     file_deinit(&f);
 }
 
-/* Serializes all entries of a table and the results of some gets into `ret`. Returns the status of
- * the first failure. */
+/* Serializes all entries of a table into `ret`, and checks that some gets return no wrong result.
+ * Returns the first error from opening or scanning the table, or VARVE_OK. */
 static enum varve_status table_content(const char *path, uint64_t file_bytes, struct buf *ret)
 {
     struct support_fetcher fetcher;
@@ -282,7 +283,7 @@ static uint64_t table_bytes_and_cuts(enum compression compression)
          length -= stride()) {
         ck_ok(env_file_truncate(f.file, length));
         ck_status(table_content(f.path, file_bytes, &got), VARVE_CORRUPT);
-        /* The truncation is detected even if the manifest records the truncated size. */
+        /* The truncation is detected even if the reader is told to expect the truncated size. */
         ck_status(table_content(f.path, length, &got), VARVE_CORRUPT);
     }
     buf_deinit(&right);

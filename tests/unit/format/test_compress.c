@@ -151,7 +151,7 @@ TEST(truncated_or_extended_blocks_are_rejected)
             compressed(&compressor, kinds[k], varve_slice_of(block, sizeof block), &size);
         ck_assert_ptr_nonnull(bytes);
         for (size_t length = 0; length < size; length++) {
-            /* The block ends with the allocation, so the sanitizer detects any read beyond it. */
+            /* Put the block at the end of an allocation, so the sanitizer detects reads past it. */
             uint8_t *cut = malloc(1 + length);
             ck_assert_ptr_nonnull(cut);
             memcpy(cut + 1, bytes, length);
@@ -179,8 +179,8 @@ TEST(truncated_or_extended_blocks_are_rejected)
     compressor_deinit(&compressor);
 }
 
-/* The block checksum, which is not tested here, detects changed bytes. Decompression only has to
- * handle them safely. */
+/* Decompression must handle changed bytes safely, but need not detect them. That is the job of the
+ * block checksum, which is not tested here. */
 TEST(changed_bytes_are_harmless)
 {
     struct prng prng = prng_make(3);

@@ -348,7 +348,7 @@ TEST(log_round_trip)
     uint64_t bad = 0;
     bool valid = true;
     fixture_open(&f);
-    ck_ok(read_all(&f, MANIFEST_ID, &bad, &valid, NULL)); /* only a header */
+    ck_ok(read_all(&f, MANIFEST_ID, &bad, &valid, NULL)); /* the file has only a header so far */
     ck_assert_uint_eq(f.seen, 0);
     for (uint64_t i = 1; i <= 99; i++)
         ck_ok(append(&f, i, i % 2 == 0));
@@ -358,7 +358,8 @@ TEST(log_round_trip)
     ck_assert_uint_eq(bad, UINT64_MAX);
     ck_assert(!valid);
     ck_ok(append(&f, 100, true));
-    ck_status(read_all(&f, MANIFEST_ID, &bad, &valid, NULL), VARVE_BUSY); /* from the callback */
+    /* manifest_read passes on the status that the callback `see` returns for record 100. */
+    ck_status(read_all(&f, MANIFEST_ID, &bad, &valid, NULL), VARVE_BUSY);
     struct varve_error error = {0};
     ck_status(read_all(&f, MANIFEST_ID + 1, &bad, &valid, &error), VARVE_CORRUPT);
     ck_assert_str_eq(error.path, f.path);

@@ -1,5 +1,6 @@
-/* Tables that are read in partitions: which bytes are read, tables without a map, damage, and
- * forged maps. test_sstable.c compares their scans, seeks and gets with an array. */
+/* Tests tables whose index and filter are read in partitions: how many bytes are read, tables
+ * without a partition map, damage, and forged maps. test_sstable.c checks the results of scans,
+ * seeks and gets on such tables against an array. */
 #include "base/hash.h"
 #include "small_files.h"
 #include "sstable_fixture.h"
@@ -122,7 +123,7 @@ TEST(damaged_filter)
     }
 }
 
-/* Only the blocks of the damaged partition are lost. */
+/* Only the data blocks that the damaged index partition points to become unreadable. */
 TEST(damaged_index)
 {
     struct table t;

@@ -24,7 +24,8 @@ static void ck_stands(const struct entry_iterator *it, const struct fixture *f, 
     ck_slice_eq(it->value, buf_slice(&f->values[i]));
 }
 
-/* Picks a seek target: an entry's key, unchanged, with another tag, truncated or extended. */
+/* Picks a random entry's key as a seek target. The key is either left unchanged, given another tag,
+ * truncated or extended. */
 static void target_make(const struct fixture *f, struct prng *prng, struct buf *ret)
 {
     struct varve_slice key = buf_slice(&f->keys[prng_below(prng, f->count)]);
@@ -139,7 +140,8 @@ TEST(against_an_array)
     }
 }
 
-/* The values of the first half are one repeated byte, those of the second half are random. */
+/* The first half of the entries has compressible values (one repeated byte), the second half has
+ * random values. */
 TEST(compressed)
 {
     static const enum compression kinds[] = {COMPRESSION_NONE, COMPRESSION_LZ4, COMPRESSION_ZSTD};
@@ -284,8 +286,9 @@ static void wide_table_make(struct fixture *f)
         ck_ok(block_builder_finish(&data, &block));
         uint8_t *end = block_handle_encode(handle, block_store(&file, block));
         ck_ok(buf_assign(&key, buf_slice(&f->keys[i + 1 < f->count ? i + 1 : i])));
+        /* A greater tag sorts first, so the separator comes just before the next key. */
         if (i + 1 < f->count)
-            key.data[key.size - ENTRY_TAG_BYTES]++; /* just before the next key */
+            key.data[key.size - ENTRY_TAG_BYTES]++;
         ck_ok(block_builder_add(&index, buf_slice(&key),
                                 varve_slice_of(handle, (size_t)(end - handle))));
     }
@@ -466,7 +469,7 @@ TEST(invalid_properties_are_rejected)
     ck_ok(buf_append(&bytes, "\x63\x02xy", 4));
     ck_ok(sstable_properties_decode(buf_slice(&bytes), &got));
     sstable_properties_deinit(&got);
-    ck_ok(buf_append(&bytes, "\x01\x01x", 3)); /* tags must be ascending */
+    ck_ok(buf_append(&bytes, "\x01\x01x", 3)); /* invalid: field tags must ascend */
     ck_status(sstable_properties_decode(buf_slice(&bytes), &got), VARVE_CORRUPT);
 
     struct sstable_properties wrong[6] = {p, p, p, p, p, p};
@@ -573,8 +576,8 @@ static void ck_advised(const struct fixture *f, uint64_t count, uint64_t bytes)
     ck_assert_uint_eq(advised, bytes);
 }
 
-/* A sequential scan prefetches ever larger ranges without gaps or overlaps. Random seeks do not,
- * nor do scans of cached blocks. */
+/* A sequential scan prefetches ever larger ranges without gaps or overlaps. Random seeks and scans
+ * of cached blocks prefetch nothing. */
 TEST(read_ahead)
 {
     struct fixture f;

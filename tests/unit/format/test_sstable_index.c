@@ -67,7 +67,8 @@ static void fixture_deinit(struct fixture *f)
         buf_deinit(&f->keys[i]);
 }
 
-/* Builds the index block. The offset of data block number `odd` is wrong by `gap` bytes. */
+/* Builds the index block. The handle of the data block at index `odd` gets an offset that is wrong
+ * by `gap` bytes. Pass SIZE_MAX as `odd` to keep all offsets right. */
 static void block_make(struct fixture *f, size_t odd, int64_t gap)
 {
     block_builder_clear(&f->builder);
@@ -288,7 +289,7 @@ TEST(invalid_entries_are_rejected)
     f.block = varve_slice_of(bytes, sizeof bytes);
     ck_ok(index_open(&f));
     sstable_index_deinit(&f.index);
-    bytes[27] = 0; /* invalid: an empty block */
+    bytes[27] = 0; /* invalid: the second data block has size 0 */
     f.data_end = 110;
     ck_refused(&f);
     buf_deinit(&smallest);

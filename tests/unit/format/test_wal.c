@@ -48,7 +48,8 @@ static enum varve_status frame_put(struct wal_writer *writer, uint64_t sequence,
     return wal_writer_commit(writer);
 }
 
-/* Replays the log and returns the number of frames and the tail. */
+/* Replays the log and returns the number of frames. Stores the status that ended the replay in
+ * `ret_end`, and the classified tail in `ret_tail` unless that is NULL. */
 static size_t replay(struct fixture *f, uint64_t sealed, struct wal_tail *ret_tail,
                      enum varve_status *ret_end)
 {
@@ -169,7 +170,7 @@ TEST(large_frames_and_zero_fill)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 29);
     ck_status(end, VARVE_END);
     ck_assert_int_eq(tail.kind, WAL_TAIL_CLEAN);
-    /* The tail search reads frames larger than its buffer in several parts. */
+    /* The search for valid frames in the tail must read these large frames in several parts. */
     byte_flip(&f, WAL_HEADER_BLOCK_BYTES);
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 0);
     ck_assert_int_eq(tail.kind, WAL_TAIL_TORN);
@@ -187,7 +188,8 @@ TEST(recycled_segment)
         ck_ok(frame_put(&f.writer, i, 1, 100));
     ck_ok(wal_writer_sync(&f.writer));
     wal_writer_close(&f.writer);
-    /* Old frames in a reused file are invalid, even with the same id and ascending sequences. */
+    /* Old frames in a reused file are invalid, even if they have the same segment id and their
+     * sequence numbers continue those of the new frames. */
     ck_ok(wal_writer_open(&f.writer, f.env, f.path, SEGMENT, 3000, STEP_BYTES / 2));
     ck_assert_uint_eq(f.writer.written_until, STEP_BYTES);
     ck_ok(frame_put(&f.writer, 1, 1, 100));
@@ -196,7 +198,8 @@ TEST(recycled_segment)
     ck_assert_uint_eq(replay(&f, 0, &tail, &end), 1);
     ck_status(end, VARVE_END);
     ck_assert_uint_eq(tail.frames_dropped, 0);
-    ck_assert_int_eq(tail.kind, WAL_TAIL_TORN); /* an old frame header with this id follows */
+    /* The tail counts as torn, because it begins with an old frame header with this segment id. */
+    ck_assert_int_eq(tail.kind, WAL_TAIL_TORN);
     fixture_close(&f);
 }
 
@@ -263,7 +266,7 @@ TEST(tail_depends_on_what_was_synced)
     for (uint64_t at = 0; at < WAL_FRAME_HEADER_BYTES + 54; at++) {
         ck_assert_int_eq(tail_after_flip(0, at).kind, WAL_TAIL_TORN);
         ck_assert_int_eq(tail_after_flip(2, at).kind,
-                         WAL_TAIL_TORN); /* the sync ends before the bad frame */
+                         WAL_TAIL_TORN); /* only the first frame was synced */
         ck_assert_int_eq(tail_after_flip(3, at).kind, WAL_TAIL_DAMAGED);
         ck_assert_int_eq(tail_after_flip(4, at).kind, WAL_TAIL_DAMAGED);
     }
@@ -301,7 +304,9 @@ TEST(value_cannot_forge_a_frame)
     ck_ok(frame_put(&f.writer, 1, 1, 40));
     uint64_t target = f.writer.offset;
     uint8_t forged[WAL_FRAME_HEADER_BYTES + 4] = {0};
-    uint8_t *frame = forged + 4; /* aligned to 8 bytes, after the batch's length */
+    /* The batch's length and these 4 bytes of padding align the forged frame to 8 bytes in the
+     * file. */
+    uint8_t *frame = forged + 4;
     fixed64_encode(frame + WAL_FRAME_SEGMENT, SEGMENT);
     fixed64_encode(frame + WAL_FRAME_SEQUENCE, 50);
     fixed64_encode(frame + WAL_FRAME_SYNCED, target + 8);
@@ -326,7 +331,7 @@ TEST(sequences_never_go_back)
     struct fixture f;
     fixture_open(&f);
     ck_ok(frame_put(&f.writer, 10, 2, 40));
-    ck_ok(frame_put(&f.writer, 11, 1, 40)); /* invalid: sequence 12 is next */
+    ck_ok(frame_put(&f.writer, 11, 1, 40)); /* invalid: the first frame used 10 and 11 */
     ck_ok(frame_put(&f.writer, 12, 1, 40));
     struct wal_tail tail = {0};
     enum varve_status end = VARVE_OK;

@@ -119,7 +119,8 @@ TEST(large_allocations_have_their_own_chunks)
     uint8_t *small = arena_alloc(&arena, 8);
     ck_assert_ptr_nonnull(arena_alloc(&arena, CHUNK));
     ck_assert_uint_eq(arena.reserved_bytes, 2 * CHUNK);
-    ck_assert_ptr_eq(arena_alloc(&arena, 8), small + 8); /* the first chunk is still in use */
+    /* Small allocations continue in the first chunk. */
+    ck_assert_ptr_eq(arena_alloc(&arena, 8), small + 8);
     ck_assert_ptr_null(arena_alloc(&arena, SIZE_MAX));
     ck_assert_ptr_null(arena_alloc(&arena, SIZE_MAX / 2));
     ck_assert_int_eq(arena_reserve(&arena, SIZE_MAX), VARVE_NO_MEMORY);
@@ -139,7 +140,7 @@ TEST(chunks_are_reused_by_another_arena)
     arena_deinit(&arena, &spare, 100);
     size_t regular = spare.count;
     ck_assert_uint_ge(regular, 1);
-    ck_assert_uint_lt(regular, 10); /* chunks of other sizes are not kept */
+    ck_assert_uint_lt(regular, 10); /* only chunks of CHUNK bytes are kept */
 
     arena_init(&arena, CHUNK);
     while (spare.count > 0)

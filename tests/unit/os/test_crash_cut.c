@@ -33,7 +33,8 @@ TEST(synced_content_never_vanishes)
     must_ok(env_file_close(file));
 }
 
-/* Each sector holds one complete version. All combinations of the two sectors' versions occur. */
+/* After a power cut, each sector holds exactly one of its three versions, never a mix. All
+ * combinations of the two sectors' versions occur. */
 TEST(unsynced_content_tears_at_sectors)
 {
     make_durable("/d/a", '0', 2 * SECTOR);
@@ -190,8 +191,8 @@ TEST(rename_is_atomic)
     buf_deinit(&content);
 }
 
-/* Syncing either directory makes a rename between them durable, with the changes that it depends
- * on. */
+/* A rename between two directories becomes durable when either of them is synced. So do the changes
+ * that the rename depends on, here the creation of the file. */
 TEST(rename_across_directories_is_atomic)
 {
     must_ok(env_make_dir(env, "/e"));

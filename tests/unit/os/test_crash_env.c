@@ -1,4 +1,5 @@
-/* Until the power cut, crash_env is an ordinary file system. Also tests its other functions. */
+/* Tests that crash_env is an ordinary file system until the power cut, and tests the functions that
+ * control and inspect it. */
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
@@ -116,7 +117,8 @@ TEST(everything_fails_after_the_power_cut)
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_IO);
     crash_env_set_cut_after(crash, CRASH_NEVER);
     ck_assert_int_eq(env_info(env, "/d/a", &info), VARVE_OK);
-    ck_assert_uint_eq(info.size_bytes, 10); /* only the interrupted write took effect */
+    /* Only the first truncation, during which the power failed, took effect. */
+    ck_assert_uint_eq(info.size_bytes, 10);
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_OK);
     must_ok(env_file_close(file));
 }
@@ -230,7 +232,7 @@ static enum varve_status ignore_name(void *context, const char *name)
     return VARVE_OK;
 }
 
-/* Creates, syncs, renames, reads and removes files of one thread. */
+/* A thread that repeatedly creates, syncs, renames and reads a file of its own. */
 static void *use_files(void *context)
 {
     int thread = *(int *)context;

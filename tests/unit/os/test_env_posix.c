@@ -162,7 +162,8 @@ TEST(names_and_links)
     ck_assert(info.is_directory);
 }
 
-/* The kernel writes less than requested; another call must write the rest. */
+/* The file size limit causes a short write. env_file_write must try to write the rest, and report
+ * the failure of that attempt. */
 TEST(short_write_is_continued)
 {
     struct rlimit before = {0};
@@ -171,7 +172,9 @@ TEST(short_write_is_continued)
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
     struct env_file *file = open_file("a", ENV_OPEN_WRITE | ENV_OPEN_CREATE);
     uint8_t data[200] = {0};
-    must(setrlimit(RLIMIT_FSIZE, &small) == 0); /* also limits the test framework's writes */
+    /* The limit also applies to the test framework's writes, so use no ck_assert until it is
+     * lifted. */
+    must(setrlimit(RLIMIT_FSIZE, &small) == 0);
     enum varve_status status = env_file_write(file, 0, varve_slice_of(data, sizeof data));
     must(setrlimit(RLIMIT_FSIZE, &before) == 0);
     signal(SIGXFSZ, handler);
@@ -227,7 +230,7 @@ TEST(lock_excludes_this_process)
     struct env_lock *lock = NULL, *second = NULL;
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &lock), VARVE_OK);
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &second), VARVE_LOCKED);
-    /* Closing another descriptor of the file would release a classic POSIX lock. */
+    /* The lock survives closing another descriptor of the file, unlike a classic POSIX lock. */
     must_ok(env_file_close(open_file("LOCK", ENV_OPEN_READ)));
     ck_assert_int_eq(env_lock_file(env, in_dir("LOCK"), &second), VARVE_LOCKED);
     env_unlock_file(env, lock);

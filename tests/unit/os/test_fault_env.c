@@ -80,7 +80,8 @@ TEST(pattern_matches_the_last_path_component)
     ck_assert_uint_eq(crash_env_handles(crash), 0);
 }
 
-/* Every kind of call can be made to fail, and a failed call never reaches the base environment. */
+/* Every kind of call can be made to fail. The failed calls do not reach the base environment,
+ * except for close, which still closes the file. */
 TEST(every_kind_of_call_can_fail)
 {
     struct env_file *file = create("/a"), *other = NULL;

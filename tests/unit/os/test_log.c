@@ -1,4 +1,5 @@
-/* The callback gets one clean line, whatever the arguments contain. */
+/* The log callback gets one line of limited length without control bytes, whatever the arguments
+ * contain. */
 #include <stdio.h>
 #include <string.h>
 

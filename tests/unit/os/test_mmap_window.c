@@ -152,8 +152,9 @@ static void earlier_handler(int number)
     _exit(EXIT_BY_EARLIER_HANDLER);
 }
 
-/* Runs in its own process, where the signal handler is not installed yet. Installs the handler,
- * then accesses a truncated page outside any mmap append window. */
+/* Runs in a new process, whose first mmap_window_write installs varve's SIGBUS handler. Then
+ * accesses a truncated page outside any mmap append window. If `handled` is true, earlier_handler
+ * is installed before varve's handler. */
 static int access_lost_page(bool handled)
 {
     signal(SIGBUS, handled ? earlier_handler : SIG_DFL);

@@ -62,8 +62,8 @@ static enum varve_status pool_new(size_t high, size_t low, const char *name,
     return thread_pool_new(&options, ret_pool);
 }
 
-/* Counts only threads named `wanted`, because joined threads of earlier tests stay in /proc
- * briefly. */
+/* Counts this process's threads named `wanted`. A count of all threads would be unreliable, because
+ * joined threads of earlier tests stay in /proc briefly. */
 static unsigned threads_named(const char *wanted)
 {
     unsigned count = 0;
@@ -194,7 +194,8 @@ TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
     bool started = wait_until_locked(&scene.low_started, LOW_WORKERS);
     mutex_unlock(&scene.lock);
     ck_assert(started);
-    for (int i = 0; i < 3; i++) { /* all low-priority jobs are waiting */
+    /* High-priority jobs run although all low-priority workers are blocked at the gate. */
+    for (int i = 0; i < 3; i++) {
         high[i] = scene_job(THREAD_JOB_HIGH, high_priority_runs, 'u');
         thread_pool_submit(pool, &high[i].job);
         mutex_lock(&scene.lock);
@@ -320,7 +321,8 @@ TEST(workers_have_a_name_and_take_no_signals)
 TEST(threads_start_for_their_jobs)
 {
     on_demand = true;
-    ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0); /* inherited by threads */
+    /* New threads inherit this name, so they are counted from their start. */
+    ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0);
     const unsigned before = threads_named("counted");
     struct thread_pool *pool = NULL;
     ck_assert_int_eq(pool_new(3, 3, "counted", &pool), VARVE_OK);

@@ -25,14 +25,14 @@ void ck_bytes(struct varve_slice bytes, struct varve_slice expected);
  * problem's memory. */
 void ck_problem(struct problem *problem, enum problem_code code, const char *word);
 
-/* A copy in memory of exact size, so that the sanitizer detects reads beyond it. The caller frees
- * it with free(). */
+/* Copies `bytes` into an allocation of exactly that size, so that the sanitizer detects reads
+ * beyond it. `ret_copy` is the copy as a slice. The caller frees the result with free(). */
 uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy);
 
 /* Appends the text `count` times. Checks the status only once, because assertions are slow. */
 void repeat(struct buf *out, const char *text, size_t count);
 
-/* Fails unless the headers are accepted. */
+/* Returns the fields that fields_read finds in `headers`. Fails the test if it rejects them. */
 struct fields read_fields(const struct header *headers, size_t count);
 
 #endif

@@ -71,8 +71,8 @@ TEST(slices_stay_valid)
     buf_deinit(&body);
 }
 
-/* Pass this as `pointer` to accept an error in any operation or in none. The position of a missing
- * bracket is ambiguous. */
+/* Pass this as `pointer` if the error may name any operation, or no operation at all. That is
+ * needed for a missing bracket, whose position is ambiguous. */
 static const char any_op[] = "/ops/";
 
 static void ck_form_refused(const char *body, enum batch_form form, enum problem_code code,
@@ -123,7 +123,7 @@ TEST(invalid_batches_are_rejected)
 
 #define GET "{\"op\":\"get\",\"key\":\"a\"}"
 
-/* Syntax errors outside the operations. That part of the body is not parsed by jansson. */
+/* Syntax errors, especially outside the operations, where jansson does not parse the body. */
 TEST(malformed_json_is_rejected)
 {
     static const char *const bodies[] = {
@@ -302,7 +302,7 @@ TEST(limits_of_lines)
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
 
-    /* An unbalanced quote does not make the next line part of a string: its own line is refused. */
+    /* A line with an unclosed string is rejected. The string does not continue on the next line. */
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"op\":\"get}\n{\"op\":"));
     repeat(&body, "[", LIMIT_JSON_DEPTH);
@@ -452,8 +452,8 @@ TEST(batch_limits)
     buf_deinit(&body);
 }
 
-/* Truncates a valid body at every length and replaces each of its bytes. Each result must be
- * accepted or rejected with a proper error. */
+/* Truncates a valid body at every length, and replaces each of its bytes with every value. A
+ * truncated body must be rejected. An altered one must either parse or yield an error text. */
 TEST(damaged_bodies)
 {
     struct varve_slice body =

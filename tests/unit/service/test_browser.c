@@ -122,7 +122,8 @@ TEST(any_host_is_accepted)
             continue;
         snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
         ck_assert_int_eq(judge_host(&scene, "db.example"), 0);
-        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0); /* an IP rules out DNS rebinding */
+        /* An unlisted IP address is accepted, because DNS rebinding needs a host name. */
+        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0);
         ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
     }
 }
@@ -198,7 +199,7 @@ TEST(origins)
                      PROBLEM_UNKNOWN_HOST);
 
     /* A server with TLS must reject its own plain-HTTP origin: anybody who can modify HTTP traffic
-     * could create such a page. */
+     * could forge a page with that origin. */
     snprintf(scene.config.tls_cert_file, sizeof scene.config.tls_cert_file, "a");
     ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "http://localhost:7070"),
                      PROBLEM_FOREIGN_ORIGIN);

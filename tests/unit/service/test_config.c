@@ -45,7 +45,8 @@ static void ck_refused(char *const *arguments, char *const *environment, const c
     ck_status(load(&config, arguments, environment, &action, NULL), VARVE_INVALID);
 }
 
-/* Creates a file with this content; the path is borrowed from `dir`. */
+/* Writes `content` to varved.conf in `dir`. Returns the path, in a buffer that tmpdir_path
+ * reuses. */
 static char *make_file(const struct tmpdir *dir, const void *content, size_t size)
 {
     char *path = (char *)tmpdir_path(dir, "varved.conf");
@@ -295,8 +296,8 @@ TEST(variables)
     ck_load(&config, NO_ARGS,
             ENV("VARVE_URL=http://db:7070", "VARVE_CACERT=ca.pem", "VARVE_CLIENT_TOKEN_FILE=t"));
 
-    /* Kubernetes sets variables for a Service called varve, which must be ignored. Real mistakes
-     * are still reported. */
+    /* The variables that Kubernetes sets for a Service called varve are ignored. Real mistakes are
+     * still reported. */
     ck_load(&config, NO_ARGS,
             ENV("VARVE_PORT=tcp://10.96.0.17:7070", "VARVE_SERVICE_HOST=10.96.0.17"));
     ck_refused(NO_ARGS, ENV("VARVE_SERVICE_HOST=10.96.0.17", "VARVE_PORT=7070"), "VARVE_PORT: ");
@@ -386,7 +387,7 @@ TEST(invalid_files_are_rejected)
     buf_deinit(&text);
 }
 
-/* The lengths lie on both sides of libinih's line limit. */
+/* Tries comment lines from just below to just above libinih's limit on the line length. */
 TEST(long_comments_hide_no_settings)
 {
     struct buf text = {0};
@@ -418,7 +419,8 @@ TEST(unreadable_files)
     tmpdir_remove(&dir);
 }
 
-/* Reads back the printed configuration, with no setting at its default. */
+/* Changes settings of various kinds from their defaults, prints the configuration and reads it
+ * back. */
 TEST(printed_form)
 {
     struct tmpdir dir = {0};
@@ -461,7 +463,8 @@ static void count_change(void *context, const struct config_change *change)
              change->from, change->to);
 }
 
-/* A reload applies the settings that can change, keeps the others and reports both. */
+/* A reload applies the settings that can change at run time, and leaves the others as they are. It
+ * reports both the applied and the ignored changes. */
 TEST(reload_applies_changeable_settings)
 {
     struct service_config running, fresh;

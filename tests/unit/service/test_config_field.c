@@ -48,12 +48,15 @@ TEST(number_bounds)
             snprintf(text, sizeof text, "%llu", (unsigned long long)good[g]);
             ck_assert_msg(config_field_set(field, &config, text, reason), "%s: %s", field->name,
                           reason);
-            if (strncmp(field->name, "level0_", 7) == 0) { /* trigger and stop are related */
+            /* level0_trigger and level0_stop limit each other, so move the other one out of the
+             * way. */
+            if (strncmp(field->name, "level0_", 7) == 0) {
                 config.engine.level0_trigger = 2;
                 config.engine.level0_stop = 1024;
                 ck_assert(config_field_set(field, &config, text, reason));
             }
-            if (strcmp(field->name, "memory_budget") == 0) { /* other settings must fit into it */
+            /* Shrink the memtable and the block cache, so that they fit into the budget. */
+            if (strcmp(field->name, "memory_budget") == 0) {
                 config.engine.memtable_bytes = 64 << 10;
                 config.engine.block_cache_bytes = 1 << 20;
             }

@@ -62,7 +62,7 @@ TEST(service_links)
                       environment[i]);
 }
 
-/* Variables that a user may have set by mistake. */
+/* Variables that a user may have set by mistake are not taken for those that Kubernetes sets. */
 TEST(no_service_links)
 {
     char *const environment[] = {

@@ -16,7 +16,7 @@ static void ck_read(const char *text, enum config_source source, const char *wan
     ck_assert_msg(taken, "%s: %s", text, reason);
     ck_assert_str_eq(value, wanted);
 
-    /* Every value can be written to a file. */
+    /* Every accepted value can be written in the file syntax and read back unchanged. */
     char written[CONFIG_WRITTEN_BYTES], back[CONFIG_TEXT_BYTES] = "";
     config_value_write(value, written);
     ck_assert_msg(config_value_read(written, CONFIG_FROM_FILE, back, reason), "%s: %s", written,
@@ -95,7 +95,7 @@ TEST(comments)
         {"data ## x", "data", "data ## x"},
         {"a#b # c #d", "a#b", "a#b # c #d"},
         {"# data", "", "# data"},
-        {"data #2", NULL, "data #2"}, /* in a file, "#2" may or may not be a comment */
+        {"data #2", NULL, "data #2"}, /* rejected in a file, where "#2" is ambiguous */
         {"#2", NULL, "#2"},
         {"data# on the ssd", NULL, "data# on the ssd"},
         {"a#b c# d", NULL, "a#b c# d"},

@@ -71,8 +71,8 @@ TEST(longest_keys)
     buf_deinit(&storage);
 }
 
-/* Replaces each character of a cursor with every other byte. The key length varies to cover all
- * base64 endings. */
+/* Replaces each character of a cursor with each of the 255 other byte values. The key length varies
+ * to cover all base64 endings. */
 TEST(altered_characters)
 {
     struct cursor back = {0};

@@ -64,8 +64,8 @@ static enum MHD_Result respond(struct MHD_Connection *connection)
     return result;
 }
 
-/* libmicrohttpd calls this once with the header, once at the end of the request, and once after the
- * wait. */
+/* libmicrohttpd calls this when the header has arrived, when the whole request has arrived, and
+ * after the wait for the write. Extra calls while the request lingers are not counted. */
 static enum MHD_Result on_request(void *context, struct MHD_Connection *connection, const char *url,
                                   const char *method, const char *version, const char *data,
                                   size_t *size, void **context_of_request)

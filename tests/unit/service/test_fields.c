@@ -55,7 +55,7 @@ TEST(decisions)
 {
     static const struct {
         const char *name, *value;
-        unsigned refused; /* mask of enum field_use for which the field is rejected */
+        unsigned refused; /* the FIELD_USE_* bits of the uses that reject this field */
         enum problem_code code;
     } cases[] = {
         {"Content-Range", "bytes 4-7/8", WRITES, PROBLEM_UNSUPPORTED_HEADER},

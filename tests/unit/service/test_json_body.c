@@ -1,4 +1,5 @@
-/* Bodies: which are accepted, which are rejected, and the position that the error reports. */
+/* JSON request bodies: which are accepted, which are rejected, and the position that the error
+ * reports. */
 #include "service/json_body.h"
 
 #include <stdio.h>
@@ -242,7 +243,7 @@ TEST(depth)
     ck_ok(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &ttl_s, &problem));
     ck_assert_uint_eq(out.size, 2 + 2 * LIMIT_JSON_DEPTH);
     buf_deinit(&out);
-    /* Closed brackets do not count either. */
+    /* Brackets that have been closed again do not add to the depth. */
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"value\":["));
     repeat(&body, "[],", 1000);

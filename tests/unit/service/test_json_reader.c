@@ -58,7 +58,8 @@ static void ck_member(const struct json_member *member, const json_t *value)
         ck_bytes(member->text, json_string_slice(value));
 }
 
-/* True if both readers accept the text, false if both reject it. */
+/* Fails the test unless our reader agrees with jansson about `text`, apart from NUL bytes and
+ * unknown members. Returns true if our reader accepts the text as an object. */
 static bool agrees(struct varve_slice text)
 {
     struct json_members members;
@@ -77,7 +78,7 @@ static bool agrees(struct varve_slice text)
         if (member != NULL)
             ck_member(member, value);
     }
-    /* jansson ignores NUL bytes. */
+    /* Our reader must reject NUL bytes even where jansson ignores them. */
     bool has_nul = copy.size > 0 && memchr(copy.data, 0, copy.size) != NULL;
     enum varve_status expected = tree == NULL            ? VARVE_INVALID
                                  : !json_is_object(tree) ? VARVE_END

@@ -6,7 +6,7 @@
 
 #include "support.h"
 
-/* Takes ownership of `value`. */
+/* Checks that `out` equals jansson's compact encoding of `value`. Takes ownership of `value`. */
 static void ck_as_jansson(const struct buf *out, json_t *value)
 {
     ck_assert_ptr_nonnull(value);

@@ -51,7 +51,8 @@ static void put_line(struct scene *scene, unsigned number, bool is_important)
     log_writer_put(scene->writer, line, LINE_BYTES, is_important);
 }
 
-/* Writes more lines than the queue and the pipe can store. Returns their number. */
+/* Writes lines, numbered from `first`, until the writer has dropped ten more. Returns the next
+ * unused line number. */
 static unsigned fill(struct scene *scene, unsigned first, bool is_important)
 {
     uint64_t before = log_writer_dropped(scene->writer);
@@ -60,7 +61,7 @@ static unsigned fill(struct scene *scene, unsigned first, bool is_important)
     return first;
 }
 
-/* Checks that the lines are complete and in order. Returns their number. */
+/* Reads `count` lines and checks that they are complete and in order. Returns `count`. */
 static unsigned read_lines(struct scene *scene, unsigned count)
 {
     char line[LINE_BYTES + 1] = "";
@@ -134,7 +135,7 @@ TEST(test_end_waits_for_a_reader)
     ck_assert_int_eq(pthread_create(&reader, NULL, read_all, &scene), 0);
     log_writer_free(scene.writer, LOG_TIMEOUT_MS);
     scene.writer = NULL;
-    close(scene.write_fd); /* gives a reader that is still waiting EOF */
+    close(scene.write_fd); /* if the reader is still waiting, it gets EOF */
     ck_assert_int_eq(pthread_join(reader, NULL), 0);
     close(scene.read_fd);
 }
@@ -153,7 +154,8 @@ TEST(test_closed_reader)
     scene_deinit(&scene);
 }
 
-/* The descriptor is non-blocking, as a parent process may leave it: writes fail with EAGAIN. */
+/* A parent process may leave the descriptor non-blocking, so that writes to a full pipe fail with
+ * EAGAIN. No line may be lost because of that. */
 TEST(test_non_blocking_descriptor)
 {
     struct scene scene;

@@ -6,7 +6,7 @@
 #include "service/limits.h"
 #include "support.h"
 
-/* The caller frees the result with json_decref. */
+/* Encodes `problem` and returns the body as parsed JSON. The caller frees it with json_decref. */
 static json_t *encode(const struct problem *problem, struct varve_slice id)
 {
     struct buf out = {0};

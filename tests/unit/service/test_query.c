@@ -226,7 +226,8 @@ TEST(flags_and_encodings)
     query_deinit(&query);
 }
 
-/* Reads the maximum number of base64 parameters twice each. All returned slices must stay valid. */
+/* The query has the maximum number of parameters, and each base64 one is read twice. The returned
+ * slices must stay valid. */
 TEST(bytes)
 {
     struct query query = {0};

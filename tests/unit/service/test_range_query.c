@@ -179,8 +179,8 @@ TEST(page)
     asked_deinit(&asked);
 }
 
-/* Parses the query `first`, then the query for the page after `last_key`, which consists of the
- * parameters `more` and the cursor. */
+/* Parses the query `first` and makes its cursor for the page after `last_key`. Then parses a second
+ * query, made of the parameters `more` and that cursor, into `asked`. */
 static enum varve_status resume(struct asked *asked, const char *first, struct varve_slice last_key,
                                 const char *more)
 {

@@ -146,7 +146,7 @@ static struct buf stream_all(struct fixture *f, const char *query, size_t *ret_c
     return all;
 }
 
-/* Values of all sizes and kinds, some larger than any chunk. */
+/* The value sizes to test. Some are larger than any chunk. */
 static const size_t sizes[] = {
     0,     1,      2,      3,      100,    16000,  16001,  32768,  65536,  98000, 98100,
     98179, 98180,  98304,  98305,  98306,  131072, 131073, 300000, 7,      5,     20000,
@@ -302,7 +302,7 @@ TEST(cancelled_stream)
 #define HIDDEN_STEPS 3u
 #define HIDDEN (HIDDEN_STEPS * LIMIT_SCAN_STEP_HIDDEN)
 
-/* Writes 000000, then deleted keys, then the last key. */
+/* Writes the key 000000, tombstones for the next HIDDEN keys, and one more live key. */
 static void put_around_deleted(struct fixture *f)
 {
     struct varve_batch *batch = NULL;
@@ -319,7 +319,8 @@ static void put_around_deleted(struct fixture *f)
     varve_batch_free(batch);
 }
 
-/* The caller frees the result with buf_deinit. */
+/* Runs all steps of a scan for one page, and returns the page. The caller frees it with
+ * buf_deinit. */
 static struct buf page_all(struct fixture *f, const char *query, size_t *ret_steps)
 {
     struct buf page = {0};
@@ -436,7 +437,8 @@ TEST(cancelled_among_deleted_keys)
 
 #define LARGE_BYTES (LIMIT_SCAN_STEP_BYTES / 2)
 
-/* The scan returns no values, but their size still limits each step to two entries. */
+/* These scans return no values, but the size of the values still limits each step to two
+ * entries. */
 TEST(keys_of_large_values)
 {
     struct fixture f;
@@ -469,7 +471,8 @@ TEST(keys_of_large_values)
     fixture_deinit(&f);
 }
 
-/* VARVE_BUSY from a step means "call again", so a refused iterator must not be reported with it. */
+/* If the store refuses an iterator with VARVE_BUSY, the scan reports VARVE_NO_MEMORY instead,
+ * because VARVE_BUSY from a step means "call again". */
 TEST(refused_iterator_ends_the_scan)
 {
     enum { PINS = 48 };
@@ -483,7 +486,8 @@ TEST(refused_iterator_ends_the_scan)
     options.block_cache_bytes = 1 << 20;
     tmpdir_make(&f.dir);
     ck_ok(varve_open(f.dir.path, &options, &f.db, NULL));
-    /* Values pin flushed memtables, until these alone exceed the budget. */
+    /* Each value in `pins` pins a flushed memtable. Together these memtables exceed the memory
+     * budget. */
     for (size_t i = 0; i < PINS; i++) {
         ck_ok(varve_put(f.db, L("k"), varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL));
         ck_ok(varve_get(f.db, L("k"), NULL, &pins[i]));

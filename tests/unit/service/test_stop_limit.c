@@ -8,8 +8,8 @@
 
 #define LATE_CODE 7
 
-/* Runs a child process that has `limit_ms` to exit; with `hangs` it never exits by itself. Returns
- * its exit code. */
+/* Runs a child process that has `limit_ms` to exit. If `hangs` is true, only the stop limit can end
+ * it. Returns the child's exit code and stores its log in `text`. */
 static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
 {
     int fds[2], status = 0;

@@ -62,8 +62,8 @@ static void ck_refused(struct parsed *parsed)
     ck_problem(&problem, PROBLEM_BAD_FRAMING, NULL);
 }
 
-/* libmicrohttpd 1.0 itself rejects gaps between the parts of a header, so the check is skipped
- * there. */
+/* Checks that a header with a gap between its parts is rejected. Does nothing with libmicrohttpd
+ * 1.0, which rejects such gaps itself. */
 static void ck_gap_refused(struct parsed *parsed)
 {
     if (!wire_library_is_strict())
