@@ -135,6 +135,14 @@ class Client(harness.Case):
         self.varve("del", "--prefix", prefix + "test", "--yes")
         self.assertEqual(self.varve("ls", prefix).decode(), prefix + "tess\n")
 
+    def test_deletion_by_prefix_stops_at_the_greatest_key(self):
+        other, greatest = self.fresh(), b"\xff" * 4096
+        self.varve("put", other, "v")
+        self.varve("put", greatest, "v")
+        self.varve("del", "--prefix", b"\xff", "--yes")
+        self.varve("get", greatest, code=1)
+        self.assertEqual(self.varve("get", other), b"v")
+
     def test_export_and_import_round_trip(self):
         prefix, source = self.fresh(), random.Random(5)
         keys = {source.randbytes(source.randint(1, 40)) for _ in range(3000)}

@@ -32,7 +32,7 @@ static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_
     bound->size = size;
 }
 
-/* Sets the bound to the first key after `key`. */
+/* Sets the bound to the first key after `key`; no bound if there is none. */
 static inline void key_bound_after(struct key_bound *bound, struct varve_slice key)
 {
     if (key.size >= sizeof bound->data) { /* `key` has the maximum length and cannot be extended */

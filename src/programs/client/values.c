@@ -229,6 +229,8 @@ static enum cli_exit delete_prefix(struct cli *cli)
         if (result == CLI_OK && status == VARVE_OK)
             status = delete_keys(cli, &doomed, &start);
         deleted += result == CLI_OK && status == VARVE_OK ? doomed.count : 0;
+        if (start.size == 0)
+            break; /* no key can follow, and an empty start would mean the first key of the store */
     }
     buf_deinit(&doomed.bytes);
     if (result == CLI_OK && status != VARVE_OK)
