@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
+#include <sys/file.h>
 #include <unistd.h>
 
 #define PIECE_BYTES ((size_t)64 << 10)
@@ -30,7 +31,7 @@ enum varve_status line_log_open(const char *path, bool create, int *ret_fd)
     int fd = open(path, O_RDWR | O_APPEND | O_CLOEXEC | (create ? O_CREAT : 0), 0666);
     if (fd < 0)
         return status_raise_errno(errno == ENOENT ? VARVE_NOT_FOUND : VARVE_IO, errno);
-    off_t size = lseek(fd, 0, SEEK_END);
+    off_t size = flock(fd, LOCK_EX) == 0 ? lseek(fd, 0, SEEK_END) : -1;
     off_t whole = size >= 0 ? find_line_end(fd, size) : -1;
     if (whole < 0 || (whole < size && ftruncate(fd, whole) != 0)) {
         enum varve_status status = status_raise_errno(VARVE_IO, errno);

@@ -2,8 +2,7 @@
  * programs/line_log.h: the simplest possible store: an append-only file of `key,value` lines. To
  * find a key, the whole file is read, and the key's last line wins. A line without a comma deletes
  * its key. Line feeds and backslashes are escaped (\n, \\), and in keys so are commas (\c). Keys
- * and values may therefore contain any bytes. Only one process may write at a time; not thread
- * safe.
+ * and values may therefore contain any bytes. Not thread safe.
  */
 #ifndef PROGRAMS_LINE_LOG_H
 #define PROGRAMS_LINE_LOG_H
@@ -15,8 +14,9 @@
 #include "base/buf.h"
 #include "base/status.h"
 
-/* Opens the file for reading and writing, and removes an incomplete last line that a crash has
- * left. The caller closes `*ret_fd`. VARVE_NOT_FOUND (without `create`), VARVE_IO. */
+/* Opens the file for reading and writing, waits for an exclusive lock on it, and removes an
+ * incomplete last line that a crash has left. The caller closes `*ret_fd`, which releases the lock.
+ * VARVE_NOT_FOUND (without `create`), VARVE_IO. */
 MUST_CHECK enum varve_status line_log_open(const char *path, bool create, int *ret_fd);
 
 /* `fd` is from line_log_open. A `value` of NULL deletes the key. VARVE_IO, VARVE_NO_MEMORY. */

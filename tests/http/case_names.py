@@ -81,6 +81,13 @@ class Names(harness.unittest.TestCase):
                                  "--num=200 --db=log")
         self.assertRegex(measured, r"(?s)\nlog +fillrandom .*\nlog +readrandom ")
 
+    def test_log_of_lines_waits_for_a_writer(self):
+        """db does not truncate a line that another process is still appending."""
+        self.run_line("printf 'k,half' >database")
+        for command in ("get k", "set k v"):
+            self.run_line("flock database timeout 0.3 db " + command, code=124)
+        self.assertEqual(self.run_line("echo way >>database && db get k"), "halfway\n")
+
     def test_server(self):
         """An LSM tree behind HTTP, and its content after it was killed."""
         line = "lsm serve --max-memtable-size=1000 --sstable-prefix=data"

@@ -57,13 +57,14 @@ static enum cli_exit run_db(int count, char **arguments)
         status = line_log_set(fd, key, &given, true);
     } else {
         status = line_log_get(fd, key, &value);
-        if (status == VARVE_OK)
-            status = output_value(buf_slice(&value), false);
+    }
+    close(fd); /* releases the lock before the output, which may block */
+    if (!is_set && status == VARVE_OK) {
+        status = output_value(buf_slice(&value), false);
         if (status == VARVE_OK && !output_is_terminal())
             status = output_text("\n");
     }
     buf_deinit(&value);
-    close(fd);
     return status == VARVE_OK || output_has_failed() ? output_end(CLI_OK)
                                                      : log_fail(status, arguments[2]);
 }
