@@ -505,6 +505,13 @@ class Outcomes(harness.Case):
         self.on_terminal("shell", typed=b"put %s \xc3\xa9\nQUIT\n" % key)
         self.assertEqual(self.get(key), b"\xc3\xa9")
 
+    def test_shell_completes_what_all_keys_share(self):
+        shared = self.key("shared/")
+        names = [b"a%d" % i for i in range(50)] + [b"b"]
+        run_varve(self.url(), "shell", given=b"".join(b"put %s v\n" % (shared + n) for n in names))
+        self.on_terminal("shell", typed=b"put %s\tb new\nQUIT\n" % shared[:-3])
+        self.assertEqual(self.get(shared + b"b"), b"new")
+
     def test_terminal(self):
         key = self.key("\x1b[31m").decode()
         run_varve(self.url(), "put", key, given=b"\x1b]0;title\x07 \xff two\nlines")

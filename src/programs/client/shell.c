@@ -174,6 +174,24 @@ static void match_commands(struct matches *matches, struct varve_slice word)
         }
 }
 
+/* Lists the first COMPLETE_KEYS keys that begin with `word`. Keys are sorted, so the first and the
+ * last match determine the common prefix of all. After a failed read, nothing is completed. */
+static void match_keys(struct matches *matches, struct store *store, struct varve_slice word)
+{
+    struct varve_client_range range = {
+        .prefix = word, .limit = COMPLETE_KEYS, .keys_only = true, .paged = true};
+    enum varve_status status = store->ops->range(store, &range, add_match, matches, NULL);
+    if (status == VARVE_OK && matches->count == COMPLETE_KEYS) {
+        size_t listed = matches->list.size;
+        range.reverse = true;
+        range.limit = 1;
+        status = store->ops->range(store, &range, add_match, matches, NULL);
+        matches->list.size = listed;
+    }
+    if (status != VARVE_OK)
+        buf_clear(&matches->common);
+}
+
 /* Returns how many bytes at the front of `text` are visible characters that need no quotes. */
 static size_t plain_word_size(struct varve_slice text)
 {
@@ -197,12 +215,10 @@ static unsigned char complete(EditLine *editor, int key)
     while (word > line->buffer && word[-1] != ' ')
         word--;
     struct varve_slice begun = varve_slice_of(word, (size_t)(line->cursor - word));
-    const struct varve_client_range range = {
-        .prefix = begun, .limit = COMPLETE_KEYS, .keys_only = true, .paged = true};
     if (word == line->buffer)
         match_commands(&matches, begun);
     else
-        (void)shell->cli->store->ops->range(shell->cli->store, &range, add_match, &matches, NULL);
+        match_keys(&matches, shell->cli->store, begun);
     matches.common.size = plain_word_size(buf_slice(&matches.common));
     unsigned char result = CC_ERROR;
     if (matches.common.size > begun.size && buf_append_byte(&matches.common, '\0') == VARVE_OK) {
