@@ -62,7 +62,7 @@ static bool is_loopback(const char *host)
            (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
            (size > 10 && strncasecmp(host + size - 10, ".localhost", 10) == 0) || /* RFC 6761 */
            (size == 7 && strncmp(host, "0.0.0.0", size) == 0) ||
-           (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") == size);
+           (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") >= size);
 }
 
 static enum varve_status set_up(struct varve_client *client,

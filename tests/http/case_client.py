@@ -55,6 +55,9 @@ class Proxy(harness.Case):
             done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
             self.assertEqual(done.returncode, code, done.stderr)
             self.assertEqual(b"127.0.0.1 port 1 " in done.stderr, code == proxied, done.stderr)
+        # Whether this form resolves depends on the version of libcurl.
+        done = run_varve("http://127.0.0.1.:%d" % self.daemon.port, "health", env=env)
+        self.assertNotIn(b"127.0.0.1 port 1 ", done.stderr)
 
 
 class Client(harness.Case):
