@@ -137,7 +137,7 @@ static uint64_t ops_of(const struct bench *bench, const struct workload *workloa
 }
 
 /* Runs a workload. During the run, samples the size of the tables (--watch) and shows the progress
- * if stderr is a terminal. */
+ * if stderr is a terminal and the workload is not silent. */
 static enum varve_status run_watched(struct bench *bench, const struct run_config *config,
                                      uint64_t *ret_table_space_most_bytes)
 {
@@ -150,7 +150,7 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
         .ops = ops_of(bench, config->workload),
         .duration_ns = is_timed ? options->duration_s * NS_PER_S : 0,
     };
-    bool is_told = isatty(STDERR_FILENO) == 1;
+    bool is_told = isatty(STDERR_FILENO) == 1 && !config->workload->silent;
     flow_begin(&bench->flow, process_now_ns()); /* discards the figures of the previous run */
     struct watch *watch = NULL;
     enum varve_status status = VARVE_OK;

@@ -370,6 +370,7 @@ static const struct workload workloads[] = {
     {.name = "waitforcompaction",
      .text = "wait until the store has written nothing for 10 s",
      .extent = WORKLOAD_ONE,
+     .silent = true,
      .run = run_wait_for_compaction},
     {.name = "stats",
      .text = "print the store's statistics and what it has written since it was opened",

@@ -65,6 +65,7 @@ struct workload {
     bool needs_keys;            /* the store must not be empty */
     bool sync;                  /* every write is synced */
     bool removes;               /* deletes as many random keys as it has operations */
+    bool silent;                /* no progress line, which would count as a write of the store */
     const struct ycsb_mix *mix; /* the shares of operations; NULL: not a YCSB workload */
     task_fn run;                /* each thread's function; NULL: only print statistics */
     task_fn run_beside;         /* runs on one unmeasured background thread; may be NULL */

@@ -192,6 +192,18 @@ class Built(Bench):
         self.assertTrue(said.endswith('\r\x1b[K'))
         self.assertEqual(len(done.stdout.splitlines()), 2)
 
+    def test_waiting_shows_no_progress(self):
+        """The workload waits until the process writes nothing, and that includes the terminal."""
+        master, slave = pty.openpty()
+        self.addCleanup(os.close, master)
+        self.addCleanup(os.close, slave)
+        with self.assertRaises(subprocess.TimeoutExpired):
+            subprocess.run([PROGRAM, f'--engine={ENGINE}', '--db=' + self.path('store'),
+                            '--num=100', '--benchmarks=fillseq,waitforcompaction'],
+                           stdout=subprocess.DEVNULL, stderr=slave, timeout=1, check=False)
+        os.write(slave, b'.')  # the read must not block
+        self.assertNotIn(b'waitforcompaction', os.read(master, 65536))
+
     def test_odd_sizes(self):
         self.run_well('--num=300', '--key-bytes=3', '--value-bytes=0', '--sync',
                       '--benchmarks=filluniquerandom,readrandom,readmissing,readseq,seekrandom')
