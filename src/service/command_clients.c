@@ -96,18 +96,23 @@ enum varve_status client_auth(struct call *call)
 }
 
 /* Returns false if it has replied with an error. */
-static bool set_name(struct call *call, struct varve_slice name)
+static bool check_name(struct call *call, struct varve_slice name)
 {
-    struct session *session = call->session;
-    bool is_valid = name.size < sizeof session->name;
+    bool is_valid = name.size < sizeof call->session->name;
     for (size_t i = 0; i < name.size; i++)
         is_valid = is_valid && name.data[i] > ' ' && name.data[i] < 0x7f;
-    if (!is_valid) {
+    if (!is_valid)
         (void)call_refuse(call, "ERR a client's name can have up to 63 characters, without blanks");
+    return is_valid;
+}
+
+/* Returns false if it has replied with an error. */
+static bool set_name(struct call *call, struct varve_slice name)
+{
+    if (!check_name(call, name))
         return false;
-    }
-    memcpy(session->name, name.data, name.size);
-    session->name[name.size] = '\0';
+    memcpy(call->session->name, name.data, name.size);
+    call->session->name[name.size] = '\0';
     return true;
 }
 
@@ -136,12 +141,12 @@ enum varve_status client_hello(struct call *call)
     int64_t version = call->reply->form == REPLY_RESP3 ? 3 : 2;
     struct varve_slice name = {0};
     bool has_name = false;
+    size_t auth_at = 0;
     if (call->count > 1 && (!call_integer(call, 1, &version) || version < 2 || version > 3))
         return call_refuse(call, "NOPROTO unsupported protocol version");
     for (size_t at = 2; at < call->count; at++) {
         if (at + 2 < call->count && call_is(call, at, "auth")) {
-            if (!identify(call, call_argument(call, at + 1), call_argument(call, at + 2)))
-                return VARVE_OK;
+            auth_at = at;
             at += 2;
         } else if (at + 1 < call->count && call_is(call, at, "setname")) {
             has_name = true;
@@ -150,6 +155,12 @@ enum varve_status client_hello(struct call *call)
             return call_refuse_syntax(call);
         }
     }
+    /* Validate first, so that a refused HELLO changes nothing. */
+    if (has_name && !check_name(call, name))
+        return VARVE_OK;
+    if (auth_at > 0 &&
+        !identify(call, call_argument(call, auth_at + 1), call_argument(call, auth_at + 2)))
+        return VARVE_OK;
     if (!session_is_known(call->session))
         return call_refuse(call, "NOAUTH HELLO must be called with the client already "
                                  "authenticated, or with AUTH <user> <token>");

@@ -387,6 +387,12 @@ class Access(CommandCase):
         self.assertIsNone(conn.call("get", "a"))
         for call in (("set", "a", "1"), ("incr", "a"), ("flushdb",)):
             self.assertRaisesRegex(ReplyError, "NOPERM", conn.call, *call)
+        # A refused HELLO changes neither the client's rights nor its name.
+        for rest in (("nonsense",), ("setname", "a b"), ("setname", "a", "auth", "default", "no")):
+            self.assertRaises(ReplyError, conn.call,
+                              "hello", "2", "auth", "default", TOKENS["writer"][1], *rest)
+            self.assertRaisesRegex(ReplyError, "NOPERM", conn.call, "set", "a", "1")
+            self.assertIsNone(conn.call("client", "getname"))
         self.assertEqual(conn.call("hello", "2", "auth", "default", TOKENS["writer"][1])[1],
                          b"varve")
         self.assertEqual(conn.call("set", "a", "1"), "OK")
