@@ -180,10 +180,10 @@ bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
 
 /* Despite poll, the thread can block in a write if another process has filled the pipe. The thread
  * is then left running and its memory is not freed. */
-void log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
+bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
 {
     if (writer == NULL)
-        return;
+        return true;
     (void)log_writer_flush(writer, timeout_ms);
     atomic_store(&writer->stops, true);
     mutex_lock(&writer->mu.lock);
@@ -194,12 +194,13 @@ void log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
         sleep_us(1000);
     if (!atomic_load(&writer->ended)) {
         pthread_detach(writer->thread);
-        return;
+        return false;
     }
     pthread_join(writer->thread, NULL);
     cond_deinit(&writer->mu.filled);
     mutex_deinit(&writer->mu.lock);
     free(writer);
+    return true;
 }
 
 void log_writer_put(struct log_writer *writer, const char *line, size_t size, bool is_important)

@@ -27,8 +27,9 @@ typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
 MUST_CHECK enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
                                             struct log_writer **ret_writer);
 /* Accepts NULL. Waits up to `timeout_ms` for the queued lines. If the reader hangs, the thread is
- * abandoned, and `context` and `fd` must stay valid until the process ends. */
-void log_writer_free(struct log_writer *writer, uint64_t timeout_ms);
+ * abandoned, and `context` and `fd` must stay valid until the process ends.
+ * Returns false in that case, and the writer is not freed. */
+bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms);
 
 /* Queues a whole line, or drops it if there is no space. Never waits for the log's reader. The last
  * quarter of the space is reserved for important lines. */

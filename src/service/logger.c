@@ -129,8 +129,9 @@ enum varve_status logger_start_writer(struct logger *logger)
 
 void logger_stop_writer(struct logger *logger, uint64_t timeout_ms)
 {
-    log_writer_free(logger->writer, timeout_ms);
-    logger->writer = NULL;
+    /* An abandoned thread may still read logger->writer, through tell_lost. */
+    if (log_writer_free(logger->writer, timeout_ms))
+        logger->writer = NULL;
 }
 
 uint64_t logger_dropped(const struct logger *logger)

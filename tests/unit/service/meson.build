@@ -9,6 +9,7 @@ foreach name : ['authority', 'base64', 'batch_body', 'browser', 'config', 'confi
   test('unit-service-' + name,
     executable('test_service_' + name, 'test_' + name + '.c', link_with: service_support,
       c_args: '-DVARVED_CONF="@0@"'.format(meson.project_source_root() / 'config/varved.conf'),
+      link_args: name == 'logger' ? ['-Wl,--wrap=write'] : [],
       dependencies: [service_dep, testlib_dep]),
     suite: 'unit', env: test_env)
 endforeach

@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "os/sync.h"
+#include "service/log_writer.h"
 #include "service/logger.h"
 
 struct scene {
@@ -150,4 +152,37 @@ TEST(test_json_audit_line)
     ck_assert_str_eq(json_string_value(json_object_get(line, "request_id")), "id \"1\"");
     ck_assert_int_eq(json_integer_value(json_object_get(line, "status")), 403);
     json_decref(line);
+}
+
+static atomic_int blocked_fd = -1;
+static atomic_bool has_blocked;
+
+ssize_t __real_write(int fd, const void *data, size_t size);
+ssize_t __wrap_write(int fd, const void *data, size_t size);
+
+/* Blocks although poll has reported room, as if another process had filled the pipe. */
+ssize_t __wrap_write(int fd, const void *data, size_t size)
+{
+    while (fd == atomic_load(&blocked_fd)) {
+        atomic_store(&has_blocked, true);
+        sleep_us(1000);
+    }
+    return __real_write(fd, data, size);
+}
+
+/* The abandoned thread reads `writer` when it reports dropped lines. */
+TEST(test_abandoned_writer_stays_in_the_logger)
+{
+    static struct scene scene; /* static: the thread may outlive the test */
+    scene_init(&scene, CONFIG_LOG_TEXT);
+    atomic_store(&blocked_fd, scene.logger.fd);
+    ck_ok(logger_start_writer(&scene.logger));
+    logger_log(&scene.logger, VARVE_LOG_INFO, "late");
+    while (!atomic_load(&has_blocked))
+        sleep_us(1000);
+    logger_stop_writer(&scene.logger, 0);
+    atomic_store(&blocked_fd, -1);
+    ck_assert_ptr_nonnull(scene.logger.writer);
+    ck_assert(log_writer_flush(scene.logger.writer, 60000));
+    ck_assert_ptr_nonnull(strstr(scene_end(&scene), "info late\n"));
 }
