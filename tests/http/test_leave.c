@@ -14,6 +14,9 @@
 #include "suite.h"
 
 #define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
+#define BATCH_REQUEST                                                                              \
+    "POST /kv/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 35\r\n" JSON_FIELD              \
+    "\r\n{\"ops\":[{\"op\":\"get\",\"key\":\"cold\"}]}"
 #define LONG_VALUES 12
 #define LONG_VALUE_BYTES 100000 /* together the values fill several chunks of a stream */
 
@@ -28,9 +31,8 @@ static const struct stage {
     {"GET /kv/cold HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
     {"GET /kv/cold HTTP/1.1\r\nHost: localhost\r\n\r\n", 1},
     {"DELETE /kv/cold HTTP/1.1\r\nHost: localhost\r\nIf-Match: \"1\"\r\n\r\n", 0},
-    {"POST /kv/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 36\r\n" JSON_FIELD
-     "\r\n{\"ops\":[{\"op\":\"get\",\"key\":\"cold\"}]}",
-     0},
+    {BATCH_REQUEST, 0},
+    {BATCH_REQUEST, 1},
     {"GET /kv/range?count_only=true HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
     {"GET /kv/range?limit=2 HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
     {"GET /kv/range HTTP/1.1\r\nHost: localhost\r\n" NDJSON_FIELD "\r\n", 0},
