@@ -1,7 +1,7 @@
 /*
  * Commands that read many keys. Each call runs one step, so that many clients share the scanner
  * threads. The state between two steps is in the session's walk. If the client disconnects, the
- * command ends.
+ * command still runs to its end. The drain deadline of a shutdown stops it between two steps.
  */
 #include "service/command_walks.h"
 

@@ -1,5 +1,6 @@
 /* The line protocol has only four replies: OK, OK with a value, NOTFOUND and ERROR. An integer
- * reply becomes OK. Simple strings, arrays and maps are always written as RESP. */
+ * reply becomes OK. Simple strings, arrays and maps are always written as RESP, so a command with
+ * COMMAND_LINE must not use them. */
 #include "service/reply.h"
 
 #include <stdarg.h>

@@ -122,7 +122,7 @@ struct session {
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
-    atomic_bool abandoned; /* the client has disconnected */
+    atomic_bool abandoned; /* the drain deadline has passed: a walk stops */
     int outcome;           /* result of the worker: enum commands_outcome */
     struct thread_job job;
     struct varve_write_request delivery;
