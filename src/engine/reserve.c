@@ -90,7 +90,7 @@ static bool reserve_remove_locked(struct reserve *reserve)
     return had && removed;
 }
 
-/* Extends the reserve file to `bytes`. If writing fails, removes the whole file. */
+/* Extends the reserve to `bytes`. If that fails, the reserve keeps its old size. */
 static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t bytes)
 {
     char path[FILENAME_BYTES_MAX];
@@ -102,12 +102,17 @@ static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t 
     if (status != VARVE_OK)
         return status;
     status = reserve_fill(file, before, bytes);
+    if (status != VARVE_OK && before > 0) {
+        enum varve_status truncated = env_file_truncate(file, before);
+        if (truncated != VARVE_OK) /* the excess is freed when the reserve is released */
+            status = truncated;
+    }
     enum varve_status closed = env_file_close(file);
     if (status == VARVE_OK)
         status = closed;
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, bytes);
-    else
+    else if (before == 0)
         (void)reserve_remove_locked(reserve);
     return status;
 }

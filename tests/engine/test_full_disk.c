@@ -541,3 +541,38 @@ TEST(spare_segments_are_kept_with_enough_space)
     ck_assert_uint_ge(stats.wal_spare_bytes, f.options.memtable_bytes);
     fixture_deinit(&f);
 }
+
+/* The reported free space ignores quotas, so the write that grows the reserve can fail. */
+TEST(reserve_keeps_its_size_if_it_cannot_grow)
+{
+    const struct fault_rule quota = {.operations = FAULT_WRITE,
+                                     .pattern = "RESERVE",
+                                     .at = 1,
+                                     .for_good = true,
+                                     .status = VARVE_NO_SPACE,
+                                     .short_write = true};
+    struct fixture f;
+    struct env_file_info info = {0};
+    fixture_init(&f);
+    uint64_t bytes = rig_stats(f.db).reserve_bytes;
+    ck_assert_uint_gt(bytes, 0);
+    die(&f);
+    struct fault_env *fault = fault_env_new(f.env);
+    fault_env_set_rule(fault, &quota);
+    f.options.memtable_bytes *= 4; /* asks for a larger reserve */
+    f.db = rig_open(fault_env_env(fault), &f.options);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    must_ok(varve_flush(f.db, true));
+    ck_assert_uint_gt(fault_env_chosen(fault), 0);
+    ck_assert_uint_eq(rig_stats(f.db).reserve_bytes, bytes);
+    must_ok(env_info(f.env, RIG_STORE "/RESERVE", &info));
+    ck_assert_uint_eq(info.size_bytes, bytes);
+
+    fault_env_set_rule(fault, NULL);
+    rig_put(f.db, "a", "2", VARVE_SYNC_ON);
+    must_ok(varve_flush(f.db, true));
+    ck_assert_uint_gt(rig_stats(f.db).reserve_bytes, bytes);
+    die(&f);
+    fault_env_free(fault);
+    fixture_deinit(&f);
+}
