@@ -62,8 +62,10 @@ static enum varve_status file_keep(struct core *core, const char *dir,
         status = filename_path(to, dir, kind, id);
     if (status != VARVE_OK)
         return status;
-    return checkpoint->copies ? file_copy(checkpoint->env, from, to, bytes, &watch, &crc)
-                              : env_link(checkpoint->env, from, to);
+    if (!checkpoint->copies)
+        return env_link(checkpoint->env, from, to);
+    /* A missing file is VARVE_IO, as it is for a link. */
+    return env_needed(file_copy(checkpoint->env, from, to, bytes, &watch, &crc));
 }
 
 static enum varve_status segments_keep(struct core *core, const char *dir,

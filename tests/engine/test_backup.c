@@ -359,6 +359,13 @@ TEST(test_finds_damage_during_the_backup)
     ck_assert_uint_eq(info.tables_damaged, 1);
     must_ok(env_remove(f.env, path));
     ck_assert_int_eq(varve_backup_salvage(f.db, "/third", &info, &error), VARVE_OK);
+    const struct fault_rule no_links = {
+        .operations = FAULT_LINK, .at = 1, .for_good = true, .status = VARVE_UNSUPPORTED};
+    fault_env_set_rule(f.fault, &no_links);
+    ck_assert_int_eq(varve_backup_salvage(f.db, "/copied", &info, &error), VARVE_OK);
+    ck_assert_uint_eq(info.tables_damaged, 1);
+    ck_assert_int_eq(varve_backup_create(f.db, "/refused", NULL, &error), VARVE_IO);
+    fault_env_set_rule(f.fault, NULL);
     ck_assert_int_eq(backup_restore("/third", RESTORED, f.env, NULL, &error), VARVE_OK);
     struct varve_db *restored = NULL;
     must_ok(db_open(RESTORED, &f.options, f.env, true, &restored, &error));
