@@ -91,8 +91,10 @@ static void world_with_work(struct world *world, struct model *ret_model)
 {
     world_init(world);
     world_open(world, VARVE_COMPACTION_TIERED, 60);
-    for (unsigned round = 0; round < 3; round++)
-        letters_put(world->db, round);
+    letters_put(world->db, 0);
+    rig_put(world->db, "never overwritten", "v", VARVE_SYNC_OFF);
+    letters_put(world->db, 1);
+    letters_put(world->db, 2);
     ck_assert_int_eq(rig_try_read(world->db, NULL, ret_model), VARVE_OK);
     ck_assert_int_eq(varve_close(world->db), VARVE_OK);
     world_open(world, VARVE_COMPACTION_TIERED, 2);
@@ -122,11 +124,8 @@ TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
     fault_env_set_rule(world.fault, &rule);
     expect_rest(world.db);
     ck_assert_uint_gt(fault_env_chosen(world.fault), 0);
-    /*
-     * Even on a full disk the two fully overwritten runs are removed, because that needs no new
-     * table.
-     */
-    ck_assert_uint_eq(level0_runs(world.db), failures[_i].status == VARVE_NO_SPACE ? 1 : 3);
+    /* Even on a full disk the fully overwritten run is removed: that needs no new table. */
+    ck_assert_uint_eq(level0_runs(world.db), failures[_i].status == VARVE_NO_SPACE ? 2 : 3);
     db_idle(world.db);
     expect_rest(world.db);
     if (failures[_i].status == VARVE_CORRUPT)

@@ -20,6 +20,8 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     uint64_t segment_id = 0;
     fixture_init(&f);
     f.options.compaction = policies[_i];
+    die(&f);
+    reopen(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
     rig_put(f.db, "b", "1", VARVE_SYNC_OFF);
     must_ok(varve_flush(f.db, true));
@@ -93,6 +95,8 @@ TEST_LOOP(sweep_waits_for_the_log, 0, 2)
     uint64_t segment_id = 0;
     fixture_init(&f);
     f.options.compaction = policies[_i];
+    die(&f);
+    reopen(&f);
     rig_put(f.db, "a", "old", VARVE_SYNC_ON);
     must_ok(varve_flush(f.db, true));
     rig_put(f.db, "b", "new", VARVE_SYNC_OFF);
