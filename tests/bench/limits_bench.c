@@ -66,7 +66,7 @@ static double crc_rate(uint32_t (*extend)(uint32_t crc, const void *data, size_t
     uint8_t *area = area_make();
     uint32_t sum = 0;
     double begin_s = now_s();
-    for (size_t at = 0; at < area_bytes; at += BLOCK_BYTES)
+    for (size_t at = 0; at + BLOCK_BYTES <= area_bytes; at += BLOCK_BYTES)
         sum ^= extend((uint32_t)at, area + at, BLOCK_BYTES);
     double took_s = now_s() - begin_s;
     must(sum != 1); /* uses the sum, so that the compiler keeps the loop */
