@@ -11,6 +11,7 @@
 
 #include "base/coding.h"
 #include "base/crc32c.h"
+#include "base/minmax.h"
 #include "format/entry.h"
 
 #define ZERO_PIECE_BYTES 65536u
@@ -18,13 +19,18 @@
 #define STORE_AFTER_FRAMES 64u                  /* frames without a sync before mmap is used */
 #define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger frame buffer is freed, not reused */
 
+/* Preallocation for small frames that are synced one by one. See "Size of the log" in the engine's
+ * DESIGN.md. */
+#define SYNCED_FRAME_BYTES_MAX 512u
+#define SYNCED_PIECE_BYTES 4096u
+#define SYNCED_FILE_BYTES_MIN (256u << 10)
+
 static const uint8_t zeros[ZERO_PIECE_BYTES];
 
-static enum varve_status zero_fill(struct wal_writer *writer, uint64_t until)
+static enum varve_status zero_fill(struct wal_writer *writer, uint64_t until, size_t piece_bytes)
 {
     while (writer->written_until < until) {
-        uint64_t left = until - writer->written_until;
-        size_t piece = left < ZERO_PIECE_BYTES ? (size_t)left : ZERO_PIECE_BYTES;
+        size_t piece = (size_t)min_u64(until - writer->written_until, piece_bytes);
         enum varve_status status =
             env_file_write(writer->file, writer->written_until, varve_slice_of(zeros, piece));
         if (status != VARVE_OK)
@@ -47,6 +53,7 @@ void wal_writer_trim(struct wal_writer *writer)
     uint64_t used = (writer->offset + WAL_BYTES_LEAST - 1) / WAL_BYTES_LEAST * WAL_BYTES_LEAST;
     if (writer->file != NULL && !writer->damaged)
         wal_writer_shrink(writer, used);
+    writer->was_trimmed = true;
 }
 
 /* Preallocates up to `until`, and up to a full growth step if disk space allows. If the disk fills
@@ -56,9 +63,13 @@ static enum varve_status make_room(struct wal_writer *writer, uint64_t until)
     if (until <= writer->written_until)
         return VARVE_OK;
     uint64_t before = writer->written_until, target = WAL_GROWTH_FACTOR * before;
-    if (target > before + writer->zero_step_bytes)
-        target = before + writer->zero_step_bytes;
-    enum varve_status status = zero_fill(writer, target < until ? until : target);
+    const bool syncs_often =
+        writer->frames_since_sync == 0 && until - writer->offset <= SYNCED_FRAME_BYTES_MAX;
+    if (syncs_often && !writer->was_trimmed)
+        target = max_u64(target, SYNCED_FILE_BYTES_MIN);
+    target = max_u64(min_u64(target, before + writer->zero_step_bytes), until);
+    enum varve_status status =
+        zero_fill(writer, target, syncs_often ? SYNCED_PIECE_BYTES : ZERO_PIECE_BYTES);
     if (status == VARVE_NO_SPACE && writer->written_until >= until)
         return VARVE_OK;
     if (status == VARVE_NO_SPACE)
@@ -104,7 +115,7 @@ enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, co
         goto out;
     if (w.written_until < WAL_HEADER_BLOCK_BYTES)
         w.written_until = WAL_HEADER_BLOCK_BYTES;
-    status = zero_fill(&w, WAL_BYTES_LEAST);
+    status = zero_fill(&w, WAL_BYTES_LEAST, ZERO_PIECE_BYTES);
     if (status != VARVE_OK)
         goto out;
     status = env_file_sync(w.file);

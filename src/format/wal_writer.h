@@ -25,6 +25,7 @@ struct wal_writer {
     uint64_t synced_offset;   /* everything before it is on stable storage */
     uint64_t zero_step_bytes; /* the largest preallocation step */
     uint32_t frames_since_sync;
+    bool was_trimmed; /* by wal_writer_trim; the file then grows only by WAL_GROWTH_FACTOR */
     bool damaged;     /* a write or sync failed: no more frames can be written */
     bool sync_failed; /* the durable content is unknown: the writer can only be closed */
     struct buf frame; /* the frame being built */

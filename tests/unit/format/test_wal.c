@@ -146,6 +146,31 @@ TEST(batch_lengths_are_checked)
     ck_status(wal_frame_next_batch(&rest, &batch), VARVE_CORRUPT);
 }
 
+/* Writes small frames until the file grows, and returns its new size. */
+static uint64_t size_after_growth(struct wal_writer *writer, bool sync)
+{
+    const uint64_t before = writer->written_until;
+    while (writer->written_until == before) {
+        ck_ok(frame_put(writer, writer->offset, 1, 400));
+        if (sync)
+            ck_ok(wal_writer_sync(writer));
+    }
+    return writer->written_until;
+}
+
+TEST(small_synced_frames_preallocate_more_until_a_trim)
+{
+    struct fixture f;
+    fixture_open(&f);
+    f.writer.zero_step_bytes = 1 << 20;
+    ck_assert_uint_eq(size_after_growth(&f.writer, false), 32 << 10);
+    ck_assert_uint_eq(size_after_growth(&f.writer, true), 256 << 10);
+    wal_writer_trim(&f.writer);
+    ck_assert_uint_eq(f.writer.written_until, 48 << 10);
+    ck_assert_uint_eq(size_after_growth(&f.writer, true), 96 << 10);
+    fixture_close(&f);
+}
+
 TEST(large_frames_and_zero_fill)
 {
     struct fixture f;
