@@ -311,7 +311,8 @@ VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 /* Returns an `expires_at` for varve_batch_put_expiring, at least `seconds` from now. It stays
  * correct if the wall clock changes before the batch is written. You may add seconds to it. */
 VARVE_API uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds);
-/* Converts a result of varve_expiry_after to the Unix seconds that reads of the key return. */
+/* Converts a result of varve_expiry_after to Unix seconds. This is the expiry time that you get
+ * when you read the key. */
 VARVE_API uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at);
 
 /* Latencies since open. */

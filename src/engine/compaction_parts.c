@@ -7,8 +7,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* The average distance between shared output boundaries (see compaction_tiered.c) is at least this
- * multiple of the plan's `boundary_bytes`. */
+/* A shared boundary (see compaction_tiered.c) always ends an output table, however small. To avoid
+ * many small tables, a plan has on average at most one per SHARED_BOUNDARY_TABLES *
+ * `boundary_bytes` of input. */
 #define SHARED_BOUNDARY_TABLES 4u
 
 struct table_list key_range_tables(const struct key_range *range, const struct run *run)

@@ -41,8 +41,8 @@ static bool cancelled(void *context)
     return core_is_closing(compaction->all->core);
 }
 
-/* Opens an iterator over the source's entries, except those that must stay below a quarantined
- * table. */
+/* Opens an iterator over the source's entries. Omits those that must stay in their run because a
+ * quarantined table may have newer entries of the same keys. */
 static enum varve_status source_open(const struct compaction *compaction,
                                      const struct compaction_source *source,
                                      struct entry_iterator **ret_iterator)

@@ -56,7 +56,7 @@ struct varve_iterator {
     bool on_key;
     bool paused;
     bool parked;              /* the source is paused; `target` holds the position */
-    bool is_copied;           /* paused on a key whose copy is in `current` and `candidate` */
+    bool is_copied;           /* paused moving backward; key in `current`, value in `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
     uint64_t garbage;         /* see the comment at the top of this file */
@@ -142,8 +142,8 @@ static inline void set_direction(struct varve_iterator *it, bool backward)
     it->backward = backward;
 }
 
-/* Counts `count` skipped entries of `current` as garbage, unless a snapshot may need them.
- * `sequence` is that of the key's newest visible entry. */
+/* Adds `count` skipped entries of the current user key to `garbage`, unless a snapshot may need
+ * them. `sequence` belongs to that key's newest visible entry. */
 static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uint64_t count)
 {
     if (count == 0 || sequence > it->horizon)

@@ -391,8 +391,9 @@ static void file_set_aside(struct wal_set *wal, enum file_kind kind, uint64_t id
         status = env_rename(lost, from, to);
     if (lost != NULL)
         env_release_dir(lost);
-    log_write(&wal->core->log, VARVE_LOG_WARNING, "%s is not part of the store any more: %s", from,
-              status == VARVE_OK ? "moved to lost/" : status_reason(status));
+    log_write(&wal->core->log, VARVE_LOG_WARNING, "%s is not part of the store any more: %s%s",
+              from, status == VARVE_OK ? "moved to lost/" : "cannot move it to lost/: ",
+              status == VARVE_OK ? "" : status_reason(status));
 }
 
 /* Removes the files that the current state does not need, and all segments except `first` to

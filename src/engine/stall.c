@@ -196,7 +196,7 @@ bool stall_check_end(struct stall *stall)
     if (over)
         log_write(
             &stall->core->log, VARVE_LOG_WARNING,
-            "writes are no longer stalled: the stall lasted %llu ms, and writes waited for %llu ms",
+            "writes are no longer stalled: in a period of %llu ms, they waited %llu ms in total",
             (unsigned long long)lasted_ms, (unsigned long long)waited_ms);
     return ends && !over;
 }

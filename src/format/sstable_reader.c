@@ -4,8 +4,8 @@
  * from the file; it covers the table's id and the block's offset, so a misplaced block fails too.
  * Index and filter stay in memory; the filter is aligned to a cache line.
  *
- * A partitioned reader keeps the partition map instead. A fetcher sees a partition as a block whose
- * handle points past the data blocks.
+ * A partitioned reader keeps only the partition map in memory. It fetches partitions like data
+ * blocks; the handle of a partition has an offset after the last data block.
  */
 #include "format/sstable_reader.h"
 

@@ -64,7 +64,7 @@ static bool has_typesetting(const char *text)
 static bool check_meaning(const char *value, char *ret_reason)
 {
     if (value[0] == '=')
-        return refuse(ret_reason, "it begins with a second =");
+        return refuse(ret_reason, "the value begins with '='; write only one '='");
     if (value[0] != '\0' && value[strlen(value) - 1] == ',')
         return refuse(ret_reason, "it ends with a comma");
     if (strchr(value, '\\') != NULL)

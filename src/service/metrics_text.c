@@ -378,7 +378,8 @@ static void add_scans(struct text *text, const struct metrics *metrics)
                metrics->settings->config.max_streams);
     add_metric(text, "varve_streams_started_total", COUNTER, "Streams started.",
                atomic_load(&metrics->meter.streams_started));
-    add_metric(text, "varve_stream_items_total", COUNTER, "Items written for streams.",
+    add_metric(text, "varve_stream_items_total", COUNTER,
+               "Items returned by streaming range scans.",
                atomic_load(&metrics->meter.stream_items));
     begin_metric(text, cut_off, COUNTER, "Full-range scans that were aborted, by reason.");
     for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++) {

@@ -349,7 +349,7 @@ TEST(level_0_slows_writes)
     db_idle(f.db);
     ck_assert_str_eq(f.log_text,
                      "slowed down: level 0 has too many runs\n"
-                     "no longer stalled: the stall lasted 64999 ms, and writes waited for 0 ms\n");
+                     "no longer stalled: in a period of 64999 ms, they waited 0 ms in total\n");
     stall_fixture_deinit(&f);
 }
 

@@ -329,8 +329,8 @@ TEST(value_cannot_forge_a_frame)
     ck_ok(frame_put(&f.writer, 1, 1, 40));
     uint64_t target = f.writer.offset;
     uint8_t forged[WAL_FRAME_HEADER_BYTES + 4] = {0};
-    /* The batch's length and these 4 bytes of padding align the forged frame to 8 bytes in the
-     * file. */
+    /* The batch's 4-byte length prefix and these 4 bytes of padding put the forged frame at a file
+     * offset that is a multiple of 8. */
     uint8_t *frame = forged + 4;
     fixed64_encode(frame + WAL_FRAME_SEGMENT, SEGMENT);
     fixed64_encode(frame + WAL_FRAME_SEQUENCE, 50);
