@@ -16,10 +16,10 @@
 struct core;
 struct table_cache;
 
-/* The queue of tables to remove. The callback `owner.dropped`, whose caller must hold no engine
- * lock, adds a table. A worker then evicts the table from the caches and deletes its file. The
- * callback does this work itself in a store without threads (`stepped`), while closing, or when out
- * of memory. Failures are logged, and the next open removes the file. */
+/* The queue of tables to remove. The callback `owner.dropped` queues a table; a worker then evicts
+ * it from the caches and deletes its file. If the store has no threads (`stepped`), is closing, or
+ * is out of memory, the callback removes the table itself. Do not hold an engine lock when calling
+ * it. A failed deletion is logged, and the next open removes the file. */
 struct removal {
     struct table_owner owner; /* the owner of all tables */
     struct core *core;

@@ -73,9 +73,10 @@ index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle 
 /* The separator of a block of the pinned partition; valid while it is pinned. */
 struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at);
 
-/* Returns how many consecutive blocks from `at` on fit into `bytes_max` without loading another
- * partition, but at least 1. *ret_bytes is their size with trailers. `handle` is that of block
- * `at`, and must be the last one that the cursor returned. */
+/* Returns the number of consecutive blocks, starting at block `at`, that fit into `bytes_max`. The
+ * first block always counts. Counting stops at the end of the loaded partition. *ret_bytes is their
+ * total size, including trailers. `handle` must be the handle of block `at`, from the latest call
+ * to index_cursor_handle. */
 size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
                            uint64_t bytes_max, uint64_t *ret_bytes);
 

@@ -23,8 +23,8 @@ MUST_CHECK enum varve_status line_log_open(const char *path, bool create, int *r
 MUST_CHECK enum varve_status line_log_set(int fd, struct varve_slice key,
                                           const struct varve_slice *value, bool sync);
 
-/* Replaces the content of `ret_value` with the key's newest value. VARVE_NOT_FOUND, VARVE_IO,
- * VARVE_NO_MEMORY. */
+/* Reads the key's newest value into `ret_value`, overwriting its content. Returns VARVE_NOT_FOUND
+ * if the key is absent. May fail with VARVE_IO or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status line_log_get(int fd, struct varve_slice key, struct buf *ret_value);
 
 #endif

@@ -119,7 +119,7 @@ static bool read_plain(const char *text, enum config_source source, char *ret_va
     if (mark != NULL && source == CONFIG_FROM_ENVIRONMENT)
         return refuse(ret_reason,
                       "environment variables cannot have comments: remove the # and the text after "
-                      "it, or put the value in another pair of quotes if the # is part of it");
+                      "it; to keep the #, include quotes in the value: NAME='\"a # b\"'");
     if (mark != NULL && ((size > 0 && !is_blank(mark[-1])) ||
                          (mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]))))
         return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "

@@ -127,7 +127,7 @@ static void add_stall(struct text *text, const struct varve_stats *stats)
         add_uint(text, "varve_write_stall", labels, stats->stall == (enum varve_stall)stall);
     }
     begin_metric(text, "varve_write_stall_cause", GAUGE,
-                 "Write stall cause: 1 for the current one, else 0.");
+                 "1 if the cause label is the cause of the current write stall, else 0.");
     for (int cause = VARVE_STALL_BY_LEVEL0; cause <= VARVE_STALL_BY_MEMORY; cause++) {
         snprintf(labels, sizeof labels, "{cause=\"%s\"}",
                  metrics_stall_cause_name((enum varve_stall_cause)cause));

@@ -220,7 +220,7 @@ TEST(dropped_table)
     fetcher->release(fetcher, &kept);
     table_cache_release(f.cache, other);
     table_cache_drop(f.cache, 6);
-    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* table 3 is still acquired */
+    ck_assert_uint_eq(table_cache_open_count(f.cache), 1); /* `handle` keeps its table open */
     ck_assert_uint_eq(sstable_reader_file_id(table_handle_reader(handle)), 3);
     table_cache_release(f.cache, handle);
     ck_assert_uint_eq(table_cache_open_count(f.cache), 0);

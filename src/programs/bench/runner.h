@@ -28,7 +28,7 @@ struct run_config {
 struct run_result {
     uint64_t threads; /* not counting the background writer */
     uint64_t ops, user_bytes, puts, put_bytes;
-    double seconds; /* from the start of the first to the end of the last measured thread */
+    double seconds; /* elapsed time until the last measured thread finished */
     struct histogram times_ns;
 };
 
