@@ -15,18 +15,6 @@ static void begin_group(struct json_writer *w, const char *name)
     json_write_object_begin(w);
 }
 
-/* Opens the JSON object `group` and writes the metrics_figures that belong to it. The caller may
- * add other members. */
-static void begin_figures(struct json_writer *w, const char *group, const struct varve_stats *stats)
-{
-    begin_group(w, group);
-    for (size_t i = 0; i < metrics_figure_count; i++) {
-        if (strcmp(metrics_figures[i].group, group) == 0)
-            json_member_uint(w, metrics_figures[i].member,
-                             metrics_figure_value(&metrics_figures[i], stats));
-    }
-}
-
 /* Returns 0 if `whole` is 0. */
 static double ratio(uint64_t part, uint64_t whole)
 {
@@ -133,21 +121,17 @@ static void write_latency(struct json_writer *w, const char *name,
     json_write_object_end(w);
 }
 
-static void write_memory_and_log(struct json_writer *w, const struct metrics *metrics)
+static void write_wal(struct json_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    begin_figures(w, "memtable", stats);
-    json_write_object_end(w);
-    begin_figures(w, "wal", stats);
     json_member_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
     write_latency(w, "sync", &metrics->latency[VARVE_LATENCY_SYNC]);
     write_latency(w, "group", &metrics->latency[VARVE_LATENCY_GROUP]);
-    json_write_object_end(w);
 }
 
-static void write_memory(struct json_writer *w, const struct varve_stats *stats)
+static void write_memory(struct json_writer *w, const struct metrics *metrics)
 {
-    begin_figures(w, "memory", stats);
+    const struct varve_stats *stats = &metrics->stats;
     json_member_uint(w, "used_bytes", stats->memory_used_bytes);
     json_member_uint(w, "memtable_bytes", stats->memory_memtable_bytes);
     json_member_uint(w, "cache_bytes", stats->memory_cache_bytes);
@@ -155,7 +139,6 @@ static void write_memory(struct json_writer *w, const struct varve_stats *stats)
     json_member_uint(w, "read_bytes", stats->memory_read_bytes);
     json_member_uint(w, "writer_bytes", stats->memory_writer_bytes);
     json_member_uint(w, "queue_bytes", stats->memory_queue_bytes);
-    json_write_object_end(w);
 }
 
 static void write_levels(struct json_writer *w, const struct varve_stats *stats)
@@ -200,49 +183,48 @@ static void write_by_reason(struct json_writer *w, const struct varve_stats *sta
 static void write_compaction(struct json_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    begin_figures(w, "compaction", stats);
     json_member_uint(w, "compactions", stats->compactions);
     json_member_uint(w, "bytes_read", stats->compaction_bytes_read);
     json_member_uint(w, "bytes_written", stats->compaction_bytes_written);
     write_latency(w, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
     write_latency(w, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
     write_by_reason(w, stats);
-    json_write_object_end(w);
-    begin_figures(w, "amplification", stats);
+}
+
+static void write_amplification(struct json_writer *w, const struct metrics *metrics)
+{
+    const struct varve_stats *stats = &metrics->stats;
     json_member_double(w, "write", stats->amplification.write);
     json_member_double(w, "write_with_wal", stats->amplification.write_with_log);
     json_member_double(w, "runs_per_get", stats->amplification.runs_per_get);
     json_member_double(w, "blocks_per_get", stats->amplification.blocks_per_get);
     json_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
     json_member_double(w, "space", stats->amplification.space);
-    json_write_object_end(w);
 }
 
-static void write_reading(struct json_writer *w, const struct varve_stats *stats)
+static void write_bloom(struct json_writer *w, const struct metrics *metrics)
 {
-    begin_figures(w, "bloom", stats);
-    json_member_double(w, "false_positive_rate", stats->amplification.false_positives);
-    json_write_object_end(w);
-    begin_figures(w, "index", stats);
-    json_write_object_end(w);
-    begin_figures(w, "cache", stats);
+    json_member_double(w, "false_positive_rate", metrics->stats.amplification.false_positives);
+}
+
+static void write_cache(struct json_writer *w, const struct metrics *metrics)
+{
+    const struct varve_stats *stats = &metrics->stats;
     json_member_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
-    json_write_object_end(w);
-    begin_figures(w, "stalls", stats);
-    json_member_text(w, "state", metrics_stall_name(stats->stall));
-    json_member_text(w, "cause", metrics_stall_cause_name(stats->stall_cause));
-    json_write_object_end(w);
+}
+
+static void write_stalls(struct json_writer *w, const struct metrics *metrics)
+{
+    json_member_text(w, "state", metrics_stall_name(metrics->stats.stall));
+    json_member_text(w, "cause", metrics_stall_cause_name(metrics->stats.stall_cause));
 }
 
 static void write_disk(struct json_writer *w, const struct metrics *metrics)
 {
-    const struct varve_stats *stats = &metrics->stats;
     struct disk_space *space = &metrics->service->disk_space;
-    begin_figures(w, "disk", stats);
-    json_member_uint(w, "wal_bytes", stats->wal_live_bytes);
+    json_member_uint(w, "wal_bytes", metrics->stats.wal_live_bytes);
     json_member_uint(w, "size_bytes", atomic_load(&space->size_bytes));
     json_member_uint(w, "free_bytes", atomic_load(&space->free_bytes));
-    json_write_object_end(w);
 }
 
 /* Writes `history` as a hex string, because it can exceed the precision of JavaScript numbers. */
@@ -253,20 +235,59 @@ static void write_history(struct json_writer *w, uint64_t history)
     json_member_text(w, "history", text);
 }
 
-static void write_store(struct json_writer *w, const struct varve_stats *stats)
+static void write_store(struct json_writer *w, const struct metrics *metrics)
 {
     static const char *const states[] = {
         [VARVE_STATE_OK] = "ok",
         [VARVE_STATE_NO_SPACE] = "no_space",
         [VARVE_STATE_READ_ONLY] = "read_only",
     };
-    begin_figures(w, "store", stats);
-    json_member_text(w, "state", states[stats->state]);
-    write_history(w, stats->history);
-    json_member_double(w, "clock_lead_seconds", (double)stats->clock_lead_ms / 1e3);
+    json_member_text(w, "state", states[metrics->stats.state]);
+    write_history(w, metrics->stats.history);
+    json_member_double(w, "clock_lead_seconds", (double)metrics->stats.clock_lead_ms / 1e3);
+}
+
+/* The functions that add a group's members that are not rows of metrics_figures. */
+static const struct {
+    const char *group;
+    void (*write)(struct json_writer *w, const struct metrics *metrics);
+} other_members[] = {
+    {"store", write_store},
+    {"memory", write_memory},
+    {"wal", write_wal},
+    {"compaction", write_compaction},
+    {"amplification", write_amplification},
+    {"bloom", write_bloom},
+    {"cache", write_cache},
+    {"stalls", write_stalls},
+    {"disk", write_disk},
+};
+
+static void write_group(struct json_writer *w, const char *group, const struct metrics *metrics)
+{
+    begin_group(w, group);
+    for (size_t i = 0; i < metrics_figure_count; i++) {
+        if (strcmp(metrics_figures[i].group, group) == 0)
+            json_member_uint(w, metrics_figures[i].member,
+                             metrics_figure_value(&metrics_figures[i], &metrics->stats));
+    }
+    for (size_t i = 0; i < sizeof other_members / sizeof other_members[0]; i++) {
+        if (strcmp(other_members[i].group, group) == 0)
+            other_members[i].write(w, metrics);
+    }
     json_write_object_end(w);
-    begin_figures(w, "recovery", stats);
-    json_write_object_end(w);
+}
+
+/* Writes one object for each group that occurs in metrics_figures. */
+static void write_groups(struct json_writer *w, const struct metrics *metrics)
+{
+    for (size_t i = 0; i < metrics_figure_count; i++) {
+        size_t first = 0;
+        while (strcmp(metrics_figures[first].group, metrics_figures[i].group) != 0)
+            first++;
+        if (first == i)
+            write_group(w, metrics_figures[i].group, metrics);
+    }
 }
 
 enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *out)
@@ -279,13 +300,8 @@ enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *
     write_ops(&w, &metrics->meter);
     write_commands(&w, &metrics->meter);
     if (metrics->has_store) {
-        write_store(&w, &metrics->stats);
-        write_memory(&w, &metrics->stats);
-        write_memory_and_log(&w, metrics);
+        write_groups(&w, metrics);
         write_levels(&w, &metrics->stats);
-        write_compaction(&w, metrics);
-        write_reading(&w, &metrics->stats);
-        write_disk(&w, metrics);
     }
     json_write_object_end(&w);
     return json_writer_status(&w);

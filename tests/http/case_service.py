@@ -35,6 +35,17 @@ class Service(Case):
             self.assertIn(member, document)
         self.assertIsInstance(document["levels"], list)
 
+    def test_every_row_of_the_table_of_figures_is_in_both_formats(self):
+        path = os.path.join(os.path.dirname(__file__), "../../src/service/metrics.c")
+        with open(path, encoding="utf-8") as source:
+            rows = re.findall(r'\{"(\w+)",\s+"(\w+)",\s+"(varve_\w+)"', source.read())
+        self.assertGreater(len(rows), 50)
+        stats = self.request("GET", "/stats").json()
+        text = self.request("GET", "/metrics").body.decode()
+        for group, member, name in rows:
+            self.assertIn(member, stats[group])
+            self.assertIn("\n%s " % name, text)
+
     def test_stats_of_compactions(self):
         for _ in range(2):
             self.put(self.key(), b"v")
