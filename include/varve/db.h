@@ -211,7 +211,7 @@ struct varve_compaction_stats {
 /* `space` is a current ratio; the others cover the time since open. 0 if the divisor is 0. */
 struct varve_amplification {
     double write;           /* bytes written by flushes and compactions / user_write_bytes */
-    double write_with_log;  /* like `write`, but also counts wal_bytes as written */
+    double write_with_wal;  /* like `write`, but also counts wal_bytes as written */
     double runs_per_get;    /* sorted runs checked per get, not counting memtables */
     double blocks_per_get;  /* data blocks that a get searched, cached or not */
     double space;           /* table_bytes / live_bytes_estimate */
@@ -261,7 +261,7 @@ struct varve_stats {
     /* By output level and reason, without trivial moves. */
     struct varve_compaction_stats compactions_by_level[VARVE_LEVELS_MAX][VARVE_COMPACTION_REASONS];
 
-    uint64_t stalls, stall_us;       /* commit groups that waited for flushes or compactions */
+    uint64_t stalls, stall_us;       /* waits for flushes or compactions; several in a long stall */
     uint64_t slowdowns, slowdown_us; /* commit groups delayed because of compaction debt */
     enum varve_stall stall;
     enum varve_stall_cause stall_cause;

@@ -116,7 +116,7 @@ static void amplification_fill(struct varve_stats *stats)
     uint64_t written = stats->flush_bytes + stats->compaction_bytes_written;
     stats->amplification = (struct varve_amplification){
         .write = ratio(written, stats->user_write_bytes),
-        .write_with_log = ratio(written + stats->wal_bytes, stats->user_write_bytes),
+        .write_with_wal = ratio(written + stats->wal_bytes, stats->user_write_bytes),
         .runs_per_get = ratio(stats->get_runs, stats->gets),
         .blocks_per_get = ratio(stats->get_blocks, stats->gets),
         .space = ratio(stats->table_bytes, stats->live_bytes_estimate),

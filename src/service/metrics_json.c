@@ -195,7 +195,7 @@ static void write_amplification(struct json_writer *w, const struct metrics *met
 {
     const struct varve_stats *stats = &metrics->stats;
     json_member_double(w, "write", stats->amplification.write);
-    json_member_double(w, "write_with_wal", stats->amplification.write_with_log);
+    json_member_double(w, "write_with_wal", stats->amplification.write_with_wal);
     json_member_double(w, "runs_per_get", stats->amplification.runs_per_get);
     json_member_double(w, "blocks_per_get", stats->amplification.blocks_per_get);
     json_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));

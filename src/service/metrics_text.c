@@ -181,9 +181,9 @@ static void add_amplification(struct text *text, const struct varve_amplificatio
     add_real(text, "varve_write_amplification_ratio", GAUGE,
              "Bytes written by flushes and compactions per byte written by clients.",
              amplification->write);
-    add_real(text, "varve_write_amplification_with_log_ratio", GAUGE,
+    add_real(text, "varve_write_amplification_with_wal_ratio", GAUGE,
              "Bytes written by the log, flushes and compactions per byte written by clients.",
-             amplification->write_with_log);
+             amplification->write_with_wal);
     add_real(text, "varve_read_amplification_runs_ratio", GAUGE, "Runs searched per get.",
              amplification->runs_per_get);
     add_real(text, "varve_read_amplification_blocks_ratio", GAUGE, "Data blocks searched per get.",
@@ -374,7 +374,7 @@ static void add_scans(struct text *text, const struct metrics *metrics)
                atomic_load(&service->scans) + atomic_load(&service->streams));
     add_metric(text, "varve_streams", GAUGE, "Running streams.", atomic_load(&service->streams));
     add_metric(text, "varve_scans_limit", GAUGE,
-               "Limit on concurrent streams and, separately, on other full-range scans.",
+               "The setting max_streams: the limit on streams and, separately, on other scans.",
                metrics->settings->config.max_streams);
     add_metric(text, "varve_streams_started_total", COUNTER, "Streams started.",
                atomic_load(&metrics->meter.streams_started));

@@ -78,7 +78,7 @@ TEST(statistics_of_an_empty_store)
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, 0);
     ck_assert_double_eq(stats.amplification.write, 0);
-    ck_assert_double_eq(stats.amplification.write_with_log, 0);
+    ck_assert_double_eq(stats.amplification.write_with_wal, 0);
     ck_assert_double_eq(stats.amplification.runs_per_get, 0);
     ck_assert_double_eq(stats.amplification.blocks_per_get, 0);
     ck_assert_double_eq(stats.amplification.space, 0);
@@ -114,7 +114,7 @@ TEST(compactions_by_level_and_reason)
     double in = (double)after.user_write_bytes;
     double written = (double)(after.flush_bytes + after.table_bytes);
     ck_assert_double_eq_tol(after.amplification.write, written / in, 1e-9);
-    ck_assert_double_eq_tol(after.amplification.write_with_log,
+    ck_assert_double_eq_tol(after.amplification.write_with_wal,
                             (written + (double)after.wal_bytes) / in, 1e-9);
     fixture_deinit(&f);
 }

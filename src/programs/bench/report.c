@@ -95,7 +95,7 @@ static void print_json(FILE *out, const struct report *report)
     fprintf(out, ",\"puts\":%lu", report->puts);
     fprintf(out, ",\"write_amplification\":%s",
             ratio((double)report->table_bytes, puts, 3, "null", text));
-    fprintf(out, ",\"write_amplification_with_log\":%s",
+    fprintf(out, ",\"write_amplification_with_wal\":%s",
             ratio((double)report->all_bytes, puts, 3, "null", text));
     fprintf(out, ",\"write_amplification_device\":%s",
             ratio((double)report->device_bytes, puts, 3, "null", text));

@@ -17,7 +17,7 @@ PROGRAM, ENGINE, STATE = sys.argv[1:4]
 NUM = 2000
 FIELDS = ['engine', 'workload', 'threads', 'ops', 'seconds', 'us_per_op', 'mb_per_s', 'p50_us',
           'p99_us', 'p999_us', 'max_us', 'puts', 'write_amplification',
-          'write_amplification_with_log', 'write_amplification_device', 'user_bytes', 'put_bytes',
+          'write_amplification_with_wal', 'write_amplification_device', 'user_bytes', 'put_bytes',
           'written_table_bytes', 'written_bytes', 'written_device_bytes', 'space_bytes',
           'rss_bytes', 'rss_most_bytes', 'table_space_bytes', 'rate', 'longest_pause_us',
           'silent_seconds']
@@ -104,7 +104,7 @@ class Built(Bench):
         writes = name.startswith('fill') or name == 'overwrite'
         if writes:
             self.assertEqual(report['puts'], report['ops'])
-            self.assertGreaterEqual(report['write_amplification_with_log'],
+            self.assertGreaterEqual(report['write_amplification_with_wal'],
                                     report['write_amplification'])
         elif name == 'deleterandom':
             self.assertEqual((report['puts'], report['put_bytes']), (0, 16 * NUM))
