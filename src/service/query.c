@@ -6,6 +6,7 @@
 #include "service/query.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
 
 #include <varve/options.h>
@@ -130,6 +131,19 @@ enum varve_status query_parse(struct query *query, struct varve_slice raw,
     return status;
 }
 
+static enum varve_status refuse_unknown(struct varve_slice name, const char *const *names,
+                                        struct problem *ret_problem)
+{
+    char allowed[sizeof ret_problem->detail] = "none";
+    size_t size = 0;
+    for (size_t i = 0; names[i] != NULL && size < sizeof allowed; i++)
+        size += (size_t)snprintf(allowed + size, sizeof allowed - size, "%s%s", i > 0 ? ", " : "",
+                                 names[i]);
+    return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                       "the query parameter \"%.*s\" is unknown; allowed: %s", shown(name),
+                       (const char *)name.data, allowed);
+}
+
 enum varve_status query_check_known(const struct query *query, const char *const *names,
                                     struct problem *ret_problem)
 {
@@ -139,9 +153,7 @@ enum varve_status query_check_known(const struct query *query, const char *const
         while (*known != NULL && !slice_is(name, *known))
             known++;
         if (*known == NULL)
-            return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                               "the query parameter \"%.*s\" is unknown", shown(name),
-                               (const char *)name.data);
+            return refuse_unknown(name, names, ret_problem);
     }
     return VARVE_OK;
 }

@@ -127,7 +127,8 @@ TEST(unknown_parameters_are_named)
     for (size_t i = 0; i < COUNT_OF(texts); i++) {
         ck_ok(query_parse(&query, varve_slice_str(texts[i]), &problem));
         ck_status(query_check_known(&query, known, &problem), VARVE_INVALID);
-        ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "\"colour\" is unknown");
+        ck_problem(&problem, PROBLEM_INVALID_PARAMETER,
+                   "\"colour\" is unknown; allowed: limit, sync");
         query_deinit(&query);
     }
     static const char *const near[] = {"Limit=1", "limit%00=1", "limi=1", "limits=1", "=1"};
@@ -137,6 +138,10 @@ TEST(unknown_parameters_are_named)
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "unknown");
         query_deinit(&query);
     }
+    ck_ok(query_parse(&query, L("limit=1"), &problem));
+    ck_status(query_check_known(&query, &known[2], &problem), VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_PARAMETER, "allowed: none");
+    query_deinit(&query);
 }
 
 TEST(bools)
