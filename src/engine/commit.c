@@ -544,6 +544,7 @@ static void *commit_thread_main(void *context)
 {
     struct commit *commit = context;
 
+    pthread_setname_np(pthread_self(), "varve-commit");
     mutex_lock(&commit->queue.lock);
     while (!commit->queue.stop) {
         if (commit->queue.thread_turn) {

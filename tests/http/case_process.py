@@ -1,6 +1,7 @@
 """The process: start, signals, shutdown, and what survives a restart."""
 
 import os
+import pathlib
 import signal
 import socket
 import threading
@@ -109,6 +110,14 @@ class Restart(ProcessCase):
             self.daemon.start()
         for turn in range(turns):
             self.assertEqual(self.get("t%d" % turn), b"%d" % turn)
+
+
+class Threads(ProcessCase):
+    def test_threads_of_a_write_have_names(self):
+        self.put("key", b"value")
+        tasks = pathlib.Path("/proc/%d/task" % self.daemon.process.pid)
+        names = {path.read_text().strip() for path in tasks.glob("*/comm")}
+        self.assertLessEqual({"http-0", "varve-commit"}, names)
 
 
 class Lock(ProcessCase):
