@@ -5,6 +5,7 @@
 
 #include <stdlib.h>
 
+#include "base/slice.h"
 #include "format/batch_codec.h"
 
 enum varve_status varve_batch_new(struct varve_batch **ret_batch)
@@ -59,61 +60,60 @@ size_t varve_batch_bytes(const struct varve_batch *batch)
     return batch->bytes.size;
 }
 
-static enum varve_status batch_add(struct varve_batch *batch, const struct batch_op *op)
+/* `expires_at` is used only for ENTRY_PUT_EXPIRING, and is stored in front of the value. */
+static enum varve_status batch_add(struct varve_batch *batch, enum entry_kind kind,
+                                   struct varve_slice key, struct varve_slice value,
+                                   uint64_t expires_at)
 {
     enum varve_status status = VARVE_OK;
-    size_t value_bytes = op->value.size - (op->kind == ENTRY_PUT_EXPIRING ? ENTRY_EXPIRY_BYTES : 0);
+    const size_t expiry_bytes = kind == ENTRY_PUT_EXPIRING ? ENTRY_EXPIRY_BYTES : 0;
+    const struct batch_op op = {.kind = kind, .key = key, .value.size = expiry_bytes + value.size};
+    uint8_t *at = NULL;
 
-    if (op->key.size == 0)
+    if (key.size == 0)
         return status_raise(VARVE_INVALID);
-    if (op->key.size > VARVE_KEY_BYTES_MAX || value_bytes > VARVE_VALUE_BYTES_MAX ||
+    if (key.size > VARVE_KEY_BYTES_MAX || value.size > VARVE_VALUE_BYTES_MAX ||
         batch->count == UINT32_MAX)
         return status_raise(VARVE_TOO_LARGE);
     if (batch->count == 0) {
         buf_clear(&batch->bytes);
         /* Reserve header and operation together, so a batch of one operation allocates once. */
-        status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(op));
+        status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(&op));
         if (status == VARVE_OK)
             status = buf_append_zeros(&batch->bytes, BATCH_HEADER_BYTES);
         if (status != VARVE_OK)
             return status;
     }
-    status = batch_op_encode(&batch->bytes, op);
+    status = batch_op_begin(&batch->bytes, &op, &at);
     if (status != VARVE_OK)
         return status;
+    if (kind == ENTRY_PUT_EXPIRING) {
+        fixed64_encode(at, expires_at);
+        batch->has_given_expiries = true;
+    }
+    slice_copy(at + expiry_bytes, value);
     batch->count++;
     batch->distinct = batch->count == 1;
-    batch->puts = batch->puts || op->kind != ENTRY_DELETE;
-    batch->user_bytes += op->key.size + value_bytes;
-    if (value_bytes > batch->value_bytes_max)
-        batch->value_bytes_max = value_bytes;
+    batch->puts = batch->puts || kind != ENTRY_DELETE;
+    batch->user_bytes += key.size + value.size;
+    if (value.size > batch->value_bytes_max)
+        batch->value_bytes_max = value.size;
     return VARVE_OK;
 }
 
 enum varve_status varve_batch_put(struct varve_batch *batch, struct varve_slice key,
                                   struct varve_slice value)
 {
-    return batch_add(batch, &(struct batch_op){.kind = ENTRY_PUT, .key = key, .value = value});
+    return batch_add(batch, ENTRY_PUT, key, value, 0);
 }
 
 enum varve_status varve_batch_put_expiring(struct varve_batch *batch, struct varve_slice key,
                                            struct varve_slice value, uint64_t expires_at)
 {
-    if (value.size > VARVE_VALUE_BYTES_MAX)
-        return status_raise(VARVE_TOO_LARGE);
-    buf_clear(&batch->scratch);
-    enum varve_status status = buf_append_fixed64(&batch->scratch, expires_at);
-    if (status == VARVE_OK)
-        status = buf_append_slice(&batch->scratch, value);
-    if (status == VARVE_OK)
-        status = batch_add(batch, &(struct batch_op){.kind = ENTRY_PUT_EXPIRING,
-                                                     .key = key,
-                                                     .value = buf_slice(&batch->scratch)});
-    batch->has_given_expiries = batch->has_given_expiries || status == VARVE_OK;
-    return status;
+    return batch_add(batch, ENTRY_PUT_EXPIRING, key, value, expires_at);
 }
 
 enum varve_status varve_batch_delete(struct varve_batch *batch, struct varve_slice key)
 {
-    return batch_add(batch, &(struct batch_op){.kind = ENTRY_DELETE, .key = key});
+    return batch_add(batch, ENTRY_DELETE, key, varve_slice_of(NULL, 0), 0);
 }

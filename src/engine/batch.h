@@ -29,7 +29,7 @@ struct varve_batch {
         varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
-    struct buf scratch; /* temporary space for batch_seal and expiring puts, kept for reuse */
+    struct buf scratch; /* temporary space for batch_seal, kept for reuse */
 };
 
 /* What the log and the memtable need to know of a sealed batch. */

@@ -6,6 +6,8 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
+
 #define EXPIRY_BYTES 8u
 #define VALUE_BYTES_MAX (VARVE_VALUE_BYTES_MAX + EXPIRY_BYTES)
 #define OP_BYTES_MIN 3u /* kind, length of the key, one byte of key */
@@ -18,15 +20,7 @@ size_t batch_op_encoded_size(const struct batch_op *op)
     return size;
 }
 
-static uint8_t *prefixed_encode(uint8_t *at, struct varve_slice s)
-{
-    at = varint64_encode(at, s.size);
-    if (s.size != 0)
-        memcpy(at, s.data, s.size);
-    return at + s.size;
-}
-
-enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op)
+enum varve_status batch_op_begin(struct buf *buf, const struct batch_op *op, uint8_t **ret_value)
 {
     size_t size = batch_op_encoded_size(op);
     enum varve_status status = buf_reserve(buf, size);
@@ -34,12 +28,19 @@ enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op)
         return status;
     uint8_t *at = buf->data + buf->size;
     *at++ = (uint8_t)op->kind;
-    at = prefixed_encode(at, op->key);
-    if (op->kind != ENTRY_DELETE)
-        at = prefixed_encode(at, op->value);
+    at = slice_copy(varint64_encode(at, op->key.size), op->key);
+    *ret_value = op->kind != ENTRY_DELETE ? varint64_encode(at, op->value.size) : at;
     buf->size += size;
-    assert(at == buf->data + buf->size);
     return VARVE_OK;
+}
+
+enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op)
+{
+    uint8_t *value = NULL;
+    enum varve_status status = batch_op_begin(buf, op, &value);
+    if (status == VARVE_OK && op->kind != ENTRY_DELETE)
+        slice_copy(value, op->value);
+    return status;
 }
 
 enum varve_status batch_reader_init(struct batch_reader *reader, struct varve_slice batch)

@@ -24,6 +24,10 @@ struct batch_op {
 
 /* Appends one operation. VARVE_NO_MEMORY leaves the buf unchanged. */
 MUST_CHECK enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op);
+/* Like batch_op_encode, but uses only the size of `op->value`. The caller writes the value to
+ * *ret_value, which is valid until the buf changes. */
+MUST_CHECK enum varve_status batch_op_begin(struct buf *buf, const struct batch_op *op,
+                                            uint8_t **ret_value);
 size_t batch_op_encoded_size(const struct batch_op *op);
 
 /* Iterates over an encoded batch. */

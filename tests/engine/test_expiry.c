@@ -14,6 +14,7 @@
 #include "suite.h"
 
 #include "budget.h"
+#include "engine/batch.h"
 #include "engine/core.h"
 
 #define START_S 1700000000u
@@ -224,6 +225,7 @@ TEST(batches_with_expiries)
         if (i == 2)
             ck_assert_int_eq(varve_batch_delete(batch, name), VARVE_OK);
     }
+    ck_assert_uint_eq(batch->scratch.capacity, 0); /* values are copied only once */
     /*
      * Adds an empty value, and lowers the value size limit to the size of "value". The batch must
      * still be accepted, because the expiry time does not count towards the limit.
