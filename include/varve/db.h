@@ -261,7 +261,7 @@ struct varve_stats {
     /* By output level and reason, without trivial moves. */
     struct varve_compaction_stats compactions_by_level[VARVE_LEVELS_MAX][VARVE_COMPACTION_REASONS];
 
-    uint64_t stalls, stall_us;       /* waits for flushes or compactions; several in a long stall */
+    uint64_t stalls, stall_us;       /* groups and rotations that waited for background jobs */
     uint64_t slowdowns, slowdown_us; /* commit groups delayed because of compaction debt */
     enum varve_stall stall;
     enum varve_stall_cause stall_cause;

@@ -52,6 +52,16 @@ static bool memtable_is_full(const struct write_room *room)
            (wal->must_flush && memtable_entries(wal->memtable) > 0) || wal_is_long(wal, last_us);
 }
 
+/* Counts a stall once, although it may consist of many waits. */
+static void stall_count_locked(struct write_room *room, enum varve_stall_cause cause)
+{
+    if (room->stall_causes == 0)
+        COUNT(room->core->counters.stalls, 1);
+    if (cause == VARVE_STALL_BY_MEMORY && (room->stall_causes & 1u << cause) == 0)
+        COUNT(room->core->counters.memory_stalls, 1);
+    room->stall_causes |= 1u << cause;
+}
+
 /* Waits once for background progress, with wal.lock released. VARVE_CLOSED: the store is about to
  * close, see varve_interrupt. */
 static enum varve_status progress_wait_locked(struct write_room *room, enum varve_stall_cause cause)
@@ -61,6 +71,7 @@ static enum varve_status progress_wait_locked(struct write_room *room, enum varv
     if (status != VARVE_OK)
         return status;
     uint64_t began_us = env_mono_us(core->env), seen = room->progress_seen;
+    stall_count_locked(room, cause);
     stall_stop(room->stall, cause);
     mutex_unlock(&room->wal->lock);
     bool progress = background_wait(room->background, &seen, STALL_CHECK_MS);
@@ -70,7 +81,6 @@ static enum varve_status progress_wait_locked(struct write_room *room, enum varv
     if (room->progress_seen < seen)
         room->progress_seen = seen;
     stall_continue(room->stall);
-    COUNT(core->counters.stalls, 1);
     COUNT(core->counters.stall_us, env_mono_us(core->env) - began_us);
     return progress ? VARVE_OK : status_raise(VARVE_BUSY);
 }
@@ -181,11 +191,9 @@ static enum varve_status memory_find_locked(struct write_room *room, const struc
         break;
     case MEMORY_NEEDS_TURN:
         status = turn_wait_locked(room);
-        COUNT(room->core->counters.memory_stalls, 1);
         break;
     case MEMORY_NEEDS_WAIT:
         status = stall_locked(room, VARVE_STALL_BY_MEMORY);
-        COUNT(room->core->counters.memory_stalls, 1);
         break;
     }
     return status;
@@ -233,6 +241,7 @@ static enum varve_status memtable_find_locked(struct write_room *room,
 static enum varve_status rotate_locked(struct write_room *room, bool force)
 {
     enum varve_status status = VARVE_OK;
+    room->stall_causes = 0;
     while (status == VARVE_OK) {
         if (core_state(room->core) == VARVE_STATE_READ_ONLY)
             return status_raise(VARVE_READ_ONLY);
@@ -426,6 +435,7 @@ enum varve_status write_room_find_locked(struct write_room *room, const struct w
     struct wal_set *wal = room->wal;
     unsigned waits = FULL_WAITS_MAX;
     assert(mutex_is_held(&wal->lock));
+    room->stall_causes = 0;
     enum varve_status status = size->puts ? puts_admit_locked(room) : VARVE_OK;
     for (bool again = status == VARVE_OK; again;) {
         bool had_to_rotate = wal->must_rotate;

@@ -39,6 +39,7 @@ struct write_room {
     struct memtable_share share;
     /* Guarded by wal.lock. */
     bool had_turn;          /* the group has waited for the flushes that other stores had queued */
+    unsigned stall_causes;  /* one bit per enum varve_stall_cause that the group has waited for */
     uint64_t progress_seen; /* see background_wait */
     uint64_t grow_at_us;    /* earliest retry of write_room_log_grows (monotonic time) */
 };

@@ -278,8 +278,8 @@ TEST(writes_wait_for_flushes)
     while (rig_stats(db).memory_stalls == 0 && number < 20000)
         put_many(db, number++, 1);
     struct varve_stats stats = rig_stats(db);
-    ck_assert_uint_ge(stats.memory_stalls, 1);
-    ck_assert_uint_le(stats.memory_stalls, 2); /* a WAL job may run before the flush */
+    ck_assert_uint_eq(stats.memory_stalls, 1);
+    ck_assert_uint_eq(stats.stalls, 1);
     ck_assert_uint_gt(stats.memory_used_bytes, options.memory_budget_bytes / 2);
     ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
     ck_assert_uint_ge(number * VALUE_BYTES, options.memory_budget_bytes / 2);

@@ -380,6 +380,7 @@ TEST(memtables_stop_writes)
                          VARVE_OK);
     ck_assert_str_eq(f.log_text, "waiting: memtables are waiting to be flushed\n");
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
+    ck_assert_uint_eq(rig_stats(f.db).stalls, 1);
     stall_fixture_deinit(&f);
 }
 
