@@ -86,15 +86,8 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
 
 static enum varve_status frame_sync(struct commit_write *write)
 {
-    struct core *core = write->env.core;
-    uint64_t began_us = env_mono_us(core->env);
-    enum varve_status status = wal_writer_sync(&write->wal->writer);
-    if (status != VARVE_OK) {
-        core_read_only(core, status, "syncing the log");
+    if (wal_sync_segment(write->env.core, &write->wal->writer) != VARVE_OK)
         return status_raise(VARVE_OUTCOME_UNKNOWN);
-    }
-    COUNT(core->counters.wal_syncs, 1);
-    histogram_record(&core->latencies[VARVE_LATENCY_SYNC], env_mono_us(core->env) - began_us);
     return VARVE_OK;
 }
 

@@ -122,17 +122,26 @@ static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status 
     return status;
 }
 
+enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
+{
+    const uint64_t began_us = env_mono_us(core->env);
+    enum varve_status status = wal_writer_sync(writer);
+    if (status != VARVE_OK) {
+        core_read_only(core, status, "syncing the log");
+        return status;
+    }
+    COUNT(core->counters.wal_syncs, 1);
+    histogram_record(&core->latencies[VARVE_LATENCY_SYNC], env_mono_us(core->env) - began_us);
+    return VARVE_OK;
+}
+
 static enum varve_status full_sync_locked(struct wal_set *wal)
 {
     struct wal_writer *writer = &wal->full.writer;
     if (writer->synced_offset == writer->offset)
         return VARVE_OK;
-    enum varve_status status = wal_writer_sync(writer);
-    if (status != VARVE_OK) {
-        core_read_only(wal->core, status, "syncing the log");
+    if (wal_sync_segment(wal->core, writer) != VARVE_OK)
         return status_raise(VARVE_READ_ONLY);
-    }
-    COUNT(wal->core->counters.wal_syncs, 1);
     return VARVE_OK;
 }
 
@@ -200,13 +209,10 @@ enum varve_status wal_sync_active(struct wal_set *wal)
     mutex_lock(&wal->lock);
     struct wal_writer *writer = &wal->writer;
     enum varve_status status = VARVE_OK;
-    if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed) {
+    if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed)
         status = status_raise(VARVE_READ_ONLY);
-    } else if (writer->synced_offset < writer->offset) {
-        status = wal_writer_sync(writer);
-        if (status != VARVE_OK)
-            core_read_only(wal->core, status, "syncing the log");
-    }
+    else if (writer->synced_offset < writer->offset)
+        status = wal_sync_segment(wal->core, writer);
     mutex_unlock(&wal->lock);
     return status;
 }

@@ -80,6 +80,10 @@ MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
  * frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
+/* Syncs a segment and records the sync in the statistics. Call it with the lock that guards
+ * `writer`. A failure makes the store read-only. */
+MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
+
 /* Syncs the active segment. To make all visible entries survive a power failure, call wal_seal
  * afterwards. Do not hold wal.lock. Fails with VARVE_READ_ONLY, or with the sync's error, which
  * makes the store read-only. */

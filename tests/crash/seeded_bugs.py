@@ -67,7 +67,7 @@ BUGS = [
     ("tables-never-partitioned", "engine/table_cache.c",
      "    return room > 0 ? (size_t)room : 0;", "    return (size_t)room | SIZE_MAX;",
      "engine/test_engine_partitions"),
-    ("failed-sync-forgiven", "engine/commit_write.c",
+    ("failed-sync-forgiven", "engine/wal.c",
      '        core_read_only(core, status, "syncing the log");', "",
      "engine/test_engine_faults"),
     ("revisions-given-twice", "engine/recovery.c",

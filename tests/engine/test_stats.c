@@ -86,6 +86,18 @@ TEST(statistics_of_an_empty_store)
     fixture_deinit(&f);
 }
 
+TEST(sync_of_a_rotation_is_timed)
+{
+    struct fixture f;
+    struct varve_latency_stats syncs;
+    fixture_init(&f, 10);
+    fill(&f, 'a', KEYS); /* no write asks for a sync */
+    varve_latency_read(f.db, VARVE_LATENCY_SYNC, &syncs);
+    ck_assert_uint_eq(rig_stats(f.db).wal_syncs, 1);
+    ck_assert_uint_eq(syncs.count, 1);
+    fixture_deinit(&f);
+}
+
 TEST(compactions_by_level_and_reason)
 {
     struct fixture f;
