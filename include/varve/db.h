@@ -329,7 +329,9 @@ struct varve_latency_stats {
 VARVE_API void varve_latency_read(struct varve_db *db, enum varve_latency which,
                                   struct varve_latency_stats *ret_stats);
 
-/* For a Prometheus histogram: how many latencies are at most bounds_us[i], for each i. */
+/* For a Prometheus histogram: how many latencies are at most bounds_us[i], for each i. A latency up
+ * to 3.2 % above a bound may count as within it. The counts of one call agree with each other, so
+ * get the total from the same call, with the bound UINT64_MAX. */
 VARVE_API void varve_latency_buckets(struct varve_db *db, enum varve_latency which,
                                      const uint64_t *bounds_us, size_t count,
                                      uint64_t *ret_cumulative);

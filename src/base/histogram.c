@@ -88,10 +88,14 @@ uint64_t histogram_bucket_count(const struct histogram *h, size_t bucket)
     return load(&h->buckets[bucket]);
 }
 
-uint64_t histogram_count_up_to(const struct histogram *h, uint64_t bound)
+void histogram_count_up_to(const struct histogram *h, const uint64_t *bounds, size_t count,
+                           uint64_t *ret_counts)
 {
-    uint64_t seen = 0;
-    for (size_t i = 0; i <= bucket_of(bound); i++)
-        seen += load(&h->buckets[i]);
-    return seen;
+    for (size_t i = 0; i < count; i++)
+        ret_counts[i] = 0;
+    for (size_t bucket = 0; bucket < HISTOGRAM_BUCKETS; bucket++) {
+        const uint64_t values = load(&h->buckets[bucket]);
+        for (size_t i = 0; values != 0 && i < count; i++)
+            ret_counts[i] += bucket <= bucket_of(bounds[i]) ? values : 0;
+    }
 }

@@ -30,7 +30,9 @@ uint64_t histogram_percentile(const struct histogram *h, double percent);
 uint64_t histogram_bucket_count(const struct histogram *h, size_t bucket);
 uint64_t histogram_bucket_top(size_t bucket);
 
-/* The number of values <= bound, accurate to the width of a bucket. */
-uint64_t histogram_count_up_to(const struct histogram *h, uint64_t bound);
+/* Sets ret_counts[i] to the number of values <= bounds[i], accurate to the width of a bucket. Each
+ * bucket is read once, so the counts agree with each other even while values are being recorded. */
+void histogram_count_up_to(const struct histogram *h, const uint64_t *bounds, size_t count,
+                           uint64_t *ret_counts);
 
 #endif

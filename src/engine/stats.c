@@ -266,6 +266,5 @@ void varve_latency_read(struct varve_db *db, enum varve_latency which,
 void varve_latency_buckets(struct varve_db *db, enum varve_latency which, const uint64_t *bounds_us,
                            size_t count, uint64_t *ret_cumulative)
 {
-    for (size_t i = 0; i < count; i++)
-        ret_cumulative[i] = histogram_count_up_to(&db->core.latencies[which], bounds_us[i]);
+    histogram_count_up_to(&db->core.latencies[which], bounds_us, count, ret_cumulative);
 }

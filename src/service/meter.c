@@ -79,8 +79,7 @@ static void requests_record(struct meter_requests *requests, uint64_t duration_u
     size_t i = 0;
     while (i < METER_BOUND_COUNT && duration_us > meter_bounds_us[i])
         i++;
-    if (i < METER_BOUND_COUNT)
-        meter_add(&requests->buckets[i], 1);
+    meter_add(&requests->buckets[i], 1);
 }
 
 void meter_record(struct meter *meter, const struct meter_event *event)
@@ -112,7 +111,7 @@ static void requests_merge(struct meter_requests *into, const struct meter_reque
         return;
     counter_merge(&into->count, &from->count);
     counter_merge(&into->sum_us, &from->sum_us);
-    for (size_t i = 0; i < METER_BOUND_COUNT; i++)
+    for (size_t i = 0; i <= METER_BOUND_COUNT; i++)
         counter_merge(&into->buckets[i], &from->buckets[i]);
 }
 

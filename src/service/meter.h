@@ -101,7 +101,7 @@ extern const uint64_t meter_bounds_us[METER_BOUND_COUNT];
 
 struct meter_requests {
     _Atomic uint64_t count, sum_us;
-    _Atomic uint64_t buckets[METER_BOUND_COUNT]; /* not cumulative */
+    _Atomic uint64_t buckets[METER_BOUND_COUNT + 1]; /* not cumulative; the last has no bound */
 };
 
 struct meter {

@@ -198,9 +198,10 @@ static void add_amplification(struct text *text, const struct varve_amplificatio
 /* Histograms. */
 
 struct distribution {
-    const uint64_t *bounds, *cumulative; /* upper bounds; number of values up to each bound */
+    const uint64_t *bounds;     /* upper bounds */
+    const uint64_t *cumulative; /* the number of values up to each bound, and then their total */
     size_t bound_count;
-    uint64_t count, sum;
+    uint64_t sum;
     double unit; /* factor that converts the values to the unit of the metric */
 };
 
@@ -212,28 +213,27 @@ static void add_distribution(struct text *text, const char *name, const char *la
 {
     char full[96], labels[160];
     const char *comma = label[0] != '\0' ? "," : "";
+    const uint64_t count = values->cumulative[values->bound_count];
     snprintf(full, sizeof full, "%s_bucket", name);
     for (size_t i = 0; i < values->bound_count; i++) {
-        uint64_t up_to = values->cumulative[i];
         snprintf(labels, sizeof labels, "{%s%sle=\"%g\"}", label, comma,
                  (double)values->bounds[i] * values->unit);
-        /* Cap each bucket at the total count, because the counters are not read atomically. */
-        add_uint(text, full, labels, up_to < values->count ? up_to : values->count);
+        add_uint(text, full, labels, values->cumulative[i]);
     }
     snprintf(labels, sizeof labels, "{%s%sle=\"+Inf\"}", label, comma);
-    add_uint(text, full, labels, values->count);
+    add_uint(text, full, labels, count);
     snprintf(labels, sizeof labels, label[0] != '\0' ? "{%s}" : "%s", label);
     snprintf(full, sizeof full, "%s_sum", name);
     add_number(text, full, labels, (double)values->sum * values->unit);
     snprintf(full, sizeof full, "%s_count", name);
-    add_uint(text, full, labels, values->count);
+    add_uint(text, full, labels, count);
 }
 
 static void add_group_sizes(struct text *text, const struct varve_stats *stats)
 {
     static const char name[] = "varve_wal_group_batches";
-    uint64_t bounds[VARVE_GROUP_SIZES - 1], cumulative[VARVE_GROUP_SIZES - 1], count = 0;
-    for (size_t i = 0; i < VARVE_GROUP_SIZES - 1; i++) {
+    uint64_t bounds[VARVE_GROUP_SIZES], cumulative[VARVE_GROUP_SIZES], count = 0;
+    for (size_t i = 0; i < VARVE_GROUP_SIZES; i++) {
         count += stats->wal_group_sizes[i];
         bounds[i] = UINT64_C(1) << i;
         cumulative[i] = count;
@@ -242,7 +242,6 @@ static void add_group_sizes(struct text *text, const struct varve_stats *stats)
         .bounds = bounds,
         .cumulative = cumulative,
         .bound_count = VARVE_GROUP_SIZES - 1,
-        .count = count + stats->wal_group_sizes[VARVE_GROUP_SIZES - 1],
         .sum = stats->batches,
         .unit = 1,
     };
@@ -263,19 +262,20 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
         {VARVE_LATENCY_COMPACTION, "varve_compaction_duration_seconds",
          "Duration of a compaction."},
     };
+    uint64_t bounds_us[METER_BOUND_COUNT + 1] = {[METER_BOUND_COUNT] = UINT64_MAX};
+    memcpy(bounds_us, meter_bounds_us, sizeof meter_bounds_us);
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         const struct varve_latency_stats *latency = &metrics->latency[kinds[i].which];
-        uint64_t cumulative[METER_BOUND_COUNT] = {0};
+        uint64_t cumulative[METER_BOUND_COUNT + 1] = {0};
         struct distribution times = {
             .bounds = meter_bounds_us,
             .cumulative = cumulative,
             .bound_count = METER_BOUND_COUNT,
-            .count = latency->count,
             .sum = latency->sum_us,
             .unit = MICROSECOND,
         };
-        varve_latency_buckets(service_db(metrics->service), kinds[i].which, meter_bounds_us,
-                              METER_BOUND_COUNT, cumulative);
+        varve_latency_buckets(service_db(metrics->service), kinds[i].which, bounds_us,
+                              METER_BOUND_COUNT + 1, cumulative);
         begin_metric(text, kinds[i].name, "histogram", kinds[i].help);
         add_distribution(text, kinds[i].name, "", &times);
     }
@@ -294,14 +294,13 @@ static void add_request_count(struct text *text, const char *name, const char *l
 static void add_request_times(struct text *text, const char *name, const char *label,
                               const struct meter_requests *requests)
 {
-    uint64_t cumulative[METER_BOUND_COUNT], up_to = 0;
-    for (size_t i = 0; i < METER_BOUND_COUNT; i++)
+    uint64_t cumulative[METER_BOUND_COUNT + 1], up_to = 0;
+    for (size_t i = 0; i <= METER_BOUND_COUNT; i++)
         cumulative[i] = up_to += atomic_load(&requests->buckets[i]);
     struct distribution times = {
         .bounds = meter_bounds_us,
         .cumulative = cumulative,
         .bound_count = METER_BOUND_COUNT,
-        .count = atomic_load(&requests->count),
         .sum = atomic_load(&requests->sum_us),
         .unit = MICROSECOND,
     };

@@ -13,10 +13,17 @@ static void setup(void)
     memset(&h, 0, sizeof h);
 }
 
+static uint64_t count_up_to(uint64_t bound)
+{
+    uint64_t count = 1;
+    histogram_count_up_to(&h, &bound, 1, &count);
+    return count;
+}
+
 TEST(empty_histogram)
 {
     ck_assert_uint_eq(histogram_percentile(&h, 50), 0);
-    ck_assert_uint_eq(histogram_count_up_to(&h, UINT64_MAX), 0);
+    ck_assert_uint_eq(count_up_to(UINT64_MAX), 0);
 }
 
 TEST(small_values_are_exact)
@@ -29,7 +36,7 @@ TEST(small_values_are_exact)
     ck_assert_uint_eq(histogram_percentile(&h, 51), 11);
     ck_assert_uint_eq(histogram_percentile(&h, 100), 20);
     for (uint64_t v = 0; v <= 20; v++)
-        ck_assert_uint_eq(histogram_count_up_to(&h, v), v);
+        ck_assert_uint_eq(count_up_to(v), v);
     ck_assert_uint_eq(h.count, 20);
     ck_assert_uint_eq(h.sum, 210);
 }
@@ -46,7 +53,7 @@ TEST(percentiles_are_within_a_bucket)
         ck_assert_double_le(seen, truth * 1.032);
     }
     for (uint64_t bound = 1; bound <= 100000; bound += 777) {
-        uint64_t seen = histogram_count_up_to(&h, bound);
+        uint64_t seen = count_up_to(bound);
         ck_assert_uint_ge(seen, bound);
         ck_assert_uint_le((double)seen, (double)bound * 1.032);
     }
@@ -61,9 +68,9 @@ TEST(every_magnitude_has_its_bucket)
             setup();
             histogram_record(&h, v);
             ck_assert_uint_eq(histogram_percentile(&h, 50), v);
-            ck_assert_uint_eq(histogram_count_up_to(&h, v), 1);
-            ck_assert_uint_eq(histogram_count_up_to(&h, UINT64_MAX), 1);
-            ck_assert_uint_eq(histogram_count_up_to(&h, v / 2), v == 0);
+            ck_assert_uint_eq(count_up_to(v), 1);
+            ck_assert_uint_eq(count_up_to(UINT64_MAX), 1);
+            ck_assert_uint_eq(count_up_to(v / 2), v == 0);
         }
     }
     setup();
@@ -118,7 +125,21 @@ TEST(concurrent_records_are_all_counted)
     ck_assert_uint_eq(h.count, THREADS * RECORDS);
     ck_assert_uint_eq(h.sum, sum);
     ck_assert_uint_eq(h.max, max);
-    ck_assert_uint_eq(histogram_count_up_to(&h, UINT64_MAX), THREADS * RECORDS);
+    ck_assert_uint_eq(count_up_to(UINT64_MAX), THREADS * RECORDS);
+}
+
+TEST(counts_agree_while_values_are_recorded)
+{
+    static const uint64_t bounds[] = {(uint64_t)1 << 30, UINT64_MAX};
+    pthread_t thread;
+    uint64_t counts[2] = {0};
+    histogram_record(&h, (uint64_t)1 << 40); /* record_many records only smaller values */
+    ck_assert_int_eq(pthread_create(&thread, NULL, record_many, NULL), 0);
+    do
+        histogram_count_up_to(&h, bounds, 2, counts);
+    while (counts[1] - counts[0] == 1 && counts[0] < RECORDS);
+    ck_assert_int_eq(pthread_join(thread, NULL), 0);
+    ck_assert_uint_eq(counts[1] - counts[0], 1);
 }
 
 int main(void)
