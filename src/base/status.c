@@ -8,9 +8,9 @@
 
 #include <varve/status.h>
 
-/* Only VARVE_IO needs its errno kept: it has dozens of causes, the other statuses have one each.
- * Cleaning up after a failure may fail with another status; that does not overwrite this errno. */
-static _Thread_local int io_errno;
+/* The errno is kept for the two statuses that have several causes. Each has its own variable,
+ * because cleaning up after a failure may fail with another status. */
+static _Thread_local int io_errno, no_space_errno;
 
 __attribute__((noinline)) enum varve_status status_raise(enum varve_status status)
 {
@@ -25,11 +25,17 @@ enum varve_status status_raise_errno(enum varve_status status, int error)
     status_raise(status);
     if (status == VARVE_IO)
         io_errno = error;
+    else if (status == VARVE_NO_SPACE)
+        no_space_errno = error;
     return status;
 }
 
 const char *status_reason(enum varve_status status)
 {
+    if (status == VARVE_NO_SPACE && no_space_errno == EDQUOT)
+        return "Disk quota exceeded";
+    if (status == VARVE_NO_SPACE && no_space_errno == EFBIG)
+        return "File too large; check ulimit -f, or under systemd LimitFSIZE=";
     if (status != VARVE_IO || io_errno == 0)
         return varve_status_text(status);
     switch (io_errno) {

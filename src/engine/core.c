@@ -39,17 +39,17 @@ void core_deinit(struct core *core)
 
 void core_no_space(struct core *core, enum core_no_space_cause cause, const char *what)
 {
+    const char *reason = status_reason(VARVE_NO_SPACE);
     mutex_lock(&core->state_mu.lock);
     bool first = (core->state_mu.no_space_causes & cause) == 0;
     core->state_mu.no_space_causes |= cause;
     if (core_state(core) == VARVE_STATE_OK) {
         atomic_store_explicit(&core->state, VARVE_STATE_NO_SPACE, memory_order_release);
-        snprintf(core->state_mu.reason, sizeof core->state_mu.reason, "%s: no space left on device",
-                 what);
+        snprintf(core->state_mu.reason, sizeof core->state_mu.reason, "%s: %s", what, reason);
     }
     mutex_unlock(&core->state_mu.lock);
     if (first)
-        log_write(&core->log, VARVE_LOG_ERROR, "%s: no space left on device; trying again", what);
+        log_write(&core->log, VARVE_LOG_ERROR, "%s: %s; trying again", what, reason);
 }
 
 void core_space_back(struct core *core, enum core_no_space_cause cause)

@@ -82,7 +82,7 @@ enum varve_status posix_status(int error)
     case ENOSPC:
     case EDQUOT:
     case EFBIG: /* the file size limit was hit; writing to a new file may still work */
-        return status_raise(VARVE_NO_SPACE);
+        return status_raise_errno(VARVE_NO_SPACE, error);
     case EMFILE:
     case ENFILE:
         return status_raise(VARVE_NO_FILES);

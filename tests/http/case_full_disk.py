@@ -72,6 +72,7 @@ class FullDisk(unittest.TestCase):
         self.expect_values()
         answer = self.daemon.request("GET", "/health")
         self.assertEqual((answer.status, answer.json()["status"]), (503, "no_space"))
+        self.assertIn("File too large", answer.json()["reason"])
         self.assertEqual(self.put("refused", b"v"), 507)
         self.limit(resource.RLIM_INFINITY)
         self.wait_for_health(200)

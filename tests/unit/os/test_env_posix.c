@@ -179,6 +179,7 @@ TEST(short_write_is_continued)
     must(setrlimit(RLIMIT_FSIZE, &before) == 0);
     signal(SIGXFSZ, handler);
     ck_assert_int_eq(status, VARVE_NO_SPACE);
+    ck_assert_ptr_nonnull(strstr(status_reason(status), "File too large"));
     uint64_t bytes = 0;
     must_ok(env_file_size(file, &bytes));
     ck_assert_uint_eq(bytes, 100);
