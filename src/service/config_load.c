@@ -27,8 +27,9 @@ struct loader {
     struct service_config config;
     char path[CONFIG_TEXT_BYTES]; /* path of the configuration file; empty if there is none */
     enum config_action action;
-    struct varve_error *error;      /* may be NULL */
-    int set_at[CONFIG_FIELD_COUNT]; /* line of each setting in the file; 0 if absent */
+    struct varve_error *error;              /* may be NULL */
+    int set_at[CONFIG_FIELD_COUNT];         /* line of each setting in the file; 0 if absent */
+    const char *set_by[CONFIG_FIELD_COUNT]; /* its environment variable; NULL if there is none */
 };
 
 /* The state while libinih parses the file. */
@@ -239,6 +240,13 @@ static enum varve_status load_variable(struct loader *loader, const char *variab
         return VARVE_OK;
     if (field == NULL)
         return refuse(loader, "environment: ", variable, size, explain_unknown(name, reason));
+    const char **set_by = &loader->set_by[field - config_fields];
+    if (*set_by != NULL && strncmp(*set_by, variable, size + 1) != 0) {
+        snprintf(reason, sizeof reason, "the same setting is already set by %.*s",
+                 (int)strcspn(*set_by, "="), *set_by);
+        return refuse(loader, "environment: ", variable, size, reason);
+    }
+    *set_by = variable;
     if (!set_field(loader, field, value, CONFIG_FROM_ENVIRONMENT, reason))
         return refuse(loader, "environment: ", variable, size, reason);
     return VARVE_OK;

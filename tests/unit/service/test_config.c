@@ -304,6 +304,14 @@ TEST(variables)
     ck_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
 }
 
+TEST(two_variables_for_one_setting_are_rejected)
+{
+    struct service_config config = {0};
+    ck_refused(NO_ARGS, ENV("VARVE_RESPONSE_MIN_RATE=7K", "VARVE_ANSWER_MIN_RATE=5K"),
+               "already set by VARVE_RESPONSE_MIN_RATE");
+    ck_load(&config, NO_ARGS, ENV("VARVE_RESPONSE_MIN_RATE=7K", "VARVE_RESPONSE_MIN_RATE=7K"));
+}
+
 TEST(precedence)
 {
     struct tmpdir dir = {0};
