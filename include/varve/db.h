@@ -236,6 +236,7 @@ struct varve_stats {
     uint64_t user_write_bytes; /* keys and values, uncompressed */
 
     uint64_t memtable_bytes, memtable_entries, memtables; /* now, immutable ones included */
+    uint64_t expiring_entries; /* now: entries with an expiry, in memtables and tables */
 
     /* WAL bytes and commit groups written, syncs, and the id of the active segment. */
     uint64_t wal_bytes, wal_groups, wal_syncs, wal_segment;

@@ -63,7 +63,7 @@ struct memtable {
     struct entry_tree tree; /* its last fields are the writer's, next to those below */
     /* These fields change often. */
     _Atomic uint32_t references;
-    _Atomic size_t bytes, entries, deletes;
+    _Atomic size_t bytes, entries, deletes, expiring;
     _Atomic uint64_t sequence_first, sequence_last;
     /* Only the writer uses these fields. */
     struct arena arena;
@@ -395,9 +395,10 @@ void memtable_add(struct memtable *memtable, uint64_t sequence, const struct bat
         atomic_store_explicit(&memtable->sequence_first, sequence, memory_order_relaxed);
     atomic_store_explicit(&memtable->sequence_last, sequence, memory_order_relaxed);
     atomic_store_explicit(&memtable->entries, entries + 1, memory_order_relaxed);
-    if (op->kind == ENTRY_DELETE) {
-        size_t deletes = atomic_load_explicit(&memtable->deletes, memory_order_relaxed);
-        atomic_store_explicit(&memtable->deletes, deletes + 1, memory_order_relaxed);
+    if (op->kind != ENTRY_PUT) {
+        _Atomic size_t *count = op->kind == ENTRY_DELETE ? &memtable->deletes : &memtable->expiring;
+        atomic_store_explicit(count, atomic_load_explicit(count, memory_order_relaxed) + 1,
+                              memory_order_relaxed);
     }
     atomic_store_explicit(&memtable->bytes, entries_bytes(memtable), memory_order_relaxed);
 }
@@ -492,6 +493,11 @@ enum varve_status memtable_iterator_new(struct memtable *memtable,
 size_t memtable_bytes(const struct memtable *memtable)
 {
     return atomic_load_explicit(&memtable->bytes, memory_order_relaxed);
+}
+
+size_t memtable_expiring(const struct memtable *memtable)
+{
+    return atomic_load_explicit(&memtable->expiring, memory_order_relaxed);
 }
 
 size_t memtable_deletes(const struct memtable *memtable)

@@ -87,7 +87,8 @@ MUST_CHECK enum varve_status memtable_iterator_new(struct memtable *memtable,
 /* Any thread may call these. */
 size_t memtable_bytes(const struct memtable *memtable); /* used by entries, without free chunks */
 size_t memtable_entries(const struct memtable *memtable);
-size_t memtable_deletes(const struct memtable *memtable); /* number of tombstones */
+size_t memtable_expiring(const struct memtable *memtable); /* number of entries with an expiry */
+size_t memtable_deletes(const struct memtable *memtable);  /* number of tombstones */
 uint64_t memtable_segment_id(const struct memtable *memtable);
 /* Returns the sequences of the oldest and the newest entry. Both are 0 if the memtable is empty. */
 void memtable_sequences(const struct memtable *memtable, uint64_t *ret_first, uint64_t *ret_last);

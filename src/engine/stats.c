@@ -130,9 +130,11 @@ static void read_state_read(const struct read_state *read_state, struct varve_st
     stats->memtables = 1 + read_state->waiting_count;
     stats->memtable_bytes = memtable_bytes(read_state->active);
     stats->memtable_entries = memtable_entries(read_state->active);
+    stats->expiring_entries = memtable_expiring(read_state->active);
     for (size_t i = 0; i < read_state->waiting_count; i++) {
         stats->memtable_bytes += memtable_bytes(read_state->waiting[i]);
         stats->memtable_entries += memtable_entries(read_state->waiting[i]);
+        stats->expiring_entries += memtable_expiring(read_state->waiting[i]);
     }
     stats->tables_damaged = read_state->version->quarantined_count;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
@@ -142,6 +144,7 @@ static void read_state_read(const struct read_state *read_state, struct varve_st
             stats->levels[l].tables += level->runs[r].table_count;
             stats->levels[l].bytes += level->runs[r].totals.file_bytes;
             stats->levels[l].entries += level->runs[r].totals.entries;
+            stats->expiring_entries += level->runs[r].totals.expiring;
         }
         stats->tables += stats->levels[l].tables;
         stats->table_bytes += stats->levels[l].bytes;

@@ -260,11 +260,12 @@ enum varve_status client_info(struct call *call)
         "\r\n# Persistence\r\nloading:%d\r\naof_enabled:1\r\n"
         "\r\n# Stats\r\ntotal_connections_received:%llu\r\ntotal_commands_processed:%llu\r\n"
         "\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
-        "\r\n# Keyspace\r\ndb0:keys=%llu\r\n",
+        "\r\n# Keyspace\r\ndb0:keys=%llu,expires=%llu,avg_ttl=0\r\n",
         varve_version(), (long)getpid(), (long long)(time(NULL) - service->started_at),
         atomic_load_explicit(&service->connections, memory_order_relaxed),
         (unsigned long long)stats.memory_used_bytes, (unsigned long long)stats.memory_budget_bytes,
-        db == NULL, accepted, commands, (unsigned long long)count_entries(&stats));
+        db == NULL, accepted, commands, (unsigned long long)count_entries(&stats),
+        (unsigned long long)stats.expiring_entries);
     if (status == VARVE_OK)
         status = call_reply_value(call, buf_slice(&text));
     buf_deinit(&text);

@@ -26,6 +26,8 @@ const struct metrics_figure metrics_figures[] = {
     {"store", "batches", "varve_batches_total", COUNTER, "Batches committed.", STAT(batches), ONE},
     {"store", "user_write_bytes", "varve_user_write_bytes_total", COUNTER,
      "Bytes of keys and values written by clients.", STAT(user_write_bytes), ONE},
+    {"store", "expiring_entries", "varve_expiring_entries", GAUGE,
+     "Entries with an expiry, including those that await compaction.", STAT(expiring_entries), ONE},
     {"store", "clock_steps", "varve_clock_steps_total", COUNTER,
      "Jumps of the wall clock by a second or more.", STAT(clock_steps), ONE},
     {"memory", "budget_bytes", "varve_memory_budget_bytes", GAUGE, "Memory limit of the store.",

@@ -457,11 +457,12 @@ class Info(CommandCase):
     def test_fields_of_redis_cli_stat(self):
         conn = self.resp()
         conn.call("mset", "a", 1, "b", 2)
+        conn.call("set", "c", 3, "ex", 1000)
         self.request("POST", "/admin/flush?wait=true")
-        conn.call("set", "c", 3)
+        conn.call("set", "d", 4, "ex", 1000)
         lines = conn.call("info").decode().split()
-        for line in ("db0:keys=3", "blocked_clients:0", "total_commands_processed:2",
-                     "total_connections_received:1"):
+        for line in ("db0:keys=4,expires=2,avg_ttl=0", "blocked_clients:0",
+                     "total_commands_processed:3", "total_connections_received:1"):
             self.assertIn(line, lines)
 
 
