@@ -429,7 +429,8 @@ static void add_service(struct text *text, const struct metrics *metrics)
                atomic_load(&meter->bytes_in));
     add_metric(text, "varve_http_response_body_bytes_total", COUNTER, "Bytes of bodies sent.",
                atomic_load(&meter->bytes_out));
-    add_metric(text, "varve_http_connections", GAUGE, "Connections open.",
+    add_metric(text, "varve_http_connections", GAUGE,
+               "Open connections, including those of resp_listen.",
                atomic_load(&service->connections));
     add_metric(
         text, "varve_http_connections_limit", GAUGE, "Limit of connections.",
