@@ -1,7 +1,8 @@
 /*
- * Sealing removes duplicate keys. If a batch has several operations, their keys go into an
- * open-addressing hash table. When a key repeats, its earlier operation is marked as dropped. The
- * remaining operations are then moved to close the gaps.
+ * Seals a batch for its commit, without access to a store. Sealing removes duplicate keys. If a
+ * batch has several operations, their keys go into an open-addressing hash table. When a key
+ * repeats, its earlier operation is marked as dropped. The remaining operations are then moved to
+ * close the gaps.
  */
 #include <assert.h>
 

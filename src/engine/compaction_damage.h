@@ -1,6 +1,6 @@
 /*
  * engine/compaction_damage.h: finds the tables that a compaction could not read and puts them in
- * quarantine, so that compaction of all others continues.
+ * quarantine, so that compaction of all others continues. It does not plan or run compactions.
  */
 #ifndef ENGINE_COMPACTION_DAMAGE_H
 #define ENGINE_COMPACTION_DAMAGE_H

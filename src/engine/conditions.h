@@ -1,5 +1,6 @@
 /*
- * engine/conditions.h: the conditions of a batch, validated atomically with its commit.
+ * engine/conditions.h: the conditions of a batch, validated atomically with its commit. It touches
+ * neither the write queue nor the log.
  *
  * Reading keys under wal.lock could block all writers on the disk. So a batch's keys are read
  * before it is queued, without a lock. Under the lock only later writes are checked, which are in

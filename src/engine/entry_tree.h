@@ -1,6 +1,9 @@
-/* engine/entry_tree.h: entries in internal-key order in memory: a linked list, and over it a B+
+/*
+ * engine/entry_tree.h: entries in internal-key order in memory: a linked list, and over it a B+
  * tree (Bayer and McCreight, 1972) to find a place in it. One writer at a time; readers need no
- * lock and may run beside it. Nothing is removed. All memory comes from one arena. */
+ * lock and may run beside it. Nothing is removed. All memory comes from one arena. The tree knows
+ * neither batches nor snapshots.
+ */
 #ifndef ENGINE_ENTRY_TREE_H
 #define ENGINE_ENTRY_TREE_H
 

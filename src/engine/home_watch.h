@@ -1,5 +1,6 @@
 /*
- * engine/home_watch.h: notices when somebody moves or removes files of an open store.
+ * engine/home_watch.h: notices when somebody moves or removes files of an open store. It does not
+ * read their entries.
  */
 #ifndef ENGINE_HOME_WATCH_H
 #define ENGINE_HOME_WATCH_H

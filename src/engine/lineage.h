@@ -1,7 +1,7 @@
 /*
  * engine/lineage.h: chooses the next revision after a store has returned to an earlier state, so
  * that no two copies of a store, and no two histories of one store, assign the same revision to
- * different content.
+ * different content. It only calculates, and touches no file.
  */
 #ifndef ENGINE_LINEAGE_H
 #define ENGINE_LINEAGE_H

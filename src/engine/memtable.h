@@ -1,7 +1,7 @@
 /*
  * engine/memtable.h: the newest entries, in a tree (engine/entry_tree.h) with an arena. There is
  * one writer at a time; readers need no lock and see each entry completely or not at all. Entries
- * are never removed. Reference counted.
+ * are never removed. A memtable does no I/O. Reference counted.
  */
 #ifndef ENGINE_MEMTABLE_H
 #define ENGINE_MEMTABLE_H

@@ -1,6 +1,6 @@
 /*
  * engine/merge_iterator.h: merges several sorted iterators into one. No two of them may contain the
- * same internal key.
+ * same internal key. The merge drops no entry, and does not know where entries are stored.
  */
 #ifndef ENGINE_MERGE_ITERATOR_H
 #define ENGINE_MERGE_ITERATOR_H

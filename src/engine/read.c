@@ -1,6 +1,7 @@
 /*
  * The public functions that read. A returned value pins the memory that contains it: its block, or
- * the read state if it is in a memtable.
+ * the read state if it is in a memtable. The search itself is in lookup.c; this file changes no
+ * data.
  */
 #include <stdlib.h>
 

@@ -1,6 +1,7 @@
 /*
  * Iterates over the tables of a run, one after the other. Only the current table is open. The
- * version knows the key ranges, so a seek opens only the table that it needs.
+ * version knows the key ranges, so a seek opens only the table that it needs. This file knows
+ * nothing of other runs or of snapshots.
  *
  * With bounds, the iterator ends when the next entry is out of bounds, and closes the table.
  * Otherwise a slow reader of a short range would pin, for each run, the first block after the

@@ -1,6 +1,7 @@
 /*
- * staged_dir_begin removes the leftovers of an earlier attempt, and staged_dir_end without a commit
- * removes the directory. So this file only has to find the names.
+ * Finds the directories NAME.partial that interrupted copies left behind. It does not remove them
+ * itself: staged_dir_begin removes the leftovers of an earlier attempt, and staged_dir_end without
+ * a commit removes the directory.
  */
 #include <string.h>
 

@@ -1,4 +1,4 @@
-/* Collects statistics from counters and from the current read state. */
+/* Collects statistics from counters and from the current read state. It only reads. */
 #include <stdio.h>
 #include <string.h>
 

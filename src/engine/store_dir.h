@@ -1,6 +1,7 @@
 /*
  * engine/store_dir.h: the directory of an open store. It is accessed by descriptor, so renaming it
- * does no harm. It is locked, so that nobody else opens it.
+ * does no harm. It is locked, so that nobody else opens it. This file does not read tables, log or
+ * manifest.
  */
 #ifndef ENGINE_STORE_DIR_H
 #define ENGINE_STORE_DIR_H

@@ -1,6 +1,7 @@
 /*
  * engine/sweep.h: frees space on a full disk by removing deleted and overwritten entries from
- * tables when there is too little space for a compaction. See "Disk space" in DESIGN.md.
+ * tables when there is too little space for a compaction. It does not touch the write queue. See
+ * "Disk space" in DESIGN.md.
  */
 #ifndef ENGINE_SWEEP_H
 #define ENGINE_SWEEP_H

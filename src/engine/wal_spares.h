@@ -1,6 +1,7 @@
 /*
  * engine/wal_spares.h: obsolete log segments that are kept for recycling, because their blocks are
- * already allocated. They are kept only while there is enough free space.
+ * already allocated. They are kept only while there is enough free space. This file does not touch
+ * live segments.
  */
 #ifndef ENGINE_WAL_SPARES_H
 #define ENGINE_WAL_SPARES_H

@@ -1,4 +1,7 @@
-/* The public functions for writes. */
+/*
+ * The public functions for writes. They pass batches to the write queue (commit.h), and touch
+ * neither log nor memtable.
+ */
 #include <varve/db.h>
 
 #include "engine/batch.h"

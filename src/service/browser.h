@@ -4,7 +4,7 @@
  * resolves to this server's address, it could also read the responses. So a request is refused if
  * it comes from a page of another origin that the setting cors_origins does not list, or if its
  * Host is not a name of this server. The Host check also applies to clients other than browsers.
- * Thread safe.
+ * This file does not check tokens. Thread safe.
  */
 #ifndef SERVICE_BROWSER_H
 #define SERVICE_BROWSER_H

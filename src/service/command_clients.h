@@ -1,6 +1,6 @@
 /*
- * service/command_clients.h: commands that concern the connection and the server. service/command.h
- * says when handlers are called.
+ * service/command_clients.h: commands that concern the connection and the server. They neither read
+ * nor write keys. service/command.h says when handlers are called.
  */
 #ifndef SERVICE_COMMAND_CLIENTS_H
 #define SERVICE_COMMAND_CLIENTS_H

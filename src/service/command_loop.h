@@ -1,7 +1,7 @@
 /*
  * service/command_loop.h: a thread that serves the clients of resp_listen: their sockets and time
- * limits, and the commits of their writes. Only functions that say so may be called from other
- * threads.
+ * limits, and the commits of their writes. It does not know what individual commands do. Only
+ * functions that say so may be called from other threads.
  */
 #ifndef SERVICE_COMMAND_LOOP_H
 #define SERVICE_COMMAND_LOOP_H

@@ -1,7 +1,7 @@
 /*
  * service/command_loops.h: all event loops of resp_listen, from the start of the server to its end.
- * There are as many as for HTTP. If resp_listen is not set there are none, and the functions do
- * nothing. For the server's thread.
+ * It starts and stops them, and does not touch their connections. There are as many as for HTTP. If
+ * resp_listen is not set there are none, and the functions do nothing. For the server's thread.
  */
 #ifndef SERVICE_COMMAND_LOOPS_H
 #define SERVICE_COMMAND_LOOPS_H

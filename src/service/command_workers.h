@@ -1,7 +1,7 @@
 /*
  * service/command_workers.h: executes a session's next command on another thread: on a worker if it
  * needs the disk, and on a scanner, in steps, if it reads many keys. A worker also commits the
- * command's writes.
+ * command's writes. This file touches no socket.
  */
 #ifndef SERVICE_COMMAND_WORKERS_H
 #define SERVICE_COMMAND_WORKERS_H

@@ -1,6 +1,7 @@
 /*
- * service/config.h: the settings of varved. One table gives each setting its name, type, default,
- * bounds and help text; the file, environment variables, flags and --print-config all use it.
+ * service/config.h: the settings of varved. It reads them, but does not apply them. One table gives
+ * each setting its name, type, default, bounds and help text; the file, environment variables,
+ * flags and --print-config all use it.
  *
  * In the file a setting is a line `name = value`; there are no [sections]. Lines that begin with #
  * or ; are comments. A comment can also follow a value, if it begins with " ;" or " # ". The

@@ -1,8 +1,9 @@
 /*
- * The sources are applied in order of precedence, the lowest first: defaults, file, environment,
- * flags. Only the path of the file must be determined first. libinih splits the file into names and
- * values. This file reads the lines for it, so that a line that is too long is an error instead of
- * two lines, and an indented line is a setting instead of a continuation.
+ * Reads the settings from their sources, and leaves checking the values to config.c. The sources
+ * are applied in order of precedence, the lowest first: defaults, file, environment, flags. Only
+ * the path of the file must be determined first. libinih splits the file into names and values.
+ * This file reads the lines for it, so that a line that is too long is an error instead of two
+ * lines, and an indented line is a setting instead of a continuation.
  */
 #include "service/config.h"
 

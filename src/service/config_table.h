@@ -1,6 +1,6 @@
 /*
  * service/config_table.h: the table of settings behind service/config.h, for the files that read
- * and write them. Not thread safe.
+ * and write them. It does not know where a value comes from. Not thread safe.
  */
 #ifndef SERVICE_CONFIG_TABLE_H
 #define SERVICE_CONFIG_TABLE_H

@@ -1,5 +1,6 @@
 /*
- * service/config_value.h: the syntax of a setting's value in a file, a variable or a flag.
+ * service/config_value.h: the syntax of a setting's value in a file, a variable or a flag. It knows
+ * no individual setting.
  *
  *   data       the value itself
  *   "a b #1"   quotes around the whole value are removed

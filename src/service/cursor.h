@@ -4,7 +4,7 @@
  * the last key, the bound that the scan still moves towards, a hash of the other bound, and a
  * checksum. (A request target has no room for both bounds in full.) The checksum detects mistakes,
  * not forgery, but a forged cursor reaches only keys that the client could also request with
- * `start` and `end`. Thread safe.
+ * `start` and `end`. This file does not access the store. Thread safe.
  */
 #ifndef SERVICE_CURSOR_H
 #define SERVICE_CURSOR_H

@@ -1,7 +1,7 @@
 /*
  * service/disk_space.h: size and free space of the store's file system, as last sampled. Sampling
- * blocks if the disk hangs, so it runs on a worker, and event loops only read the result. Thread
- * safe.
+ * blocks if the disk hangs, so it runs on a worker, and event loops only read the result. This file
+ * does not access the store. Thread safe.
  */
 #ifndef SERVICE_DISK_SPACE_H
 #define SERVICE_DISK_SPACE_H

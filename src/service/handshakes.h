@@ -2,7 +2,7 @@
  * service/handshakes.h: prevents busy-waiting while a TLS handshake waits for its client. In epoll
  * mode libmicrohttpd treats a socket as ready until its handshake is complete, and retries the
  * handshake without a pause. So such connections are suspended until their sockets are really
- * ready. For the event loop's thread only.
+ * ready. This file leaves the handshake itself to libmicrohttpd. For the event loop's thread only.
  */
 #ifndef SERVICE_HANDSHAKES_H
 #define SERVICE_HANDSHAKES_H

@@ -1,6 +1,6 @@
 /*
- * service/limits.h: the limits of the HTTP interface that are not configurable. Configurable limits
- * are in service/config.h, and those of the store in varve/options.h.
+ * service/limits.h: the limits of the HTTP interface that are not configurable, as constants only.
+ * Configurable limits are in service/config.h, and those of the store in varve/options.h.
  */
 #ifndef SERVICE_LIMITS_H
 #define SERVICE_LIMITS_H

@@ -1,7 +1,7 @@
 /*
  * service/meter.h: the counters of an event loop. Each loop has its own meter, so that counting
  * causes no contention; readers add up the meters of all loops. Only the loop's own thread may
- * record, any thread may read.
+ * record, any thread may read. This file leaves formatting to service/metrics.h.
  */
 #ifndef SERVICE_METER_H
 #define SERVICE_METER_H

@@ -1,4 +1,7 @@
-/* GET /stats: the same figures as /metrics, grouped, and with ratios. */
+/*
+ * GET /stats: the same figures as /metrics, grouped, and with ratios. It only formats figures, and
+ * changes none.
+ */
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>

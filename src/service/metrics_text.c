@@ -1,6 +1,7 @@
 /*
  * The Prometheus text format, version 0.0.4. Most series are metrics_figures; the others need
- * labels or calculations. Times are in seconds, as Prometheus recommends.
+ * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
+ * figures, and changes none.
  */
 #include <inttypes.h>
 #include <math.h>

@@ -1,6 +1,7 @@
 /*
  * service/reload.h: reloads the configuration while varved runs. It replaces the settings as a
- * whole (service/settings.h), and the event loops pick them up by themselves.
+ * whole (service/settings.h), and the event loops pick them up by themselves. This file touches no
+ * connection.
  */
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H

@@ -1,6 +1,7 @@
 /*
  * service/reply.h: writes replies to commands in RESP 2, RESP 3 or the line protocol. If there is
- * no memory, `failed` is set, and the connection must be closed. Not thread safe.
+ * no memory, `failed` is set, and the connection must be closed. This file only fills a buffer, and
+ * touches no socket. Not thread safe.
  */
 #ifndef SERVICE_REPLY_H
 #define SERVICE_REPLY_H

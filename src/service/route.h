@@ -1,6 +1,6 @@
 /*
  * service/route.h: the description of a handler: which requests it accepts and the functions that
- * serve them. service/router.h maps paths to handlers.
+ * serve them. It knows no individual handler; service/router.h maps paths to handlers.
  */
 #ifndef SERVICE_ROUTE_H
 #define SERVICE_ROUTE_H

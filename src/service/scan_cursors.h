@@ -1,7 +1,7 @@
 /*
  * service/scan_cursors.h: maps each cursor of SCAN to the key at which the scan continues. All
  * connections share the cursors. The latest 16,384 are kept, plus up to 4,096 older ones that
- * clients have not used yet. Thread safe.
+ * clients have not used yet. This file does not access the store. Thread safe.
  */
 #ifndef SERVICE_SCAN_CURSORS_H
 #define SERVICE_SCAN_CURSORS_H

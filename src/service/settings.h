@@ -1,8 +1,8 @@
 /*
- * service/settings.h: the current settings, together with the files that they name. They are
- * immutable: a reload creates new settings that replace the old ones, which are freed with their
- * last reference. So a thread with a reference needs no lock and sees a consistent state. Thread
- * safe.
+ * service/settings.h: the current settings, together with the files that they name. It does not
+ * apply them. They are immutable: a reload creates new settings that replace the old ones, which
+ * are freed with their last reference. So a thread with a reference needs no lock and sees a
+ * consistent state. Thread safe.
  */
 #ifndef SERVICE_SETTINGS_H
 #define SERVICE_SETTINGS_H

@@ -1,6 +1,6 @@
 /*
- * service/tokens.h: the clients' tokens and their scopes. The token file contains only digests, so
- * that reading it does not reveal a token:
+ * service/tokens.h: the clients' tokens and their scopes. It does not know which scope a request
+ * needs. The token file contains only digests, so that reading it does not reveal a token:
  *
  *   # name   scopes       digest of the token, without a line feed
  *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824

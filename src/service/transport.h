@@ -1,6 +1,6 @@
 /*
  * service/transport.h: sends and receives the bytes of a non-blocking connection, with or without
- * TLS. For the event loop's thread only.
+ * TLS. It does not parse the bytes. For the event loop's thread only.
  */
 #ifndef SERVICE_TRANSPORT_H
 #define SERVICE_TRANSPORT_H

@@ -1,5 +1,6 @@
 /*
- * service/value_encoding.h: the encodings of values in JSON, and their names. Thread safe.
+ * service/value_encoding.h: the encodings of values in JSON, and their names. It does not convert
+ * values. Thread safe.
  */
 #ifndef SERVICE_VALUE_ENCODING_H
 #define SERVICE_VALUE_ENCODING_H
