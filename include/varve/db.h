@@ -370,9 +370,10 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_create(struct varve_db
                                                                  struct varve_error *ret_error);
 
 /* Like varve_backup_create, for a store with damaged tables (`tables_damaged` in its statistics):
- * copies those tables as they are, omits any whose file cannot be read, and verifies all other
- * tables. A store restored from this backup is damaged to the same extent. VARVE_CORRUPT: there is
- * damage that was not known before; try again when the statistics show it. */
+ * copies those tables with zeros in place of unreadable parts, omits any whose file cannot be
+ * opened, and verifies all other tables. A store restored from this backup is damaged to the same
+ * extent. VARVE_CORRUPT: there is damage that was not known before; try again when the statistics
+ * show it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_backup_salvage(struct varve_db *db, const char *path, struct varve_backup_info *ret_info,
                      struct varve_error *ret_error);

@@ -63,12 +63,11 @@ static enum varve_status list_add(struct env *env, const char *dir, struct backu
 }
 
 /* True if `table` may be left out of the list: this is a salvage backup, the table is quarantined,
- * and `status` says that its file is missing or unreadable. */
+ * and `status` says that its file is missing. */
 static bool may_be_left_out(const struct checkpoint *checkpoint, const struct table *table,
                             enum varve_status status)
 {
-    return checkpoint->salvages && table_is_quarantined(table) &&
-           (status == VARVE_NOT_FOUND || status == VARVE_IO || status == VARVE_CORRUPT);
+    return checkpoint->salvages && table_is_quarantined(table) && status == VARVE_NOT_FOUND;
 }
 
 static enum varve_status list_fill(struct core *core, const char *dir,

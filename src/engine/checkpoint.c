@@ -126,24 +126,48 @@ static enum varve_status cut_take(struct write_room *room, const char *dir,
     return status;
 }
 
-/* Links or copies a table into `dir`. A salvage backup leaves out a quarantined table for which
- * that fails with VARVE_IO or VARVE_CORRUPT. */
+/* Keeps a quarantined table. If parts of its file are unreadable, copies the rest, because a hard
+ * link would share the bad sectors. The table is left out only if its file cannot be opened. */
+static enum varve_status table_salvage(struct core *core, const char *dir,
+                                       const struct checkpoint *checkpoint,
+                                       const struct manifest_table *meta)
+{
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    const struct file_watch watch = checkpoint_watch(core);
+    struct env_file *file = NULL;
+    uint32_t crc = 0;
+    enum varve_status status = filename_path(from, core->dir, FILE_TABLE, meta->file_id);
+    if (status == VARVE_OK)
+        status = filename_path(to, dir, FILE_TABLE, meta->file_id);
+    if (status != VARVE_OK)
+        return status;
+    if (!checkpoint->copies &&
+        file_checksum(checkpoint->env, from, meta->file_bytes, &watch, &crc) == VARVE_OK)
+        return env_link(checkpoint->env, from, to);
+    status = env_open(checkpoint->env, from, ENV_OPEN_READ, &file);
+    if (status == VARVE_NOT_FOUND || status == VARVE_IO) {
+        log_write(&core->log, VARVE_LOG_WARNING, "the backup leaves out %s: %s", from,
+                  status_reason(status));
+        return VARVE_OK;
+    }
+    if (status != VARVE_OK)
+        return status;
+    status = file_salvage(checkpoint->env, file, to, meta->file_bytes, &watch);
+    (void)env_file_close(file); /* nothing was written */
+    return status;
+}
+
 static enum varve_status table_keep(struct write_room *room, const char *dir,
                                     const struct checkpoint *checkpoint, const struct table *table)
 {
-    char path[FILENAME_BYTES_MAX];
     const struct manifest_table *meta = &table->meta;
+    if (checkpoint->salvages && table_is_quarantined(table))
+        return table_salvage(room->core, dir, checkpoint, meta);
     enum varve_status status =
         file_keep(room->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
-    bool lost = status == VARVE_IO || status == VARVE_CORRUPT;
-    if (lost)
+    if (status == VARVE_IO || status == VARVE_CORRUPT)
         table_cache_suspect(room->tables, table, status);
-    if (!lost || !checkpoint->salvages || !table_is_quarantined(table))
-        return status;
-    status = filename_path(path, dir, FILE_TABLE, meta->file_id);
-    if (status == VARVE_OK)
-        status = env_remove(checkpoint->env, path);
-    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    return status;
 }
 
 static enum varve_status tables_keep(struct write_room *room, const char *dir,

@@ -24,6 +24,11 @@ MUST_CHECK enum varve_status file_copy_open(struct env *env, struct env_file *fr
                                             uint64_t bytes, const struct file_watch *watch,
                                             uint32_t *ret_crc);
 
+/* Like file_copy_open, but writes zeros in place of the parts of `from` that are unreadable or
+ * missing. */
+MUST_CHECK enum varve_status file_salvage(struct env *env, struct env_file *from, const char *to,
+                                          uint64_t bytes, const struct file_watch *watch);
+
 /* Copies the first `bytes` of `from` to a new file `to` and syncs it; the caller syncs the
  * directory. *ret_crc is the checksum of the copied data. VARVE_CORRUPT if `from` is shorter,
  * VARVE_EXISTS if `to` exists. On failure the caller removes `to`. */

@@ -58,7 +58,7 @@ test('engine-repair',
 # Copies of stores.
 copy_test_lib = static_library('copy-test', 'copy_rig.c', link_with: store_test_lib,
   dependencies: [engine_dep, testlib_dep])
-foreach name : ['checkpoint', 'copying', 'backup', 'lineage']
+foreach name : ['checkpoint', 'copying', 'backup', 'backup_salvage', 'lineage']
   test('engine-' + name,
     executable('test_engine_' + name, 'test_' + name + '.c', link_with: copy_test_lib,
       dependencies: [engine_dep, testlib_dep, check_dep, threads_dep]),

@@ -355,7 +355,12 @@ TEST(test_finds_damage_during_the_backup)
     struct varve_backup_info info = {0};
     rig_run_jobs(f.db);
     ck_assert_int_eq(varve_backup_create(f.db, "/second", NULL, &error), VARVE_CORRUPT);
+    const struct fault_rule no_copies = {
+        .operations = FAULT_WRITE, .pattern = "*.sst", .at = 1, .status = VARVE_NO_SPACE};
+    must_ok(varve_flush(f.db, true));
+    fault_env_set_rule(f.fault, &no_copies); /* a readable table is linked, and needs no space */
     ck_assert_int_eq(varve_backup_salvage(f.db, "/second", &info, &error), VARVE_OK);
+    fault_env_set_rule(f.fault, NULL);
     ck_assert_uint_eq(info.tables_damaged, 1);
     must_ok(env_remove(f.env, path));
     ck_assert_int_eq(varve_backup_salvage(f.db, "/third", &info, &error), VARVE_OK);
