@@ -213,6 +213,16 @@ class Dump(harness.unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.assertGreater(switches.failed(), 0)
 
+    def test_check_of_a_store_on_another_file_system(self):
+        """The copy beside the store cannot use hard links, as with a store at a mount point."""
+        self.fill("flush")
+        elsewhere = tempfile.mkdtemp(prefix="varve-http-", dir="/dev/shm")
+        self.addCleanup(shutil.rmtree, elsewhere)
+        os.symlink(self.dir + "/data", elsewhere + "/data")
+        done = subprocess.run([self.tool, "check", "--deep", elsewhere + "/data"], text=True,
+                              capture_output=True, timeout=60, check=False)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
     def test_check(self):
         """The command reports whether the store is undamaged, and changes nothing."""
         self.fill("flush", "put k001 newer")

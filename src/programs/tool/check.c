@@ -24,9 +24,9 @@ struct copy {
     const char *from, *to;
 };
 
-/* Adds one file to the copy. A table is hard-linked, because it is immutable. WAL segments,
- * manifests and CURRENT are copied, because opening the copy may change them. Other files are
- * skipped. */
+/* Adds one file to the copy. A table is immutable, so it is hard-linked if that is possible. WAL
+ * segments, manifests and CURRENT are copied, because opening the copy may change them. Other files
+ * are skipped. */
 static enum varve_status copy_file(void *context, const char *name)
 {
     const struct copy *copy = context;
@@ -42,8 +42,8 @@ static enum varve_status copy_file(void *context, const char *name)
     enum varve_status status = filename_path(from, copy->from, kind, id);
     if (status == VARVE_OK)
         status = filename_path(to, copy->to, kind, id);
-    if (status == VARVE_OK && kind == FILE_TABLE)
-        return env_link(env, from, to);
+    if (status == VARVE_OK && kind == FILE_TABLE && env_link(env, from, to) == VARVE_OK)
+        return VARVE_OK;
     if (status == VARVE_OK)
         status = env_info(env, from, &info);
     return status == VARVE_OK ? file_copy(env, from, to, info.size_bytes, NULL, &crc) : status;
