@@ -4,13 +4,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 
 #include <varve/client.h>
 
 #include "client/item.h"
 #include "client/request.h"
 #include "client/target.h"
+#include "os/loopback.h"
 #include "os/secret_file.h"
 
 #define URL_DEFAULT "http://127.0.0.1:7070"
@@ -51,20 +51,6 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     return status;
 }
 
-/* True if `host` names this machine. That includes the wildcard addresses 0.0.0.0 and [::]. `host`
- * may be followed by a port and a path. */
-static bool is_loopback(const char *host)
-{
-    size_t size = strcspn(host, ":/");
-    if (size > 0 && host[size - 1] == '.')
-        size--; /* ignore the trailing dot of a fully qualified name */
-    return strncmp(host, "[::1]", 5) == 0 || strncmp(host, "[::]", 4) == 0 ||
-           (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
-           (size > 10 && strncasecmp(host + size - 10, ".localhost", 10) == 0) || /* RFC 6761 */
-           (size == 7 && strncmp(host, "0.0.0.0", size) == 0) ||
-           (strncmp(host, "127.", 4) == 0 && strspn(host, "0123456789.") >= size);
-}
-
 static enum varve_status set_up(struct varve_client *client,
                                 const struct varve_client_options *options,
                                 struct varve_error *ret_error)
@@ -81,7 +67,7 @@ static enum varve_status set_up(struct varve_client *client,
         size--;
     client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
     client->retry = options->retry;
-    client->is_local = is_loopback(strstr(url, "//") + 2);
+    client->is_local = host_is_loopback(strstr(url, "//") + 2);
     client->url = strndup(url, size);
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
     client->curl = curl_easy_init();

@@ -50,14 +50,18 @@ class Proxy(harness.Case):
         served, proxied, unknown_host = 0, 3, 4  # exit codes; the last is the server's refusal
         for host, code in (("127.0.0.1", served), ("localhost", served), ("LocalHost", served),
                            ("0.0.0.0", served), ("app.LocalHost", unknown_host),
+                           ("128.0.0.1", proxied), ("[::2]", proxied),
+                           ("[::ffff:10.0.0.1]", proxied),
                            ("127.example", proxied), ("not-localhost", proxied),
                            ("localhost.example", proxied)):
             done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
             self.assertEqual(done.returncode, code, done.stderr)
             self.assertEqual(b"127.0.0.1 port 1 " in done.stderr, code == proxied, done.stderr)
-        # Whether this form resolves depends on the version of libcurl.
-        done = run_varve("http://127.0.0.1.:%d" % self.daemon.port, "health", env=env)
-        self.assertNotIn(b"127.0.0.1 port 1 ", done.stderr)
+        # Whether these reach the server depends on IPv6 and on the version of libcurl.
+        for host in ("127.0.0.1.", "2130706433", "0x7f.0.0.1", "0177.0.0.1", "[0:0:0:0:0:0:0:1]",
+                     "[::ffff:127.0.0.1]"):
+            done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
+            self.assertNotIn(b"127.0.0.1 port 1 ", done.stderr, host)
 
 
 class Client(harness.Case):
