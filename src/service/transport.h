@@ -11,6 +11,7 @@
 
 #include <gnutls/gnutls.h>
 
+#include "base/buf.h"
 #include "base/status.h"
 #include "service/settings.h"
 
@@ -19,7 +20,8 @@ struct transport {
     struct settings *settings; /* a reference that keeps the certificate alive; NULL without TLS */
     gnutls_session_t tls;      /* owned; NULL without TLS */
     bool has_greeted;          /* the handshake is done */
-    bool is_sending;           /* TLS has not sent all bytes of the last transport_send */
+    struct buf unsent;         /* TLS records that the socket has not taken yet */
+    size_t encrypted_bytes;    /* how many of the caller's bytes these records hold */
 };
 
 enum {
@@ -28,7 +30,7 @@ enum {
 };
 
 /* Uses TLS if `settings` has a certificate. May fail with VARVE_NO_MEMORY. Call transport_deinit
- * even after a failure. */
+ * even after a failure. Do not move the struct afterwards. */
 MUST_CHECK enum varve_status transport_init(struct transport *transport, int fd,
                                             struct settings *settings);
 void transport_deinit(struct transport *transport); /* leaves the descriptor open */

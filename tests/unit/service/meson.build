@@ -5,7 +5,7 @@ foreach name : ['authority', 'base64', 'batch_body', 'browser', 'config', 'confi
     'config_name', 'config_value', 'cursor', 'entity_tag', 'event_loop', 'fields', 'file_shares',
     'memory_shares', 'headers', 'logger', 'json_response', 'json_body', 'json_reader',
     'json_writer', 'lifecycle', 'log_writer', 'problem', 'query', 'range_query', 'scan',
-    'stop_limit', 'target', 'tokens', 'utf8', 'wire']
+    'stop_limit', 'target', 'tokens', 'transport', 'utf8', 'wire']
   test('unit-service-' + name,
     executable('test_service_' + name, 'test_' + name + '.c', link_with: service_support,
       c_args: '-DVARVED_CONF="@0@"'.format(meson.project_source_root() / 'config/varved.conf'),
