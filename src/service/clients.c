@@ -79,6 +79,7 @@ static void begin(struct event_loop *loop, struct MHD_Connection *mhd_connection
  */
 static void end(struct event_loop *loop, struct connection *connection)
 {
+    loop->accept_failed = false; /* libmicrohttpd accepts again once a connection has closed */
     if (connection == NULL)
         return;
     connection_list_remove(&loop->connections, connection);

@@ -24,6 +24,10 @@
  * settings (event_loop_note_progress). A call of mailbox_signal does not end this sleep, so the
  * timeout is short.
  *
+ * Failed accepts: without a free file descriptor, libmicrohttpd retries without a pause if it has
+ * no connections. Otherwise it stops accepting until one of them closes, which may take hours. So
+ * the loop adds the pause, and accepts connections itself twice a second until one has closed.
+ *
  * An iteration of the loop: sleep unless there is work, empty the mailbox, run the daemon, submit
  * all writes of the iteration in one step, and call on_tick twice a second.
  */
@@ -54,6 +58,7 @@
 #define LINGER_TURNS 32u
 #define DRAIN_SLEEP_MS 20
 #define DAEMON_SLEEP_MS 20
+#define ACCEPT_PAUSE_MS 20
 #define DAEMON_SLEEP_CONNECTIONS_MAX 100u /* libmicrohttpd's array has 128 events */
 
 uint64_t event_loop_clock_us(void)
@@ -205,6 +210,8 @@ static bool may_sleep_in_daemon(const struct event_loop *loop)
 
 static void sleep_and_serve(struct event_loop *loop)
 {
+    if (loop->accept_failed && loop->connections.count == 0)
+        (void)poll(NULL, 0, ACCEPT_PAUSE_MS);
     if (may_sleep_in_daemon(loop)) {
         run_daemon(loop, DAEMON_SLEEP_MS);
         return;
@@ -216,6 +223,22 @@ static void sleep_and_serve(struct event_loop *loop)
     run_daemon(loop, 0);
 }
 
+/* Runs the daemon after each connection, so that it closes those over the limit at once. */
+static void accept_for_daemon(struct event_loop *loop)
+{
+    for (unsigned i = 0; i < LISTEN_BACKLOG && loop->accept_failed && !loop->quiesced; i++) {
+        struct sockaddr_storage address;
+        socklen_t size = sizeof address;
+        int fd = accept4(loop->listen_fd, (struct sockaddr *)&address, &size,
+                         SOCK_NONBLOCK | SOCK_CLOEXEC);
+        /* MHD_add_connection closes the socket if it fails. */
+        if (fd < 0 ||
+            MHD_add_connection(loop->daemon, fd, (struct sockaddr *)&address, size) != MHD_YES)
+            return;
+        run_daemon(loop, 0);
+    }
+}
+
 static void tick(struct event_loop *loop)
 {
     if (loop->now_ms - loop->ticked_ms < CONNECTION_CHECK_MS)
@@ -223,6 +246,7 @@ static void tick(struct event_loop *loop)
     connection_list_skip_pause(&loop->connections, loop->ticked_ms, loop->now_ms);
     loop->ticked_ms = loop->now_ms;
     loop->calls->on_tick(loop);
+    accept_for_daemon(loop);
 }
 
 /* Accepts the connections in the listener's backlog, then closes the listener. */
@@ -306,11 +330,24 @@ static void count_refusal(struct event_loop *loop, const char *format, va_list a
     meter_record(&loop->meter, &event);
 }
 
+/* libmicrohttpd reports a failed accept only in its log. */
+static void note_failed_accept(struct event_loop *loop, const char *format)
+{
+    static const char start[] = "Hit process or system resource limit";
+    if (strncmp(format, start, sizeof start - 1) != 0 || loop->accept_failed)
+        return;
+    loop->accept_failed = true;
+    if (log_limit_passes(&loop->accept_warnings, loop->now_ms))
+        logger_print(loop->service->logger, VARVE_LOG_WARNING,
+                     "cannot accept a connection: out of file descriptors or memory; trying again");
+}
+
 static void on_daemon_log(void *context, const char *format, va_list args) PRINTF_LIKE(2, 0);
 static void on_daemon_log(void *context, const char *format, va_list args)
 {
     struct event_loop *loop = context;
     count_refusal(loop, format, args);
+    note_failed_accept(loop, format);
     if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
         return;
     char text[512];

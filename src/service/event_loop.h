@@ -91,8 +91,10 @@ struct event_loop {
     bool moved;                /* the daemon's last run did more than poll waiting requests */
     bool wakes_again;          /* the daemon has to run again at once */
     bool quiesced;             /* the listener is closed */
-    size_t waiting;            /* offloaded commits and jobs that have not come back yet */
-    size_t lingering;          /* waiting requests whose connections are not suspended */
+    bool accept_failed;        /* the daemon could not accept, and no connection has closed since */
+    struct log_limit accept_warnings;
+    size_t waiting;   /* offloaded commits and jobs that have not come back yet */
+    size_t lingering; /* waiting requests whose connections are not suspended */
 
     /* state used by the modules that handle connections and requests */
     struct connection_list connections;

@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import resource
 import signal
 import socket
 import threading
@@ -442,6 +443,35 @@ class ConnectionLimit(ProcessCase):
                 conn.close()
         self.daemon.until(lambda: self.daemon.request("GET", "/health").status == 200,
                           "the limit holds on after the clients left")
+
+
+class NoFileDescriptors(ProcessCase):
+    args = ("--http-threads=1", "--log-level=debug")
+
+    def fail_to_accept(self):
+        """Returns a connection that the server failed to accept, once the limit is lifted."""
+        pid = self.daemon.process.pid
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        conn = self.daemon.connect()
+        self.daemon.log_lines("cannot accept a connection")
+        time.sleep(0.3)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+        return conn
+
+    def test_accepts_again_while_other_connections_stay_open(self):
+        with self.daemon.connect() as held:
+            self.assertEqual(held.request("GET", "/health").status, 200)
+            with self.fail_to_accept() as first, self.daemon.connect() as second:
+                self.assertEqual(first.request("GET", "/health").status, 200)
+                self.assertEqual(second.request("GET", "/health").status, 200)
+
+    def test_pauses_between_attempts(self):
+        began = time.monotonic()
+        with self.fail_to_accept() as conn:
+            self.assertEqual(conn.request("GET", "/health").status, 200)
+        attempts = len(self.daemon.log_lines("resource limit"))
+        self.assertLess(attempts, 10 + (time.monotonic() - began) / 0.01)
 
 
 class ManyClients(ProcessCase):
