@@ -23,8 +23,8 @@
 
 #define GROW_RETRY_US ((uint64_t)500000)
 
-/* On a small disk, a memtable is flushed while there is still space for its table, but not before
- * its segment reaches 1/16 of memtable_bytes. */
+/* On a small disk, a memtable is flushed while there is still space for its table. To avoid tiny
+ * tables, a segment below 1/16 of memtable_bytes is exempt while the reserve can hold its table. */
 #define SEGMENT_FRACTION_MIN 16u
 
 /* How many times a write on a full disk may wait for background jobs. Waits for compactions have a
@@ -362,16 +362,19 @@ static bool space_free_locked(struct write_room *room, const struct write_size *
 
 /* Called when the active segment has grown. A flush needs about the segment's size on disk, plus
  * the table's index and filter. Requests a rotation while that much space is still free. */
-static void flush_space_check_locked(struct wal_set *wal)
+static void flush_space_check_locked(struct write_room *room)
 {
+    struct wal_set *wal = room->wal;
     const struct core *core = wal->core;
     uint64_t free_bytes = 0, total_bytes = 0, bytes = wal->writer.written_until;
     if (env_space(core->env, core->dir, &free_bytes, &total_bytes) != VARVE_OK)
         return;
     uint64_t step_bytes = wal_zero_step_bytes(wal, free_bytes);
     wal->writer.zero_step_bytes = step_bytes;
-    wal->must_flush = bytes >= core->options.memtable_bytes / SEGMENT_FRACTION_MIN &&
-                      free_bytes < bytes + bytes / 4 + 2 * step_bytes;
+    const uint64_t flush_bytes = bytes + bytes / 4, reserved = atomic_load(&room->reserve->bytes);
+    const bool is_small = bytes < core->options.memtable_bytes / SEGMENT_FRACTION_MIN &&
+                          (reserved == 0 || flush_bytes < reserved);
+    wal->must_flush = !is_small && free_bytes < flush_bytes + 2 * step_bytes;
 }
 
 /* Allocates disk blocks for the group's frame. If the segment cannot grow although the disk has
@@ -395,7 +398,7 @@ static enum varve_status segment_extend_locked(struct write_room *room,
         return status_raise(VARVE_NO_SPACE);
     }
     if (wal->writer.written_until != written_until) {
-        flush_space_check_locked(wal);
+        flush_space_check_locked(room);
         reserve_grow(room->reserve);
     }
     if (status == VARVE_NO_SPACE && memtable_entries(wal->memtable) > 0 &&

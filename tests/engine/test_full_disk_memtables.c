@@ -119,6 +119,41 @@ TEST_LOOP(large_values_can_be_deleted, 0, POLICY_COUNT)
         delete_large_values(policies[_i], bytes);
 }
 
+/* The memtable is so large that its log alone could fill the disk. */
+TEST_LOOP(small_values_can_be_deleted_from_a_small_disk, 0, POLICY_COUNT)
+{
+    struct fixture f;
+    struct prng prng = prng_make(1);
+    enum varve_status status = VARVE_OK;
+    char key[32], value[300];
+    unsigned count = 0;
+    disk_init(&f, policies[_i]);
+    die(&f);
+    f.options.memtable_bytes = 32 * LARGE_DISK_BYTES;
+    f.options.memtable_entries = 1000000;
+    crash_env_set_capacity(f.crash, LARGE_DISK_BYTES);
+    reopen(&f);
+    for (; status == VARVE_OK; count++) {
+        key_make(key, count);
+        prng_bytes(&prng, value, sizeof value);
+        status = varve_put(f.db, varve_slice_str(key), varve_slice_of(value, sizeof value),
+                           VARVE_SYNC_OFF, NULL);
+        rig_run_jobs(f.db);
+    }
+    ck_assert_int_eq(status, VARVE_NO_SPACE);
+    for (unsigned i = 0; i < count; i++) {
+        key_make(key, i);
+        status = varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL);
+        ck_assert_msg(status == VARVE_OK, "delete %u of %u returns %s", i, count,
+                      varve_status_name(status));
+        if (i % 100 == 0)
+            work(&f, false);
+    }
+    settle(&f);
+    ck_assert_int_eq(core_state(&f.db->core), VARVE_STATE_OK);
+    fixture_deinit(&f);
+}
+
 static void reserve_release(void *context)
 {
     ck_assert(reserve_free_space(context));
