@@ -153,7 +153,7 @@ static enum varve_status table_salvage(struct core *core, const char *dir,
     if (status != VARVE_OK)
         return status;
     status = file_salvage(checkpoint->env, file, to, meta->file_bytes, &watch);
-    (void)env_file_close(file); /* nothing was written */
+    (void)env_file_close(file); /* the file is read-only, so a failed close loses nothing */
     return status;
 }
 

@@ -225,8 +225,8 @@ static enum varve_status plan_sink(const struct version *version,
     return status;
 }
 
-/* Sends the outputs to a new run, unless the planned run is already newer than every overlapping
- * quarantined table of the output level. */
+/* The outputs must be newer than any quarantined table that they overlap in the output level. If
+ * the planned run is not, this function selects a new run (id 0). */
 static void output_run_correct(const struct compaction_quarantine *quarantine,
                                struct compaction_plan *plan)
 {

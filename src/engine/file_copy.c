@@ -73,7 +73,7 @@ enum varve_status file_checksum(struct env *env, const char *path, uint64_t byte
     if (status != VARVE_OK)
         return status;
     status = bytes_pass(file, read_whole, NULL, bytes, watch, ret_crc);
-    (void)env_file_close(file); /* nothing was written */
+    (void)env_file_close(file); /* the file is read-only, so a failed close loses nothing */
     return status;
 }
 
@@ -119,6 +119,6 @@ enum varve_status file_copy(struct env *env, const char *from, const char *to, u
     if (status != VARVE_OK)
         return status;
     status = file_copy_open(env, source, to, bytes, watch, ret_crc);
-    (void)env_file_close(source); /* nothing was written */
+    (void)env_file_close(source); /* the file is read-only, so a failed close loses nothing */
     return status;
 }

@@ -36,7 +36,7 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
     if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
         last - log->next_sequence < LEAP_MIN)
         status = damage_add(log, log->uncertain_id, 0, 0,
-                            "frames are missing, and no table has their entries");
+                            "writes are missing from the log, and were not flushed to a table");
     struct repair_finding *found = (struct repair_finding *)(void *)log->damage.data;
     for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
         found[i].is_loss = is_loss;

@@ -9,8 +9,8 @@
  * the worker that finishes the last job wakes the others.
  *
  * In an on-demand pool, a submission also starts a thread if more jobs are queued than workers are
- * idle. An exited worker is joined when its slot is reused. Threads are created under the lock,
- * which takes microseconds and is needed only after an idle period.
+ * idle. An exited worker is joined when its slot is reused. Creating a thread takes microseconds
+ * and happens only after an idle period, so it is done under the lock.
  *
  * A guest pool has no threads: each of its workers is a job in the host pool, called a turn. A turn
  * runs one job of the guest and, if more are queued, requeues itself behind the turns of other

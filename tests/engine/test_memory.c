@@ -239,7 +239,7 @@ TEST(pinned_memtables)
     ck_assert_uint_lt(held.cache_bytes_max, options.block_cache_bytes);
     ck_assert_uint_eq(held.cache_bytes_max, options.block_cache_bytes / 4);
 
-    /* Above the limit, writes and reads continue if there is no flush to wait for. */
+    /* Over the memory budget, a write waits only for a pending flush. None is pending here. */
     for (size_t i = 0; i < 2000; i++)
         put_many(db, number++, 1);
     for (uint64_t i = 0; i < number; i += 7)

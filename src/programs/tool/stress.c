@@ -48,7 +48,7 @@ struct worker {
     struct store *store;
     struct store *scanner; /* a second handle, so that the worker can write during a scan */
     uint32_t index;
-    uint32_t from, to; /* range of slots from which the current operation picks its keys */
+    uint32_t from, to; /* the current operation picks keys with an index in [from, to) */
     uint64_t random;
     struct buf values[STRESS_BATCH_MAX];
 };
