@@ -343,8 +343,8 @@ static enum varve_status leave_backward(struct varve_iterator *it)
     return VARVE_OK;
 }
 
-/* Skips entries above the visible sequence, across keys. Stops at the end bound or at `hidden_max`.
- * If one key has many such entries, skips them with a seek. */
+/* Skips entries that are newer than the iterator's sequence, with a seek if one key has many. Stops
+ * at the end bound, or once the move has skipped `hidden_max` entries. */
 static enum varve_status skip_newer_forward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);

@@ -162,8 +162,8 @@ static enum varve_status store_load(struct recovery *recovery)
         return error_set(recovery->error, VARVE_EXISTS, wal->core->dir, STATUS_NO_OFFSET,
                          "there is a store here already");
     status = manifest_load(recovery);
-    /* Do not salvage with a torn manifest: missing tables then mean that the manifest is too old to
-     * use. */
+    /* If the manifest is torn, do not salvage. A missing table may then have been removed by a
+     * compaction whose record was lost, so the manifest is out of date. */
     bool salvages = wal->core->options.recovery_mode == VARVE_RECOVERY_SALVAGE &&
                     recovery->torn_offset == UINT64_MAX;
     if (status == VARVE_OK)

@@ -111,7 +111,7 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         more = name.size < size;
         unsigned scope = scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
-            return "scopes must be read, write or admin, each once, separated by commas";
+            return "expected a comma-separated list of different scopes (read, write, admin)";
         scopes |= scope;
     }
     *ret_scopes = scopes;

@@ -1,4 +1,5 @@
-/* The defaults for omitted values are small, so that the values in a script can be small too. */
+/* Parses and prints the notation of plan_text.h. Options and entry counts have small defaults, so
+ * that tests can use small numbers. */
 #include "plan_text.h"
 
 #include <check.h>
