@@ -158,6 +158,7 @@ static char *read_line(char *line, int size, void *context)
                 "line %d: it has a carriage return without a line feed, or a NUL", reader->line);
             return NULL;
         }
+        line[blanks] = '\0'; /* newer versions of libinih reject a line that fills the buffer */
     } else if (!is_whole) {
         reader->status = error_set(
             reader->loader->error, VARVE_INVALID, reader->loader->path, STATUS_NO_OFFSET,
