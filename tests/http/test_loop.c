@@ -266,8 +266,8 @@ static int ask_with_failure(unsigned at, const char *key, const char *value, boo
     struct http_response response = {0};
     snprintf(target, sizeof target, "/kv/%s", key);
     http_client_close(&asker);
+    atomic_store(&allocations_left, at); /* first, so that the accept's allocation always counts */
     client_open(&asker, loop_address);
-    atomic_store(&allocations_left, at);
     send_request("PUT", target, RAW_FIELD, value);
     bool answered = http_client_receive(&asker, &response);
     *ret_unsure = !answered || memmem(response.body, response.body_bytes, unsure, strlen(unsure));
