@@ -218,7 +218,7 @@ class DamagedStore(unittest.TestCase):
             answer = daemon.request("POST", "/admin/backup", {"name": "whole"})
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"))
             self.assertIn("salvage", answer.json()["detail"])
-            self.assertIn("%s/%s" % (daemon.data_dir, table), daemon.log())
+            daemon.log_lines("%s/%s" % (daemon.data_dir, table))
             until = time.monotonic() + 30
             while answer.status == 500 and time.monotonic() < until:  # until the damage is known
                 answer = daemon.request("POST", "/admin/backup", {"name": "part", "salvage": True})
