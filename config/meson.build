@@ -25,12 +25,12 @@ endforeach
 # The client writes its own completion; the other programs' is what the shell reads from --help.
 data_dir = get_option('datadir')
 foreach program : ['varved', 'varve-tool', 'varve-bench']
-  install_data('completion.bash', rename: program,
+  install_data('completion/completion.bash', rename: program,
     install_dir: data_dir / 'bash-completion/completions')
-  install_data('completion.fish', rename: program + '.fish',
+  install_data('completion/completion.fish', rename: program + '.fish',
     install_dir: data_dir / 'fish/vendor_completions.d')
 endforeach
-install_data('completion.zsh', rename: '_varve-programs',
+install_data('completion/completion.zsh', rename: '_varve-programs',
   install_dir: data_dir / 'zsh/site-functions')
 if get_option('client') and meson.can_run_host_binaries()
   foreach place : [['bash', 'bash-completion/completions', 'varve'],

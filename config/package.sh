@@ -7,7 +7,7 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 mkdir -p "${1:-packages}"
 folder=$(cd "${1:-packages}" && pwd)
 
-. "$top/config/packages.sh"
+. "$top/config/dependencies.sh"
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages build-essential debhelper
 

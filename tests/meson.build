@@ -8,13 +8,16 @@ subdir('unit')
 subdir('unit/bench')
 subdir('engine')
 subdir('golden')
-subdir('http')
+subdir('daemon')
+subdir('programs')
 subdir('crash')
 subdir('api')
 subdir('fuzz')
 subdir('bench')
+subdir('scale')
 
-# show/redis_clients.sh installs hiredis and compiles this itself; the target is for working on it.
+# clients/redis_clients.sh installs hiredis and compiles this itself. The target is for
+# working on it.
 hiredis_dep = dependency('hiredis', required: false, disabler: true, include_type: 'system')
-executable('hiredis_example', 'show/redis/example.c', dependencies: hiredis_dep,
+executable('hiredis_example', 'clients/redis/example.c', dependencies: hiredis_dep,
   build_by_default: false)

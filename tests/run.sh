@@ -50,7 +50,7 @@ all_s=920 # the sum of the limits above
 all_limit_s=$((5 * all_s))
 long_s=$((24 * 3600))
 
-. "$top/config/packages.sh"
+. "$top/config/dependencies.sh"
 # The packages that a part needs in addition to those of the build.
 packages_of() {
     case $1 in
@@ -171,7 +171,7 @@ build_quick() {
 
 build_needed() {
     # shellcheck disable=SC2046,SC2086 # lists
-    ninja -C "$directory" --quiet $(python3 "$top/tests/needed.py" "$directory" $suites)
+    ninja -C "$directory" --quiet $(python3 "$top/tests/tools/needed.py" "$directory" $suites)
 }
 
 # Builds only what the tests of $suites need. Debug information is limited to line numbers, and the
@@ -199,13 +199,13 @@ run_tests() {
     $launcher meson test -C "$directory" --no-rebuild --num-processes $(($(nproc) + 3)) "$@" \
         >"$step_log" 2>&1
     rm "$step_log"
-    python3 "$top/tests/count.py" "$name" "$directory"
+    python3 "$top/tests/tools/count.py" "$name" "$directory"
 }
 
 part_lint() {
     python3 "$top/tests/lint/lint.py"
     step lint-itself python3 "$top/tests/lint/test_lint.py"
-    step count-itself python3 "$top/tests/lint/test_count.py"
+    step count-itself python3 "$top/tests/tools/test_count.py"
 }
 
 part_gcc() {
@@ -223,13 +223,13 @@ part_gcc() {
 
 # Only clang's warnings are checked here: the part gcc has already built everything.
 part_clang() {
-    step warn-itself python3 "$top/tests/lint/test_warn.py"
+    step warn-itself python3 "$top/tests/tools/test_warn.py"
     step clang-warnings warn_by_clang
 }
 
 warn_by_clang() {
     set_up build-clang clang -Dbuildtype=release -Doptimization=0 -Dwerror=true &&
-        python3 "$top/tests/warn.py" build-clang
+        python3 "$top/tests/tools/warn.py" build-clang
 }
 
 # Selects the small variants of tests, except in long runs: for quick, and under a sanitizer, where

@@ -1,13 +1,13 @@
 /*
  * Public functions that only check their arguments and call a part of the store. Those for reads,
- * writes and statistics are in read.c, write.c and stats.c.
+ * writes and statistics are in api_read.c, api_write.c and stats.c.
  */
 #include <varve/db.h>
 
-#include "engine/backup.h"
-#include "engine/checkpoint.h"
-#include "engine/core.h"
-#include "engine/manual.h"
+#include "engine/backup/backup.h"
+#include "engine/backup/checkpoint.h"
+#include "engine/compaction/manual.h"
+#include "engine/core/core.h"
 #include "engine/store.h"
 
 uint64_t varve_store_time_ms(struct varve_db *db)

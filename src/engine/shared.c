@@ -6,9 +6,9 @@
 
 #include <stdlib.h>
 
-#include "engine/background.h"
-#include "engine/limits.h"
-#include "engine/options.h"
+#include "engine/core/background.h"
+#include "engine/core/limits.h"
+#include "engine/core/options.h"
 #include "os/process.h"
 
 static enum varve_status parts_new(struct varve_shared *shared,

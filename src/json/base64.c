@@ -2,8 +2,8 @@
  * This file encodes and decodes whole groups (three bytes, four characters) itself, and uses libb64
  * only for the last, incomplete group and its padding. libb64 processes every byte in a state
  * machine, which for a small response would cost as much as the rest of its JSON. libb64 is lenient
- * where this interface is strict, so every character is checked here. tests/show/codecs.sh compares
- * this code with libb64.
+ * where this interface is strict, so every character is checked here. tests/bench/codecs.sh
+ * compares this code with libb64.
  */
 #include "json/base64.h"
 

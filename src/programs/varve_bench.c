@@ -7,7 +7,7 @@
 #include "programs/bench/bench.h"
 #include "programs/bench/compare.h"
 #include "programs/bench/options.h"
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 
 #define EXIT_USAGE 2
 

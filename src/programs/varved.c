@@ -10,13 +10,13 @@
 #include "base/buf.h"
 #include "os/heap.h"
 #include "os/process.h"
-#include "programs/print_line.h"
-#include "service/config.h"
-#include "service/crash.h"
-#include "service/journald.h"
-#include "service/logger.h"
+#include "programs/common/print_line.h"
+#include "service/config/config.h"
+#include "service/config/settings.h"
+#include "service/log/crash.h"
+#include "service/log/journald.h"
+#include "service/log/logger.h"
 #include "service/server.h"
-#include "service/settings.h"
 
 #define LOG_TIMEOUT_MS 1000 /* how long shutdown waits for a stalled log reader */
 

@@ -5,7 +5,7 @@
 #ifndef SERVICE_OWNERSHIP_H
 #define SERVICE_OWNERSHIP_H
 
-#include "service/logger.h"
+#include "service/log/logger.h"
 
 /* If the store in `dir`, or a file in it, is inaccessible because it belongs to another user, as
  * after a restore by root, logs how to fix the ownership. */

@@ -5,7 +5,7 @@
  */
 #include "service/reload.h"
 
-#include "service/settings.h"
+#include "service/config/settings.h"
 
 #define BACKUP_INTERVAL_SHORT_MS 60000u /* below this, the user probably forgot the unit */
 

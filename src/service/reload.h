@@ -1,13 +1,13 @@
 /*
  * service/reload.h: reloads the configuration while varved runs. It replaces the settings as a
- * whole (service/settings.h), and the event loops pick them up by themselves. This file touches no
- * connection.
+ * whole (service/config/settings.h), and the event loops pick them up by themselves. This file
+ * touches no connection.
  */
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H
 
-#include "service/logger.h"
-#include "service/service.h"
+#include "service/core/service.h"
+#include "service/log/logger.h"
 
 /* The parameters of config_load. Borrowed while varved runs. */
 struct reload_sources {

@@ -6,8 +6,8 @@
 #define SERVICE_SERVER_H
 
 #include "base/status.h"
-#include "service/config.h"
-#include "service/logger.h"
+#include "service/config/config.h"
+#include "service/log/logger.h"
 #include "service/reload.h"
 
 /* The exit status of varved. */

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "os/sync.h"
-#include "service/log_writer.h"
+#include "service/log/writer.h"
 
 #define LOG_TIMEOUT_MS 1000
 

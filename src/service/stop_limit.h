@@ -8,7 +8,7 @@
 
 #include <stdint.h>
 
-#include "service/logger.h"
+#include "service/log/logger.h"
 
 struct stop_limit;
 

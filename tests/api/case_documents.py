@@ -86,7 +86,7 @@ class Document(unittest.TestCase):
 
     def test_paths_are_those_of_the_router(self):
         routed = set(re.findall(r'\{"(/[^"]*)", (?:true|false),',
-                                read_text("src/service/router.c")))
+                                read_text("src/service/routes/router.c")))
         self.assertTrue(routed)
         documented = {path for path in self.api.document["paths"] if not path.startswith("/kv")}
         self.assertEqual(documented, routed)

@@ -19,9 +19,9 @@ from documents import OpenApi, path_of, read_json, read_text, read_yaml, run_too
 from generate import Generator
 from harness import Case, free_port
 
-RULES = "config/varve.rules.yml"
-DASHBOARD = "config/grafana-dashboard.json"
-SCRAPE_CONFIG = "config/prometheus.yml"
+RULES = "config/monitoring/varve.rules.yml"
+DASHBOARD = "config/monitoring/grafana-dashboard.json"
+SCRAPE_CONFIG = "config/monitoring/prometheus.yml"
 PROMETHEUS_TIMEOUT_S = 120
 
 METRIC = re.compile(r"\b(?:varve|process)_\w+")
@@ -138,7 +138,7 @@ class Metrics(MetricsCase):
             if types.get(base) == "histogram" and base != name:
                 continue
             if name in ON_SOME_SERVERS:
-                self.assertIn('"%s"' % name, read_text("src/service/metrics_text.c"))
+                self.assertIn('"%s"' % name, read_text("src/service/metrics/prometheus.c"))
                 continue
             self.assertIn(name, types)
 

@@ -54,11 +54,11 @@ class ProblemKind(NamedTuple):
 
 def problem_kinds():
     """Returns the attributes of each error code from the table in the service's source."""
-    table = re.search(r"#define PROBLEM_MAP\(X\)(.*?)\nenum", read_text("src/service/problem.h"),
-                      re.S)[1].replace("\\\n", "")
+    header = read_text("src/service/message/problem.h")
+    table = re.search(r"#define PROBLEM_MAP\(X\)(.*?)\nenum", header, re.S)[1].replace("\\\n", "")
     rows = re.findall(r'X\(\w+,\s*"(\w+)",\s*(\d+),\s*(true|false),\s*(\d+),\s*"([^"]*)"\)', table)
     if len(rows) != table.count("X("):
-        raise AssertionError("src/service/problem.h: cannot read PROBLEM_MAP")
+        raise AssertionError("src/service/message/problem.h: cannot read PROBLEM_MAP")
     return {code: ProblemKind(int(status), closes == "true", int(retry), title)
             for code, status, closes, retry, title in rows}
 

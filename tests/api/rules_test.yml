@@ -1,6 +1,6 @@
 # Expected alerts, for `promtool test rules`.
 rule_files:
-  - ../../config/varve.rules.yml
+  - ../../config/monitoring/varve.rules.yml
 evaluation_interval: 1m
 tests:
   - name: a server that is well

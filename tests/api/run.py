@@ -10,7 +10,7 @@ import os
 import sys
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [HERE, os.path.join(HERE, "..", "http")]
+sys.path[:0] = [HERE, os.path.join(HERE, "..", "daemon")]
 
 import contract  # noqa: E402
 

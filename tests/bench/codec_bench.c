@@ -1,6 +1,6 @@
 /*
  * Encodes, decodes and parses a small request, once with varve's own base64 and JSON code and once
- * with libb64 and Jansson. tests/show/codecs.sh counts the instructions of each function named
+ * with libb64 and Jansson. tests/bench/codecs.sh counts the instructions of each function named
  * run_*.
  */
 #include <stdlib.h>
@@ -10,8 +10,8 @@
 #include <jansson.h>
 
 #include "must.h"
-#include "service/json_body.h"
-#include "service/json_text.h"
+#include "service/body/json_body.h"
+#include "service/body/json_text.h"
 #include "json/base64.h"
 
 #define ROUNDS 1000

@@ -11,8 +11,8 @@
 # a Markdown table of medians with minimum and maximum. Takes about a quarter of an hour on two slow
 # processors.
 title="engine"
-. "$(dirname "$0")/../show/common.sh"
-. "$root/config/packages.sh"
+. "$(dirname "$0")/../lib/script.sh"
+. "$root/config/dependencies.sh"
 
 num=${NUM:-600000}
 rounds=${ROUNDS:-5}

@@ -15,7 +15,7 @@
 
 #include "base/coding.h"
 #include "base/crc32c.h"
-#include "engine/entry_tree.h"
+#include "engine/memtable/entry_tree.h"
 #include "must.h"
 #include "prng.h"
 

@@ -9,8 +9,8 @@
 # servers take turns. Prints Markdown tables of medians: commands per second, processor time per
 # command. Takes 3 minutes.
 title="resp"
-. "$(dirname "$0")/../show/common.sh"
-. "$root/config/packages.sh"
+. "$(dirname "$0")/../lib/script.sh"
+. "$root/config/dependencies.sh"
 
 rounds=${ROUNDS:-5}
 requests=${REQUESTS:-100000}

@@ -1,8 +1,6 @@
 # Power cuts, and kills of the process.
 test('power-cut',
-  executable('test_power_cut', 'test_power_cut.c', link_with: store_test_lib,
-    include_directories: '../engine',
-    dependencies: [engine_dep, testlib_dep, check_dep]),
+  executable('test_power_cut', 'test_power_cut.c', dependencies: rig_dep),
   suite: 'crash', env: test_env, timeout: 900, priority: 2)
 subdir('kill')
 # Not in parallel with other tests: some of the bugs only have an effect while a store is busy.

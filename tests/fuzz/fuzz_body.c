@@ -10,10 +10,10 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/batch_body.h"
-#include "service/json_body.h"
-#include "service/json_reader.h"
-#include "service/limits.h"
+#include "service/body/batch_body.h"
+#include "service/body/json_body.h"
+#include "service/body/json_reader.h"
+#include "service/config/limits.h"
 
 #define VALUE_BYTES_MAX 4096u
 

@@ -8,8 +8,8 @@
 #include "format/backup_list.h"
 #include "fuzz.h"
 #include "must.h"
-#include "service/config.h"
-#include "service/tokens.h"
+#include "service/config/config.h"
+#include "service/config/tokens.h"
 
 #define LINE_BYTES_MAX 198
 

@@ -13,8 +13,8 @@
 #include <string.h>
 
 #include "crash_env.h"
-#include "engine/repair.h"
-#include "engine/verify.h"
+#include "engine/recovery/verify.h"
+#include "engine/repair/repair.h"
 #include "fix_checksums.h"
 #include "format/filename.h"
 #include "fuzz.h"

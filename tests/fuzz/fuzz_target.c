@@ -9,9 +9,9 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/cursor.h"
-#include "service/range_query.h"
-#include "service/target.h"
+#include "service/message/target.h"
+#include "service/scan/cursor.h"
+#include "service/scan/range_query.h"
 
 static const char *const seeds[] = {
     "\0/kv/user%2F1?raw",

@@ -1,6 +1,6 @@
 # Fuzz targets that run as tests: driver.c has the main function, runs the seeds and the inputs in
 # corpus/, and mutates them. With -Dfuzzer=true clang's libFuzzer replaces driver.c
-# (tests/show/fuzz.sh).
+# (tests/long/fuzz.sh).
 fs = import('fs')
 fuzz_inc = include_directories('../unit/format')
 fuzz_deps = [service_dep, format_dep, testlib_dep]
@@ -11,10 +11,9 @@ foreach name : ['batch', 'block', 'current', 'manifest', 'sstable', 'wal', 'stor
     'target', 'headers', 'settings', 'commands']
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
-      link_with: [fuzz_lib] + (name == 'store' ? [store_test_lib] : []),
-      include_directories: [fuzz_inc, include_directories('../engine')],
+      link_with: fuzz_lib, include_directories: fuzz_inc,
       link_args: get_option('fuzzer') ? '-fsanitize=fuzzer' : [],
-      dependencies: fuzz_deps + (name == 'store' ? [check_dep, threads_dep] : [])),
+      dependencies: fuzz_deps + (name == 'store' ? [rig_dep] : [])),
     args: fs.exists('corpus' / name) ? files('corpus' / name) : [],
     suite: 'fuzz', env: test_env)
 endforeach

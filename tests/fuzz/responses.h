@@ -4,7 +4,7 @@
 #ifndef TESTS_FUZZ_RESPONSES_H
 #define TESTS_FUZZ_RESPONSES_H
 
-#include "service/problem.h"
+#include "service/message/problem.h"
 
 /* Checks that the problem (error response) of a rejected input encodes as valid JSON. Frees the
  * problem and leaves it empty. */

@@ -6,10 +6,10 @@
  * regenerate an existing directory, and never change what `round_write` writes. */
 #include <stdio.h>
 
-#include "../engine/store_rig.h"
 #include "base/buf.h"
-#include "engine/repair.h"
+#include "engine/repair/repair.h"
 #include "must.h"
+#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 

@@ -58,7 +58,7 @@ LOCKING = r'pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*'
 
 # Calls that only one file of a layer may make: layer, call, file, purpose.
 OWNED_CALLS = [
-    ('engine', r'->\s*deliver\s*\(', 'src/engine/request.c',
+    ('engine', r'->\s*deliver\s*\(', 'src/engine/write/request.c',
      'write requests go back by request_list_return()'),
 ]
 

@@ -80,7 +80,7 @@ class LintTest(unittest.TestCase):
 
     def test_upward_include_in_unit_test(self):
         self.assert_found('layers', 'tests/unit/format/test_row.c',
-                          '/* Rows. */\n#include "service/config.h"\n')
+                          '/* Rows. */\n#include "service/config/config.h"\n')
 
     def test_include_without_layer(self):
         self.assert_found('layers', 'src/format/row.c', self.replace('base/buf.h', 'buf.h'))

@@ -1,5 +1,5 @@
-/* An append-only text file (programs/line_log.h), the first store in many textbooks. It is neither
- * sorted nor indexed, so it supports only puts, deletes and gets. */
+/* An append-only text file (programs/common/line_log.h), the first store in many textbooks. It is
+ * neither sorted nor indexed, so it supports only puts, deletes and gets. */
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -7,7 +7,7 @@
 
 #include "os/sync.h"
 #include "programs/bench/engine.h"
-#include "programs/line_log.h"
+#include "programs/common/line_log.h"
 
 #define FILE_NAME "database"
 

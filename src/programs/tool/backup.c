@@ -3,7 +3,7 @@
 
 #include <varve/db.h>
 
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
 static int run(char **operands, bool json)

@@ -11,10 +11,10 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
-#include "engine/file_copy.h"
+#include "engine/core/file_copy.h"
 #include "format/filename.h"
 #include "os/env.h"
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
 #define LEVEL0_TRIGGER 64u /* prevents compactions during the check */

@@ -16,7 +16,7 @@
 #include "format/sstable_search.h"
 #include "format/wal_reader.h"
 #include "os/pages.h"
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 #include "json/json_writer.h"
 

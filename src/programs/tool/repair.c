@@ -6,8 +6,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "engine/repair.h"
-#include "programs/print_line.h"
+#include "engine/repair/repair.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
 static void finding_print(void *context, const struct repair_finding *finding, const char *line)

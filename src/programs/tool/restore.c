@@ -5,8 +5,8 @@
 
 #include <varve/db.h>
 
-#include "engine/store_dir.h"
-#include "programs/print_line.h"
+#include "engine/core/store_dir.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
 static int run(char **operands, bool json)

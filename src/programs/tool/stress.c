@@ -19,7 +19,7 @@
 #include "os/env.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/stress_model.h"
 #include "programs/tool/tool.h"
 

@@ -14,7 +14,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "programs/client/store.h"
+#include "programs/common/store.h"
 
 #define STRESS_WORKERS_MAX 64u
 #define STRESS_BATCH_MAX 16u

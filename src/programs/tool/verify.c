@@ -10,7 +10,7 @@
 
 #include "base/buf.h"
 #include "format/backup_list.h"
-#include "programs/print_line.h"
+#include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 #include "json/json_writer.h"
 

@@ -13,7 +13,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "../../http/client.h"
+#include "../../daemon/client.h"
 
 #define WRITERS 8u
 #define PRIVATE_KEYS 200u

@@ -17,7 +17,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "../../http/client.h"
+#include "../../daemon/client.h"
 
 #define READY_TIMEOUT_US 60000000u
 #define STOP_TIMEOUT_US 60000000u

@@ -10,8 +10,8 @@
 #include <varve/slice.h>
 
 #include "base/buf.h"
-#include "service/fields.h"
-#include "service/problem.h"
+#include "service/message/fields.h"
+#include "service/message/problem.h"
 #include "suite.h"
 
 /* A string literal as a slice; it may contain NULs. */

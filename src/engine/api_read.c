@@ -1,0 +1,194 @@
+/*
+ * The public functions that read. A returned value pins the memory that contains it: its block, or
+ * the read state if it is in a memtable. The search itself is in lookup.c; this file changes no
+ * data.
+ */
+#include <stdlib.h>
+
+#include <varve/db.h>
+#include <varve/iterator.h>
+
+#include "base/hash.h"
+#include "engine/core/core.h"
+#include "engine/read/lookup.h"
+#include "engine/store.h"
+
+/* Records what a varve_value pins. Stored in the value's `reserved` field. */
+struct value_pin {
+    struct varve_db *db;
+    void *pinned;       /* a block, as in block_ref, or a read state */
+    size_t block_bytes; /* 0 if `pinned` is a read state */
+};
+_Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
+               "the pin must fit into a value's reserved words");
+
+/* Returns VARVE_NOT_FOUND if the entry that was found is a tombstone or has expired. Otherwise
+ * moves its expiry time, if any, from the front of lookup->value to lookup->expires_at. */
+static enum varve_status lookup_resolve(struct lookup *lookup,
+                                        const struct varve_snapshot *snapshot)
+{
+    uint64_t now_ms = 0;
+    switch (entry_tag_kind(lookup->tag)) {
+    case ENTRY_DELETE:
+        return VARVE_NOT_FOUND;
+    case ENTRY_PUT:
+        return VARVE_OK;
+    case ENTRY_PUT_EXPIRING:
+        if (lookup->value.size < ENTRY_EXPIRY_BYTES)
+            return status_raise(VARVE_CORRUPT);
+        lookup->expires_at = fixed64_decode(lookup->value.data);
+        now_ms = snapshot != NULL ? snapshot->time_ms : core_store_time_ms(lookup->env->core);
+        if (lookup->expires_at <= now_ms / 1000)
+            return VARVE_NOT_FOUND;
+        lookup->value.data += ENTRY_EXPIRY_BYTES;
+        lookup->value.size -= ENTRY_EXPIRY_BYTES;
+        return VARVE_OK;
+    case ENTRY_KIND_SEEK:
+        break;
+    }
+    return status_raise(VARVE_CORRUPT);
+}
+
+/* Returns the value that was found, pinned. */
+static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_value *ret_value)
+{
+    struct value_pin pin = {.db = db};
+    struct varve_value value = {
+        .data = lookup->value,
+        .revision = entry_tag_sequence(lookup->tag),
+        .expires_at =
+            expiry_to_unix(lookup->expires_at, store_clock_lead_s(&lookup->env->core->clock)),
+    };
+    if (lookup->ref.pin != NULL) {
+        pin.pinned = lookup->ref.pin;
+        pin.block_bytes = lookup->ref.data.size;
+        lookup->ref = (struct block_ref){0};
+    } else {
+        pin.pinned = lookup->read_state;
+        lookup->read_state = NULL;
+    }
+    memcpy(value.reserved, &pin, sizeof pin);
+    *ret_value = value;
+}
+
+static void get_account(const struct lookup *lookup, enum varve_status status)
+{
+    struct get_counters *counters =
+        &lookup->env->core->counters.get_shards[current_processor() % CORE_GET_SHARDS];
+    if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
+        return;
+    COUNT(counters->gets, 1);
+    if (status == VARVE_OK)
+        COUNT(counters->gets_found, 1);
+    if (lookup->filters > 0)
+        COUNT(counters->bloom_checks, lookup->filters);
+    if (lookup->filtered_out > 0)
+        COUNT(counters->bloom_useful, lookup->filtered_out);
+    if (lookup->false_positives > 0)
+        COUNT(counters->bloom_false_positives, lookup->false_positives);
+    if (lookup->runs > 0)
+        COUNT(counters->get_runs, lookup->runs);
+    if (lookup->blocks > 0)
+        COUNT(counters->get_blocks, lookup->blocks);
+}
+
+static enum varve_status get(struct varve_db *db, struct varve_slice key,
+                             const struct varve_snapshot *snapshot, bool must_not_wait,
+                             struct varve_value *ret_value)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    uint64_t sequence = 0;
+
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    if (key.size == 0 || key.size > VARVE_KEY_BYTES_MAX)
+        return status_raise(VARVE_INVALID);
+    struct lookup lookup = {.env = &db->lookups,
+                            .user_key = key,
+                            .hash = hash_slice(key),
+                            .must_not_wait = must_not_wait};
+    lookup.read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    if (snapshot != NULL)
+        sequence = snapshot->sequence;
+    lookup.target = lookup_target(target, key, sequence);
+    enum varve_status status = lookup_find(&lookup);
+    if (status == VARVE_OK)
+        status = lookup_resolve(&lookup, snapshot);
+    if (status == VARVE_OK)
+        value_pin(db, &lookup, ret_value);
+    struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
+    fetcher->release(fetcher, &lookup.ref);
+    read_state_unref(lookup.read_state);
+    get_account(&lookup, status);
+    return status;
+}
+
+enum varve_status varve_get(struct varve_db *db, struct varve_slice key,
+                            const struct varve_snapshot *snapshot, struct varve_value *ret_value)
+{
+    return get(db, key, snapshot, false, ret_value);
+}
+
+enum varve_status varve_get_cached(struct varve_db *db, struct varve_slice key,
+                                   const struct varve_snapshot *snapshot,
+                                   struct varve_value *ret_value)
+{
+    return get(db, key, snapshot, true, ret_value);
+}
+
+size_t varve_value_pinned_bytes(const struct varve_value *value)
+{
+    struct value_pin pin = {0};
+    memcpy(&pin, value->reserved, sizeof pin);
+    if (pin.pinned == NULL || pin.block_bytes > 0)
+        return pin.block_bytes;
+    const struct read_state *read_state = pin.pinned;
+    size_t bytes = memtable_used_bytes(read_state->active);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        bytes += memtable_used_bytes(read_state->waiting[i]);
+    return bytes;
+}
+
+void varve_value_release(struct varve_value *value)
+{
+    struct value_pin pin = {0};
+    memcpy(&pin, value->reserved, sizeof pin);
+    *value = (struct varve_value){0};
+    if (pin.db == NULL || core_is_forked(&pin.db->core))
+        return;
+    if (pin.block_bytes > 0) {
+        struct block_fetcher *fetcher = block_cache_fetcher(pin.db->blocks);
+        fetcher->release(fetcher, &(struct block_ref){.pin = pin.pinned});
+    } else {
+        read_state_unref(pin.pinned);
+    }
+}
+
+enum varve_status varve_snapshot_acquire(struct varve_db *db,
+                                         const struct varve_snapshot **ret_snapshot)
+{
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return iterators_snapshot(&db->iterators, ret_snapshot);
+}
+
+void varve_snapshot_release(struct varve_db *db, const struct varve_snapshot *snapshot)
+{
+    if (snapshot != NULL && !core_is_forked(&db->core))
+        iterators_snapshot_release(&db->iterators, snapshot);
+}
+
+uint64_t varve_snapshot_revision(const struct varve_snapshot *snapshot)
+{
+    return snapshot->sequence;
+}
+
+enum varve_status varve_iterator_new(struct varve_db *db,
+                                     const struct varve_iterator_options *options,
+                                     struct varve_iterator **ret_iterator)
+{
+    const struct varve_iterator_options standard = {.fill_cache = true};
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return iterators_open(&db->iterators, options != NULL ? options : &standard, ret_iterator);
+}

@@ -1,0 +1,264 @@
+/*
+ * A checkpoint has two phases. Under the locks, it rotates the WAL, copies the manifest state, and
+ * hard-links or pins each live segment. Then, without locks, it links or copies the remaining files
+ * and writes a manifest with that state.
+ */
+#include "engine/backup/checkpoint.h"
+
+#include <assert.h>
+
+#include "engine/backup/staged_dir.h"
+#include "engine/compaction/manual.h"
+#include "engine/core/core.h"
+#include "engine/core/file_copy.h"
+#include "engine/manifest/version_set.h"
+#include "engine/table/cache.h"
+#include "engine/wal/wal.h"
+#include "engine/write/room.h"
+
+void checkpoint_deinit(struct checkpoint *checkpoint)
+{
+    manifest_state_deinit(&checkpoint->state);
+    *checkpoint = (struct checkpoint){0};
+}
+
+/* Checks whether files of the store can be linked into `dir`. If not, for whatever reason, all
+ * files are copied, and copying reports any other problem. The test links LOCK, which has no
+ * content to lose. */
+static enum varve_status links_try(const struct core *core, const char *dir,
+                                   struct checkpoint *checkpoint)
+{
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    enum varve_status status = filename_path(from, core->dir, FILE_LOCK, 0);
+    if (status == VARVE_OK)
+        status = filename_path(to, dir, FILE_CURRENT_TEMPORARY, 0);
+    if (status != VARVE_OK)
+        return status;
+    checkpoint->copies = env_link(checkpoint->env, from, to) != VARVE_OK;
+    return checkpoint->copies ? VARVE_OK : env_remove(checkpoint->env, to);
+}
+
+static enum varve_status piece_account(void *context, uint64_t bytes)
+{
+    struct core *core = context;
+    COUNT(core->counters.copied_bytes, bytes);
+    return core_check_interrupted(core);
+}
+
+struct file_watch checkpoint_watch(struct core *core)
+{
+    return (struct file_watch){.piece = piece_account, .context = core};
+}
+
+static enum varve_status file_keep(struct core *core, const char *dir,
+                                   const struct checkpoint *checkpoint, enum file_kind kind,
+                                   uint64_t id, uint64_t bytes)
+{
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    const struct file_watch watch = checkpoint_watch(core);
+    uint32_t crc = 0;
+    enum varve_status status = filename_path(from, core->dir, kind, id);
+    if (status == VARVE_OK)
+        status = filename_path(to, dir, kind, id);
+    if (status != VARVE_OK)
+        return status;
+    if (!checkpoint->copies)
+        return env_link(checkpoint->env, from, to);
+    /* A missing file is VARVE_IO, as it is for a link. */
+    return env_needed(file_copy(checkpoint->env, from, to, bytes, &watch, &crc));
+}
+
+static enum varve_status segments_keep(struct core *core, const char *dir,
+                                       const struct checkpoint *checkpoint)
+{
+    const struct manifest_state *state = &checkpoint->state;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++) {
+        status = core_check_interrupted(core);
+        if (status == VARVE_OK)
+            status = file_keep(core, dir, checkpoint, FILE_WAL, state->sealed[i].segment_id,
+                               state->sealed[i].length);
+    }
+    return status;
+}
+
+/* Fixes the checkpoint's content: copies the manifest state, without the newly started WAL segment,
+ * and hard-links the live segments. If links do not work, only pins the segments; the caller copies
+ * them after unlocking, because copying to another disk may take arbitrarily long. */
+static enum varve_status cut_take_locked(struct write_room *room, const char *dir,
+                                         struct checkpoint *checkpoint, struct wal_pin *pin)
+{
+    assert(mutex_is_held(&room->wal->versions->manifest.mu.lock));
+    struct manifest_state *state = &checkpoint->state;
+    enum varve_status status = manifest_state_copy(&room->wal->versions->manifest.mu.state, state);
+    if (status != VARVE_OK)
+        return status;
+    state->last_segment--;
+    state->clean_shutdown = state->copy = true;
+    assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
+    checkpoint->manifest_id = manifest_new_file_id(&room->wal->versions->manifest);
+    if (!checkpoint->copies)
+        return segments_keep(room->core, dir, checkpoint);
+    wal_pin(&room->wal->pins, pin, state->first_live_segment, state->last_segment);
+    return VARVE_OK;
+}
+
+static enum varve_status cut_take(struct write_room *room, const char *dir,
+                                  struct checkpoint *checkpoint)
+{
+    struct wal_pin pin = {0};
+    mutex_lock(&room->wal->lock);
+    enum varve_status status = write_room_rotate_locked(room);
+    if (status == VARVE_OK)
+        status = wal_seal(room->wal);
+    if (status != VARVE_OK) {
+        mutex_unlock(&room->wal->lock);
+        return status;
+    }
+    mutex_lock(&room->wal->versions->manifest.mu.lock);
+    mutex_unlock(&room->wal->lock);
+    status = cut_take_locked(room, dir, checkpoint, &pin);
+    mutex_unlock(&room->wal->versions->manifest.mu.lock);
+    if (status == VARVE_OK && checkpoint->copies) {
+        status = segments_keep(room->core, dir, checkpoint);
+        wal_unpin(room->wal, &pin);
+    }
+    return status;
+}
+
+/* Keeps a quarantined table. If parts of its file are unreadable, copies the rest, because a hard
+ * link would share the bad sectors. The table is left out only if its file cannot be opened. */
+static enum varve_status table_salvage(struct core *core, const char *dir,
+                                       const struct checkpoint *checkpoint,
+                                       const struct manifest_table *meta)
+{
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    const struct file_watch watch = checkpoint_watch(core);
+    struct env_file *file = NULL;
+    uint32_t crc = 0;
+    enum varve_status status = filename_path(from, core->dir, FILE_TABLE, meta->file_id);
+    if (status == VARVE_OK)
+        status = filename_path(to, dir, FILE_TABLE, meta->file_id);
+    if (status != VARVE_OK)
+        return status;
+    if (!checkpoint->copies &&
+        file_checksum(checkpoint->env, from, meta->file_bytes, &watch, &crc) == VARVE_OK)
+        return env_link(checkpoint->env, from, to);
+    status = env_open(checkpoint->env, from, ENV_OPEN_READ, &file);
+    if (status == VARVE_NOT_FOUND || status == VARVE_IO) {
+        log_write(&core->log, VARVE_LOG_WARNING, "the backup leaves out %s: %s", from,
+                  status_reason(status));
+        return VARVE_OK;
+    }
+    if (status != VARVE_OK)
+        return status;
+    status = file_salvage(checkpoint->env, file, to, meta->file_bytes, &watch);
+    (void)env_file_close(file); /* the file is read-only, so a failed close loses nothing */
+    return status;
+}
+
+static enum varve_status table_keep(struct write_room *room, const char *dir,
+                                    const struct checkpoint *checkpoint, const struct table *table)
+{
+    const struct manifest_table *meta = &table->meta;
+    if (checkpoint->salvages && table_is_quarantined(table))
+        return table_salvage(room->core, dir, checkpoint, meta);
+    enum varve_status status =
+        file_keep(room->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
+    if (status == VARVE_IO || status == VARVE_CORRUPT)
+        table_cache_suspect(room->tables, table, status);
+    return status;
+}
+
+static enum varve_status tables_keep(struct write_room *room, const char *dir,
+                                     const struct checkpoint *checkpoint)
+{
+    const struct version *version = checkpoint->state.version;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct run *run = &version->levels[l].runs[r];
+            for (size_t t = 0; t < run->table_count; t++) {
+                enum varve_status status = core_check_interrupted(room->core);
+                if (status == VARVE_OK)
+                    status = table_keep(room, dir, checkpoint, run->tables[t]);
+                if (status != VARVE_OK)
+                    return status;
+            }
+        }
+    return VARVE_OK;
+}
+
+static enum varve_status manifest_make(const char *dir, const struct checkpoint *checkpoint)
+{
+    struct manifest_edit edit = {0};
+    struct manifest_writer writer = {0};
+    enum varve_status status =
+        manifest_state_to_edit(&checkpoint->state, checkpoint->manifest_id + 1, &edit);
+    if (status == VARVE_OK)
+        status = manifest_create(checkpoint->env, dir, checkpoint->manifest_id, &edit, &writer);
+    manifest_writer_close(&writer);
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+enum varve_status checkpoint_fill(struct write_room *room, const struct staged_dir *staged,
+                                  struct checkpoint *checkpoint, struct varve_error *ret_error)
+{
+    const char *dir = staged->partial, *what = "testing hard links";
+    *checkpoint = (struct checkpoint){.env = staged->env, .salvages = checkpoint->salvages};
+    enum varve_status status = links_try(room->core, dir, checkpoint);
+    if (status == VARVE_OK && checkpoint->copies) {
+        what = "flushing";
+        status = manual_flush(room, true);
+    }
+    if (status == VARVE_OK) {
+        what = "collecting the log segments";
+        status = cut_take(room, dir, checkpoint);
+    }
+    if (status == VARVE_OK) {
+        what = "linking or copying tables";
+        status = tables_keep(room, dir, checkpoint);
+    }
+    if (status == VARVE_OK) {
+        what = "writing the manifest";
+        status = manifest_make(dir, checkpoint);
+    }
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "%s failed: %s", what,
+                         status_reason(status));
+    return VARVE_OK;
+}
+
+void checkpoint_clear_beside(struct core *core, const char *path)
+{
+    uint64_t count = staged_dir_sweep_beside(core->env, path);
+    if (count > 0)
+        log_write(&core->log, VARVE_LOG_INFO, "removed %llu unfinished checkpoints next to %s",
+                  (unsigned long long)count, path);
+}
+
+enum varve_status checkpoint_create(struct write_room *room, const char *path,
+                                    uint64_t *ret_revision)
+{
+    struct staged_dir dir = {0};
+    struct checkpoint checkpoint = {0};
+    struct varve_error error = {0};
+    struct core *core = room->core;
+
+    COUNT(core->counters.copies, 1);
+    checkpoint_clear_beside(core, path);
+    enum varve_status status = staged_dir_begin(&dir, core->env, path, &error);
+    if (status == VARVE_OK)
+        status = checkpoint_fill(room, &dir, &checkpoint, &error);
+    if (status == VARVE_OK)
+        status = staged_dir_commit(&dir, &error);
+    if (status == VARVE_OK && ret_revision != NULL)
+        *ret_revision = checkpoint.state.last_sequence;
+    if (status != VARVE_OK)
+        log_write(&core->log, VARVE_LOG_WARNING, "the checkpoint failed: %s: %s", error.path,
+                  error.text);
+    checkpoint_deinit(&checkpoint);
+    staged_dir_end(&dir);
+    atomic_fetch_sub_explicit(&core->counters.copies, 1, memory_order_relaxed);
+    return status;
+}

@@ -1,0 +1,49 @@
+/*
+ * engine/backup/checkpoint.h: copies a store's files as of one sequence to another directory, while
+ * writes continue. A backup's file list is added by backup.h. Read "Checkpoints and backups" in
+ * DESIGN.md first.
+ */
+#ifndef ENGINE_BACKUP_CHECKPOINT_H
+#define ENGINE_BACKUP_CHECKPOINT_H
+
+#include "engine/core/file_copy.h"
+#include "engine/manifest/manifest.h"
+
+struct core;
+struct staged_dir;
+struct write_room;
+
+/* Returns a progress callback for a checkpoint or backup. It counts the bytes processed, and
+ * cancels the operation if the store is interrupted. */
+struct file_watch checkpoint_watch(struct core *core);
+
+/* The content of a checkpoint. Zeroed: empty. */
+struct checkpoint {
+    struct manifest_state state; /* all its segments are sealed */
+    uint64_t manifest_id;
+    bool copies;     /* hard links failed, so files are copied */
+    bool salvages;   /* unreadable quarantined tables may be left out */
+    struct env *env; /* the environment of the target directory */
+};
+/* Releases the checkpoint's manifest state. That may delete obsolete table files of the store, so
+ * the caller must hold no lock. */
+void checkpoint_deinit(struct checkpoint *checkpoint);
+
+/* Removes unfinished checkpoints and backups from the parent directory of `path`, and logs how many
+ * it removed. */
+void checkpoint_clear_beside(struct core *core, const char *path);
+
+/* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
+ * is durable, but the parent directory is not synced. The caller sets `checkpoint->salvages` first
+ * (the other fields are overwritten), holds no lock, and always calls checkpoint_deinit afterwards.
+ * On failure the caller removes the files. Fails like varve_checkpoint. */
+MUST_CHECK enum varve_status checkpoint_fill(struct write_room *room,
+                                             const struct staged_dir *staged,
+                                             struct checkpoint *checkpoint,
+                                             struct varve_error *ret_error);
+
+/* Implements varve_checkpoint. */
+MUST_CHECK enum varve_status checkpoint_create(struct write_room *room, const char *path,
+                                               uint64_t *ret_revision);
+
+#endif

@@ -1,0 +1,332 @@
+/*
+ * The lock distinguishes a directory that is being created from one that a crash left. Only files
+ * named like store files are removed, so an unrelated directory of the same name loses nothing.
+ */
+#include "engine/backup/staged_dir.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/buf.h"
+#include "format/backup_list.h"
+
+#define PARTIAL_SUFFIX ".partial"
+#define TEMPORARY_SUFFIX ".tmp" /* the suffix that env_replace_file uses */
+
+static bool name_is_ours(const char *name)
+{
+    enum file_kind kind = FILE_CURRENT;
+    uint64_t id = 0;
+    if (filename_parse(name, &kind, &id))
+        return kind != FILE_LOCK && kind != FILE_LOST_DIR;
+    return strcmp(name, BACKUP_LIST_NAME) == 0 ||
+           strcmp(name, BACKUP_LIST_NAME TEMPORARY_SUFFIX) == 0;
+}
+
+/* Collects the NUL-terminated names of store files, except LOCK and CURRENT. */
+static enum varve_status name_gather(void *context, const char *name)
+{
+    struct buf *names = context;
+    return name_is_ours(name) && strcmp(name, "CURRENT") != 0
+               ? buf_append(names, name, strlen(name) + 1)
+               : VARVE_OK;
+}
+
+/* Removes the files of a store except LOCK and CURRENT. */
+static enum varve_status most_remove(struct env *env, const char *dir)
+{
+    struct buf names = {0}, path = {0};
+    enum varve_status status = env_list(env, dir, name_gather, &names);
+    for (size_t at = 0; status == VARVE_OK && at < names.size;
+         at += strlen((const char *)names.data + at) + 1) {
+        buf_clear(&path);
+        status = buf_append_format(&path, "%s/%s", dir, (const char *)names.data + at);
+        if (status == VARVE_OK)
+            status = env_remove(env, (const char *)path.data);
+    }
+    buf_deinit(&names);
+    buf_deinit(&path);
+    return status;
+}
+
+/* Removes the files of a store except LOCK. CURRENT is removed last, because it may mark an
+ * unfinished restore. */
+static enum varve_status files_remove(struct env *env, const char *dir)
+{
+    char current[FILENAME_BYTES_MAX];
+    enum varve_status status = most_remove(env, dir);
+    if (status == VARVE_OK)
+        status = filename_path(current, dir, FILE_CURRENT, 0);
+    if (status == VARVE_OK)
+        status = env_remove(env, current);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* Returns VARVE_EXISTS unless `name` comes from a new file system or from an earlier attempt. */
+static enum varve_status not_empty_refuse(void *context, const char *name)
+{
+    static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
+    const bool *unfinished = context;
+    bool may_stay = *unfinished && name_is_ours(name);
+    for (size_t i = 0; i < sizeof ignored / sizeof ignored[0]; i++)
+        may_stay = may_stay || strcmp(name, ignored[i]) == 0;
+    return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
+}
+
+static enum varve_status foreign_refuse(void *context, const char *name)
+{
+    enum file_kind kind = FILE_CURRENT;
+    uint64_t id = 0;
+    (void)context;
+    bool stays = (filename_parse(name, &kind, &id) && kind == FILE_LOCK) ||
+                 strcmp(name, STAGED_DIR_MARK) == 0;
+    return stays ? VARVE_OK : status_raise(VARVE_EXISTS);
+}
+
+static enum varve_status mark_make(struct env *env, const char *dir)
+{
+    struct buf path = {0};
+    struct env_file *file = NULL;
+    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARK, dir);
+    if (status == VARVE_OK)
+        status = env_open(env, (const char *)path.data, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
+    if (status == VARVE_OK)
+        status = env_file_close(file);
+    buf_deinit(&path);
+    return status;
+}
+
+static enum varve_status mark_remove(struct env *env, const char *dir)
+{
+    struct buf path = {0};
+    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARK, dir);
+    if (status == VARVE_OK)
+        status = env_remove(env, (const char *)path.data);
+    buf_deinit(&path);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static enum varve_status paths_make(struct staged_dir *dir, const char *path)
+{
+    size_t size = strlen(path);
+    while (size > 1 && path[size - 1] == '/')
+        size--;
+    if (size == 0)
+        return status_raise(VARVE_INVALID);
+    if (size + strlen(PARTIAL_SUFFIX) >= sizeof dir->partial)
+        return status_raise(VARVE_TOO_LARGE);
+    snprintf(dir->path, sizeof dir->path, "%.*s", (int)size, path);
+    snprintf(dir->partial, sizeof dir->partial, "%.*s" PARTIAL_SUFFIX, (int)size, path);
+    return VARVE_OK;
+}
+
+static enum varve_status partial_lock(struct staged_dir *dir)
+{
+    char path[FILENAME_BYTES_MAX];
+    const unsigned flags = dir->in_place ? 0 : ENV_HOLD_NO_LINKS;
+    enum varve_status status = env_hold_dir(dir->outer, dir->partial, flags, &dir->env);
+    if (status == VARVE_OK)
+        status = filename_path(path, dir->partial, FILE_LOCK, 0);
+    if (status == VARVE_OK)
+        status = env_lock_file(dir->env, path, &dir->lock);
+    return status;
+}
+
+static void partial_release(struct staged_dir *dir)
+{
+    if (dir->lock != NULL)
+        env_unlock_file(dir->env, dir->lock);
+    if (dir->env != NULL)
+        env_release_dir(dir->env);
+    dir->lock = NULL;
+    dir->env = NULL;
+}
+
+/* Removes what a crash left: the files of a store, then the directory. */
+static enum varve_status leftover_remove(struct staged_dir *dir)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = partial_lock(dir);
+    if (status == VARVE_OK)
+        status = files_remove(dir->env, dir->partial);
+    if (status == VARVE_OK)
+        status = env_list(dir->env, dir->partial, foreign_refuse, NULL);
+    /* The mark is removed after the data, because staged_dir_sweep looks for it. */
+    if (status == VARVE_OK)
+        status = mark_remove(dir->env, dir->partial);
+    if (status == VARVE_OK)
+        status = filename_path(path, dir->partial, FILE_LOCK, 0);
+    if (status == VARVE_OK)
+        status = env_remove(dir->env, path);
+    if (status == VARVE_OK)
+        status = env_remove_dir(dir->outer, dir->partial);
+    partial_release(dir);
+    return status;
+}
+
+/* Creates, locks and marks NAME.partial. If a crash left one, removes that first. */
+static enum varve_status partial_take(struct staged_dir *dir)
+{
+    enum varve_status status = env_make_dir(dir->outer, dir->partial);
+    if (status == VARVE_EXISTS) {
+        status = leftover_remove(dir);
+        if (status == VARVE_OK)
+            status = env_make_dir(dir->outer, dir->partial);
+    }
+    dir->made = status == VARVE_OK;
+    if (status == VARVE_OK)
+        status = partial_lock(dir);
+    return status == VARVE_OK ? mark_make(dir->env, dir->partial) : status;
+}
+
+/* Checks whether `path` is the CURRENT of an interrupted restore. */
+static enum varve_status unfinished_check(struct env *env, const char *path, bool *ret_unfinished)
+{
+    struct buf text = {0};
+    enum varve_status status = env_read_file(env, path, CURRENT_BYTES_MAX, &text);
+    *ret_unfinished = status == VARVE_OK && text.size == sizeof CURRENT_UNFINISHED - 1 &&
+                      memcmp(text.data, CURRENT_UNFINISHED, text.size) == 0;
+    buf_deinit(&text);
+    return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
+}
+
+/* Prepares to fill `dir->path` in place: locks it and writes the placeholder CURRENT. It must be
+ * empty except for the leftovers of an earlier attempt, which are removed. */
+static enum varve_status in_place_take(struct staged_dir *dir)
+{
+    char current[FILENAME_BYTES_MAX];
+    bool unfinished = false;
+    enum varve_status status = filename_path(current, dir->path, FILE_CURRENT, 0);
+    if (status == VARVE_OK)
+        status = unfinished_check(dir->outer, current, &unfinished);
+    if (status == VARVE_OK)
+        status = env_list(dir->outer, dir->path, not_empty_refuse, &unfinished);
+    if (status == VARVE_OK) {
+        snprintf(dir->partial, sizeof dir->partial, "%s", dir->path);
+        dir->in_place = true;
+        status = partial_lock(dir);
+    }
+    if (status == VARVE_OK) /* check again, now that the directory is locked */
+        status = env_list(dir->env, dir->path, not_empty_refuse, &unfinished);
+    if (status == VARVE_OK)
+        status =
+            env_replace_file(dir->env, dir->partial, current,
+                             varve_slice_of(CURRENT_UNFINISHED, sizeof CURRENT_UNFINISHED - 1));
+    dir->made = status == VARVE_OK;
+    return status == VARVE_OK ? most_remove(dir->env, dir->partial) : status;
+}
+
+enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, const char *path,
+                                      struct varve_error *ret_error)
+{
+    struct env_file_info info = {0};
+    *dir = (struct staged_dir){.outer = env};
+    if (paths_make(dir, path) != VARVE_OK || env_info(env, dir->path, &info) != VARVE_OK ||
+        !info.is_directory)
+        return staged_dir_begin(dir, env, path, ret_error);
+    enum varve_status status = in_place_take(dir);
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
+                     status == VARVE_LOCKED   ? "is in use by another process"
+                     : status == VARVE_EXISTS ? "already exists and is not empty"
+                                              : "cannot be written to: %s",
+                     status_reason(status));
+}
+
+enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, const char *path,
+                                   struct varve_error *ret_error)
+{
+    struct env_file_info info = {0};
+    *dir = (struct staged_dir){.outer = env};
+    enum varve_status status = paths_make(dir, path);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "the directory's name is empty or too long");
+    status = env_info(env, dir->path, &info);
+    if (status == VARVE_OK)
+        return error_set(ret_error, VARVE_EXISTS, dir->path, STATUS_NO_OFFSET, "exists already");
+    if (status == VARVE_NOT_FOUND)
+        status = partial_take(dir);
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set(
+        ret_error, status, dir->partial, STATUS_NO_OFFSET,
+        status == VARVE_LOCKED      ? "another process is creating it"
+        : status == VARVE_EXISTS    ? "already exists and contains files that varve did not create"
+        : status == VARVE_NOT_FOUND ? "cannot be created: its parent directory does not exist"
+                                    : "cannot be created: %s",
+        status_reason(status));
+}
+
+/* Syncs the directory that holds `path`. */
+static enum varve_status parent_sync(struct env *env, const char *path)
+{
+    char parent[FILENAME_BYTES_MAX];
+    filename_parent(parent, path);
+    return env_sync_dir(env, parent);
+}
+
+enum varve_status staged_dir_remove(struct env *env, const char *path)
+{
+    struct staged_dir dir = {.outer = env};
+    struct env *held = NULL;
+    enum varve_status status = paths_make(&dir, path);
+    if (status == VARVE_OK)
+        status = env_hold_dir(env, dir.path, ENV_HOLD_NO_LINKS, &held);
+    if (status == VARVE_OK) {
+        status = mark_make(held, dir.path);
+        env_release_dir(held);
+    }
+    if (status == VARVE_OK)
+        status = env_rename(env, dir.path, dir.partial);
+    if (status == VARVE_OK)
+        status = parent_sync(env, dir.path); /* before any file is removed */
+    return status == VARVE_OK ? leftover_remove(&dir) : status;
+}
+
+enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *ret_error)
+{
+    if (dir->in_place) { /* writing the real CURRENT was the commit */
+        dir->made = false;
+        return VARVE_OK;
+    }
+    enum varve_status status = mark_remove(dir->env, dir->partial);
+    if (status == VARVE_OK)
+        status = env_rename(dir->outer, dir->partial, dir->path);
+    if (status == VARVE_OK) {
+        status = parent_sync(dir->outer, dir->path);
+        if (status != VARVE_OK) { /* undo the rename; the directory is complete either way */
+            enum varve_status back = env_rename(dir->outer, dir->path, dir->partial);
+            (void)back;
+        }
+    }
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot be renamed: %s",
+                         status_reason(status));
+    dir->made = false;
+    return VARVE_OK;
+}
+
+void staged_dir_end(struct staged_dir *dir)
+{
+    char path[FILENAME_BYTES_MAX];
+    if (dir->made) {
+        /* Errors are ignored: the next attempt to create the directory removes what is left. */
+        enum varve_status status = VARVE_OK;
+        if (dir->env != NULL)
+            status = files_remove(dir->env, dir->partial);
+        if (dir->env != NULL && status == VARVE_OK)
+            status = mark_remove(dir->env, dir->partial);
+        if (dir->lock != NULL && status == VARVE_OK)
+            status = filename_path(path, dir->partial, FILE_LOCK, 0);
+        if (dir->lock != NULL && status == VARVE_OK)
+            status = env_remove(dir->env, path);
+        if (status == VARVE_OK && !dir->in_place)
+            status = env_remove_dir(dir->outer, dir->partial);
+        (void)status;
+    }
+    partial_release(dir);
+    *dir = (struct staged_dir){0};
+}

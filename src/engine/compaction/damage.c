@@ -1,0 +1,216 @@
+/*
+ * After a compaction fails to read, all its inputs are verified completely, so one failure reveals
+ * all damage in them. A damaged block remains damaged. But a failed read may be temporary, so it
+ * counts as damage only if reads of the table have failed for some time.
+ */
+#include "engine/compaction/damage.h"
+
+#include <stdio.h>
+
+#include "engine/core/file_copy.h"
+#include "engine/plan/units.h"
+#include "engine/table/verify.h"
+
+#define DAMAGE_UNREADABLE_US ((uint64_t)10000000)
+
+/* Call after a failed read. True if reads of the table have been failing for at least
+ * DAMAGE_UNREADABLE_US. Logs the first failure. */
+static bool table_stays_unreadable(struct core *core, struct table *table,
+                                   const struct varve_error *error)
+{
+    uint64_t now_us = env_mono_us(core->env), since_us = 0;
+    if (atomic_compare_exchange_strong(&table->unreadable_since_us, &since_us, now_us)) {
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s: %s; reads of its keys fail until it is readable again", error->path,
+                  error->text);
+        return false;
+    }
+    return now_us - since_us >= DAMAGE_UNREADABLE_US;
+}
+
+static bool table_is_damaged(struct core *core, struct table *table)
+{
+    struct varve_error error = {0};
+    uint64_t blocks = 0;
+    if (table_is_quarantined(table))
+        return false;
+    enum varve_status status = table_verify(core->env, core->dir, &table->meta, &blocks, &error);
+    if (status == VARVE_OK)
+        atomic_store(&table->unreadable_since_us, 0);
+    bool damaged = status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED ||
+                   (status == VARVE_IO && table_stays_unreadable(core, table, &error));
+    if (!damaged)
+        return false;
+    char offset[32] = "";
+    if (error.offset != STATUS_NO_OFFSET)
+        snprintf(offset, sizeof offset, " at byte %llu", (unsigned long long)error.offset);
+    log_write(
+        &core->log, VARVE_LOG_ERROR,
+        "%s is damaged%s: %s; reads of the affected keys fail, and compactions skip this table",
+        error.path, offset, error.text);
+    return true;
+}
+
+enum varve_status compaction_damage_edit(struct manifest_edit *edit, const struct table *table)
+{
+    struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
+    meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
+    meta.expiry_min_s = meta.expiry_max_s = 0;
+    meta.superseded_count = meta.superseded_min = meta.superseded_max = 0;
+    enum varve_status status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
+    return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;
+}
+
+typedef void (*table_fn)(void *context, const struct table *table);
+
+static void tables_each(struct version_set *versions, bool quarantined, table_fn each,
+                        void *context)
+{
+    uint64_t sequence = 0;
+    struct read_state *read_state = read_state_slot_acquire(&versions->read_state, &sequence);
+    const struct version *version = read_state->version;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct run *run = &version->levels[l].runs[r];
+            for (size_t t = 0; t < run->table_count; t++)
+                if (table_is_quarantined(run->tables[t]) == quarantined)
+                    each(context, run->tables[t]);
+        }
+    read_state_unref(read_state);
+}
+
+/* Restores a deleted table file from its open descriptor, if the store still has one. */
+static void table_rescue(void *context, const struct table *table)
+{
+    const struct compactions *compactions = context;
+    struct core *core = compactions->core;
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    struct table_handle *handle = NULL;
+    uint32_t crc = 0;
+    if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) != VARVE_OK ||
+        env_info(core->env, path, &info) != VARVE_NOT_FOUND ||
+        !table_cache_acquire_open(compactions->tables, table, &handle))
+        return;
+    enum varve_status status =
+        file_copy_open(core->env, sstable_reader_file(table_handle_reader(handle)), path,
+                       table->meta.file_bytes, NULL, &crc);
+    if (status == VARVE_OK)
+        status = env_sync_dir(core->env, core->dir);
+    else if (status != VARVE_EXISTS)
+        (void)!env_remove(core->env, path);
+    table_cache_release(compactions->tables, handle);
+    log_write(&core->log, VARVE_LOG_ERROR, "%s was removed while the store is open; %s%s", path,
+              status == VARVE_OK ? "it was recreated. Find out what is deleting the store's files"
+                                 : "recreating it failed: ",
+              status == VARVE_OK ? "" : status_reason(status));
+}
+
+void compaction_damage_rescue(struct compactions *compactions)
+{
+    tables_each(compactions->versions, false, table_rescue, compactions);
+}
+
+enum varve_status compaction_damage_find(struct compactions *compactions,
+                                         const struct compaction_plan *plan,
+                                         enum varve_status failure)
+{
+    struct core *core = compactions->core;
+    struct manifest_edit edit = {0};
+    enum varve_status status = VARVE_OK;
+    compaction_damage_rescue(compactions);
+    for (size_t s = 0; s < plan->source_count; s++) {
+        const struct run *run = &plan->sources[s].run;
+        for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
+            if (core_is_closing(core))
+                status = VARVE_CLOSED;
+            else if (table_is_damaged(core, run->tables[t]))
+                status = compaction_damage_edit(&edit, run->tables[t]);
+        }
+    }
+    if (status == VARVE_OK)
+        status = edit.added_count > 0 ? version_set_install(compactions->versions, &edit, NULL)
+                                      : failure;
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+/* Records in `edit` that the table leaves quarantine, by restoring the entry counts and expiry
+ * times from the table's file. */
+static enum varve_status edit_restore(struct table_cache *tables, struct manifest_edit *edit,
+                                      const struct table *table)
+{
+    struct table_handle *handle = NULL;
+    struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
+    enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
+    if (status != VARVE_OK)
+        return status;
+    const struct sstable_properties *found = sstable_reader_properties(table_handle_reader(handle));
+    meta.entry_count = found->entry_count;
+    meta.tombstone_count = found->tombstone_count;
+    meta.expiring_count = found->expiring_count;
+    meta.expiry_min_s = found->expiry_min_s;
+    meta.expiry_max_s = found->expiry_max_s;
+    table_cache_release(tables, handle);
+    status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
+    return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;
+}
+
+enum varve_status compaction_damage_recheck(struct compactions *compactions,
+                                            const struct compaction_plan *plan)
+{
+    struct core *core = compactions->core;
+    struct manifest_edit edit = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++) {
+        const struct table *table = plan->sources[s].run.tables[0];
+        uint64_t blocks = 0;
+        if (core_is_closing(core))
+            status = VARVE_CLOSED;
+        else if (table_verify(core->env, core->dir, &table->meta, &blocks, NULL) == VARVE_OK)
+            status = edit_restore(compactions->tables, &edit, table);
+    }
+    if (status == VARVE_OK && edit.added_count == 0)
+        status = status_raise(VARVE_CORRUPT);
+    if (status == VARVE_OK)
+        status = version_set_install(compactions->versions, &edit, NULL);
+    if (status == VARVE_OK)
+        log_write(&core->log, VARVE_LOG_WARNING, "%zu previously damaged tables are readable again",
+                  edit.added_count);
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+struct range_search {
+    struct compaction_policy policy;
+    bool found;
+};
+
+static void range_look(void *context, const struct table *table)
+{
+    struct range_search *search = context;
+    search->found = search->found || policy_wants(&search->policy, table);
+}
+
+bool compaction_damage_in(struct version_set *versions, struct varve_slice start,
+                          struct varve_slice end)
+{
+    struct range_search search = {.policy = {.start = start, .end = end}};
+    tables_each(versions, true, range_look, &search);
+    return search.found;
+}
+
+static void table_tell(void *context, const struct table *table)
+{
+    struct core *core = context;
+    char path[FILENAME_BYTES_MAX];
+    if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK)
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s is marked as damaged: reads of some of its keys fail; restore a backup",
+                  path);
+}
+
+void compaction_damage_tell(struct version_set *versions)
+{
+    tables_each(versions, true, table_tell, versions->core);
+}

@@ -1,0 +1,176 @@
+/*
+ * Memtables are flushed one at a time, in the order of their segments. So `first_live_segment` only
+ * advances past segments that have been flushed.
+ */
+#include "engine/compaction/flush.h"
+
+#include "engine/compaction/merge.h"
+#include "engine/compaction/sweep_iterator.h"
+#include "engine/manifest/version_set.h"
+#include "engine/read/iterate.h"
+#include "engine/table/merge_iterator.h"
+#include "engine/wal/reserve.h"
+
+enum varve_status flush_write_table(struct version_set *versions, struct entry_iterator *input,
+                                    struct snapshots_keep keep, struct manifest_edit *edit)
+{
+    uint64_t now_ms = core_store_time_ms(versions->core);
+    struct merge_job job = {
+        .core = versions->core,
+        .versions = versions,
+        .input = input,
+        .keep = keep,
+        .run_id = manifest_new_run_id(&versions->manifest),
+        .table_bytes = UINT64_MAX,
+        .time_min_ms = now_ms,
+        .time_max_ms = now_ms,
+    };
+    return merge_run(&job, edit);
+}
+
+static void flush_account(struct core *core, const struct manifest_edit *edit, uint64_t began_us)
+{
+    COUNT(core->counters.flushes, 1);
+    for (size_t i = 0; i < edit->added_count; i++)
+        COUNT(core->counters.flush_bytes, edit->added[i].file_bytes);
+    histogram_record(&core->latencies[VARVE_LATENCY_FLUSH], env_mono_us(core->env) - began_us);
+}
+
+/* Returns an iterator over all entries of the memtables newer than `memtable`. It has its own
+ * references to them. */
+static enum varve_status newer_open(const struct read_state *read_state,
+                                    const struct memtable *memtable,
+                                    struct entry_iterator **ret_newer)
+{
+    struct entry_iterator *children[1 + READ_STATE_WAITING_MAX];
+    enum varve_status status = memtable_iterator_new(read_state->active, &children[0]);
+    size_t count = status == VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && read_state->waiting[i] != memtable; i++) {
+        status = memtable_iterator_new(read_state->waiting[i], &children[count]);
+        count += status == VARVE_OK;
+    }
+    if (status == VARVE_OK) {
+        status = merge_iterator_new(children, count, ret_newer);
+        count = 0;
+    }
+    while (count > 0)
+        entry_iterator_free(children[--count]);
+    return status;
+}
+
+/* On a full disk, filters out the entries of `input` that newer memtables hide. The log of those
+ * memtables is synced first. Otherwise a power failure could lose both a delete and the entry that
+ * it hides. */
+static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memtable *memtable,
+                                          struct snapshots_keep keep, struct entry_iterator **input)
+{
+    uint64_t sequence = 0;
+    struct entry_iterator *newer = NULL;
+    struct read_state *read_state = read_state_slot_acquire(&wal->versions->read_state, &sequence);
+    enum varve_status status = newer_open(read_state, memtable, &newer);
+    read_state_unref(read_state);
+    if (status != VARVE_OK)
+        return status;
+    status = wal_sync_active(wal);
+    if (status == VARVE_OK)
+        status = wal_seal(wal); /* after the sync, in case the memtable was rotated */
+    if (status != VARVE_OK) {
+        entry_iterator_free(newer);
+        return status;
+    }
+    struct entry_iterator *all = *input;
+    *input = NULL;
+    return sweep_iterator_new(all, newer, keep, input);
+}
+
+static enum varve_status flush_memtable(struct write_room *room, struct memtable *memtable,
+                                        bool lacks_space)
+{
+    struct wal_set *wal = room->wal;
+    struct version_set *versions = wal->versions;
+    struct manifest_edit edit = {0};
+    struct entry_iterator *input = NULL;
+    uint64_t began_us = env_mono_us(room->core->env);
+    uint64_t segment_id = memtable_segment_id(memtable);
+    struct snapshots_keep keep = version_set_keep(versions);
+
+    /* Seal the memtable's segment first, because the manifest edit declares it obsolete. */
+    enum varve_status status = wal_seal(wal);
+    if (status == VARVE_OK)
+        status = version_set_repair(versions);
+    if (status == VARVE_OK)
+        status = memtable_iterator_new(memtable, &input);
+    if (status == VARVE_OK && lacks_space)
+        status = hidden_leave_out(wal, memtable, keep, &input);
+    if (status == VARVE_OK)
+        status = flush_write_table(versions, input, keep, &edit);
+    if (status != VARVE_OK)
+        goto out;
+    edit.has_first_live_segment = true;
+    edit.first_live_segment = segment_id + 1;
+    status = version_set_install(versions, &edit, memtable);
+    if (status != VARVE_OK) {
+        version_set_drop_outputs(versions, &edit, status);
+        goto out;
+    }
+    memtable_set_flushed(memtable);
+    iterators_reclaim(room->iterators, false);
+    flush_account(room->core, &edit, began_us);
+    wal_retire(wal, segment_id);
+out:
+    entry_iterator_free(input);
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+/* True if a flush ran out of space. Also true if it is unknown whether the manifest contains the
+ * flush's edit: the next attempt resolves that first. */
+static bool lacks_space(const struct core *core, enum varve_status status)
+{
+    return status == VARVE_NO_SPACE ||
+           (status == VARVE_OUTCOME_UNKNOWN && core_state(core) != VARVE_STATE_READ_ONLY);
+}
+
+enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep, bool *ret_flushed)
+{
+    struct core *core = room->core;
+    uint64_t sequence = 0;
+    struct memtable *oldest = NULL;
+    enum varve_status status = VARVE_OK;
+    bool flushed = false;
+
+    /* Keep a reference to the oldest memtable only. Holding the read state during the flush would
+     * keep the newer memtables in memory too. */
+    struct read_state *read_state =
+        read_state_slot_acquire(&room->wal->versions->read_state, &sequence);
+    if (read_state->waiting_count > 0) {
+        oldest = read_state->waiting[read_state->waiting_count - 1];
+        memtable_ref(oldest);
+    }
+    read_state_unref(read_state);
+    if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
+        status = flush_memtable(room, oldest, false);
+        if (lacks_space(core, status))
+            status = flush_memtable(room, oldest, true);
+        while (lacks_space(core, status) &&
+               (reserve_free_space_for(room->reserve, RESERVE_FOR_FLUSH) ||
+                sweep_free_space(sweep, 2 * memtable_used_bytes(oldest))))
+            status = flush_memtable(room, oldest, true);
+        flushed = status == VARVE_OK;
+        if (flushed) {
+            core_space_back(core, CORE_NO_SPACE_TABLES);
+            reserve_adapt(room->reserve);
+        }
+        reserve_check(room->reserve);
+        if (status == VARVE_IO)
+            core_read_only(core, status, "flushing a memtable");
+        else if (status == VARVE_NO_SPACE)
+            core_no_space(core, CORE_NO_SPACE_TABLES, "flushing a memtable");
+        else if (status != VARVE_OK)
+            log_write(&core->log, VARVE_LOG_WARNING, "flushing a memtable: %s",
+                      status_reason(status));
+    }
+    memtable_unref(oldest);
+    *ret_flushed = flushed;
+    return status;
+}

@@ -1,0 +1,26 @@
+/*
+ * engine/compaction/flush.h: writes a waiting memtable to a level-0 table. It does not decide when.
+ */
+#ifndef ENGINE_COMPACTION_FLUSH_H
+#define ENGINE_COMPACTION_FLUSH_H
+
+#include <stdbool.h>
+
+#include "engine/compaction/sweep.h"
+#include "engine/write/room.h"
+
+/* Flushes the oldest waiting memtable, if there is one. VARVE_NO_SPACE, VARVE_NO_MEMORY,
+ * VARVE_NO_FILES: the memtable stays and the flush can be retried. On VARVE_IO the store is
+ * read-only. */
+MUST_CHECK enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep,
+                                          bool *ret_flushed);
+
+/* Writes the entries of `input`, except obsolete ones, to a level-0 table in a new run, and adds
+ * the table to `edit`. The file and its name are durable on return. On failure the file is
+ * removed. */
+MUST_CHECK enum varve_status flush_write_table(struct version_set *versions,
+                                               struct entry_iterator *input,
+                                               struct snapshots_keep keep,
+                                               struct manifest_edit *edit);
+
+#endif

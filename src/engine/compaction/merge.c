@@ -1,0 +1,294 @@
+/* Entries of a user key come newest first. No reader looks past the first entry at or below the GC
+ * horizon (`keep`), so all older entries are dropped. That entry is dropped too if it is a
+ * tombstone and no older run can contain the key. Above the horizon, an overwritten entry is
+ * dropped if no snapshot sees it. */
+#include "engine/compaction/merge.h"
+
+#include "engine/core/core.h"
+#include "engine/core/options.h"
+#include "engine/manifest/manifest.h"
+#include "engine/manifest/version_set.h"
+#include "engine/table/open.h"
+#include "format/bloom.h"
+#include "format/sstable_writer.h"
+
+/* `cancelled` is polled after this many entries or bytes, whichever comes first. */
+#define MERGE_CANCEL_EVERY 4096u
+#define MERGE_CANCEL_BYTES ((size_t)4 << 20)
+/* Additional bits per key for filters above the last level: 10 bits give one false positive in 100,
+ * and 14 bits one in 550. The upper tiers hold about a third as many keys as the last level, so the
+ * average cost is one more bit per key. */
+#define FILTER_BITS_MORE 4u
+
+struct merge_output {
+    const struct merge_job *job;
+    struct manifest_edit *edit;
+    struct sstable_writer *writer; /* the open table, NULL between tables */
+    uint64_t file_id;
+    enum compression compression;
+    size_t next_boundary; /* the first boundary at or above the last key */
+    /* The number of entries in the open table that a newer entry of the same key hides, and the
+     * sequence range of those newer entries. */
+    uint64_t superseded_count, superseded_min, superseded_max;
+};
+
+/* Returns the Bloom filter bits per key for an output table. A lookup checks the filters of all
+ * runs, so their false positives add up. For a given amount of memory the sum is minimal if each
+ * rate is proportional to the size of its run (Dayan, Athanassoulis, Idreos: Monkey, 2017). The
+ * last level has 4 to 40 times as many keys as a run above it, so such a run would ideally get 3 to
+ * 8 more bits (1.44 * log2 of the ratio). */
+static size_t filter_bits(const struct varve_options *options, bool last_level)
+{
+    size_t bits = options->bloom_bits_per_key;
+    if (bits == 0 || last_level)
+        return bits;
+    bits += FILTER_BITS_MORE;
+    return bits < BLOOM_BITS_PER_KEY_MAX ? bits : BLOOM_BITS_PER_KEY_MAX;
+}
+
+static enum varve_status output_begin(struct merge_output *output)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct core *core = output->job->core;
+    bool last_level = output->job->level + 1 >= core->options.max_levels;
+    enum varve_status status = live_files_new_table(
+        &output->job->versions->live, &output->job->versions->manifest, &output->file_id);
+    output->superseded_count = output->superseded_min = output->superseded_max = 0;
+    output->compression = options_compression(last_level ? core->options.compression_bottom
+                                                         : core->options.compression);
+    const struct sstable_writer_options options = {
+        .file_id = output->file_id,
+        .block_bytes = core->options.block_bytes,
+        .restart_interval = core->options.block_restart_interval,
+        .bloom_bits_per_key = filter_bits(&core->options, last_level),
+        .compression = output->compression,
+        .time_min_ms = output->job->time_min_ms,
+        .time_max_ms = output->job->time_max_ms,
+        .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
+    };
+    if (status == VARVE_OK)
+        status = filename_path(path, core->dir, FILE_TABLE, output->file_id);
+    if (status == VARVE_OK)
+        status = sstable_writer_new(core->env, path, &options, &output->writer);
+    if (status != VARVE_OK)
+        live_files_forget(&output->job->versions->live, output->file_id);
+    return status;
+}
+
+static enum varve_status output_end(struct merge_output *output)
+{
+    struct sstable_properties properties = {0};
+    uint64_t file_bytes = 0;
+    enum varve_status status = sstable_writer_finish(output->writer, &properties, &file_bytes);
+    if (status == VARVE_OK) {
+        struct manifest_table table = table_describe(&properties, file_bytes);
+        table.level = output->job->level;
+        table.run_id = output->job->run_id;
+        table.superseded_count = output->superseded_count;
+        table.superseded_min = output->superseded_min;
+        table.superseded_max = output->superseded_max;
+        table.compression = output->compression;
+        status = manifest_edit_add_table(output->edit, &table);
+    }
+    sstable_properties_deinit(&properties);
+    if (status != VARVE_OK)
+        return status;
+    sstable_writer_free(output->writer);
+    output->writer = NULL;
+    return VARVE_OK;
+}
+
+static void output_abort(struct merge_output *output)
+{
+    if (output->writer == NULL)
+        return;
+    sstable_writer_free(output->writer);
+    output->writer = NULL;
+    version_set_remove_table(output->job->versions, output->file_id);
+}
+
+struct merge_key_state {
+    struct buf user_key;
+    uint64_t tag;         /* the tag of the last entry read */
+    uint64_t newer;       /* the sequence of the previous entry of the same key; 0: none */
+    bool needed_below;    /* an entry of the key at or below the GC horizon was found */
+    struct buf tombstone; /* the internal key of an expired entry, as a tombstone */
+};
+
+/* An entry that has expired for all readers counts as a tombstone with the same sequence. */
+static bool entry_has_expired(const struct merge_job *job)
+{
+    return entry_tag_kind(entry_key_tag(job->input->key)) == ENTRY_PUT_EXPIRING &&
+           fixed64_decode(job->input->value.data) <= job->keep.time_ms / 1000;
+}
+
+/* Checks what the merge relies on: the current entry sorts after the previous one, and an expiring
+ * value is long enough to hold its expiry time. A checksum only shows that a block is unchanged
+ * since it was written. */
+static bool entry_is_sound(const struct merge_job *job, const struct merge_key_state *state,
+                           int order)
+{
+    uint64_t tag = entry_key_tag(job->input->key);
+    if (order > 0 || (order == 0 && tag >= state->tag))
+        return false;
+    return entry_tag_kind(tag) != ENTRY_PUT_EXPIRING ||
+           job->input->value.size >= ENTRY_EXPIRY_BYTES;
+}
+
+/* Decides whether the input's current entry is written, and updates the state of its key. */
+static enum varve_status entry_is_needed(const struct merge_job *job, struct merge_key_state *state,
+                                         bool *ret_new_key, bool *ret_needed)
+{
+    struct varve_slice user_key = entry_user_key(job->input->key);
+    uint64_t tag = entry_key_tag(job->input->key);
+    int order =
+        state->user_key.size == 0 ? -1 : user_key_compare(buf_slice(&state->user_key), user_key);
+    bool new_key = order != 0;
+
+    if (!entry_is_sound(job, state, order))
+        return status_raise(VARVE_CORRUPT);
+    state->newer = new_key ? 0 : entry_tag_sequence(state->tag);
+    state->tag = tag;
+    if (new_key) {
+        enum varve_status status = buf_assign(&state->user_key, user_key);
+        if (status != VARVE_OK)
+            return status;
+        state->needed_below = false;
+    }
+    *ret_new_key = new_key;
+    if (state->needed_below) {
+        *ret_needed = false;
+        return VARVE_OK;
+    }
+    *ret_needed = true;
+    if (entry_tag_sequence(tag) <= job->keep.sequence) {
+        state->needed_below = true;
+        if ((entry_tag_kind(tag) == ENTRY_DELETE || entry_has_expired(job)) &&
+            job->older_may_hold != NULL && !job->older_may_hold(job->context, user_key))
+            *ret_needed = false;
+    } else if (!new_key) {
+        *ret_needed = snapshots_keep_needs(&job->keep, entry_tag_sequence(tag), state->newer);
+    }
+    return VARVE_OK;
+}
+
+/* Counts an entry that was overwritten at sequence `newer` and is only kept for a snapshot. The
+ * same output table always holds a newer entry of the key: had the newest one been dropped, this
+ * entry would have been dropped too. */
+static void superseded_count(struct merge_output *output, uint64_t newer)
+{
+    if (output->superseded_count++ == 0 || newer < output->superseded_min)
+        output->superseded_min = newer;
+    if (newer > output->superseded_max)
+        output->superseded_max = newer;
+}
+
+static enum varve_status entry_write(struct merge_output *output, struct merge_key_state *state)
+{
+    if (state->newer != 0)
+        superseded_count(output, state->newer);
+    struct varve_slice key = output->job->input->key;
+    if (!entry_has_expired(output->job))
+        return sstable_writer_add(output->writer, key, output->job->input->value);
+    enum varve_status status = buf_assign(&state->tombstone, entry_user_key(key));
+    uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
+    if (status == VARVE_OK)
+        status = buf_append_fixed64(&state->tombstone, entry_tag(sequence, ENTRY_DELETE));
+    if (status == VARVE_OK)
+        status = sstable_writer_add(output->writer, buf_slice(&state->tombstone),
+                                    varve_slice_of(NULL, 0));
+    return status;
+}
+
+/* Decides whether the open table ends before the first entry of `user_key`. */
+static bool output_is_full(struct merge_output *output, struct varve_slice user_key)
+{
+    const struct merge_job *job = output->job;
+    bool passed_boundary = false, always = false;
+
+    while (output->next_boundary < job->boundary_count &&
+           varve_slice_compare(user_key, job->boundaries[output->next_boundary]) > 0) {
+        always = always || merge_boundary_is_shared(job->boundaries[output->next_boundary],
+                                                    job->boundary_mask);
+        passed_boundary = true;
+        output->next_boundary++;
+    }
+    if (output->writer == NULL)
+        return false;
+    uint64_t bytes = sstable_writer_bytes(output->writer);
+    return bytes >= job->table_bytes || (passed_boundary && bytes >= job->boundary_bytes) || always;
+}
+
+static enum varve_status merge_step(struct merge_output *output, struct merge_key_state *state)
+{
+    const struct merge_job *job = output->job;
+    bool new_key = false, needed = false;
+    enum varve_status status = entry_is_needed(job, state, &new_key, &needed);
+
+    if (status == VARVE_OK && new_key && output_is_full(output, entry_user_key(job->input->key)))
+        status = output_end(output);
+    if (status == VARVE_OK && needed && output->writer == NULL)
+        status = output_begin(output);
+    if (status == VARVE_OK && needed)
+        status = entry_write(output, state);
+    return status;
+}
+
+/* Calls `cancelled` only from time to time. */
+static bool merge_is_cancelled(const struct merge_job *job, size_t *passed, size_t *passed_bytes)
+{
+    *passed_bytes += job->input->key.size + job->input->value.size;
+    if (++*passed < MERGE_CANCEL_EVERY && *passed_bytes < MERGE_CANCEL_BYTES)
+        return false;
+    *passed = *passed_bytes = 0;
+    return job->cancelled != NULL && job->cancelled(job->context);
+}
+
+enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit)
+{
+    struct merge_output output = {.job = job, .edit = edit};
+    struct merge_key_state state = {0};
+    size_t added_before = edit->added_count;
+    enum varve_status status = VARVE_OK;
+    size_t passed = 0, passed_bytes = 0;
+
+    job->input->ops->seek_first(job->input);
+    while (status == VARVE_OK && job->input->valid) {
+        status = merge_step(&output, &state);
+        if (status == VARVE_OK && merge_is_cancelled(job, &passed, &passed_bytes))
+            status = VARVE_CLOSED;
+        if (status == VARVE_OK)
+            job->input->ops->next(job->input);
+    }
+    if (status == VARVE_OK)
+        status = job->input->status;
+    if (status == VARVE_OK && output.writer != NULL)
+        status = output_end(&output);
+    if (status == VARVE_OK)
+        status = env_sync_dir(job->core->env, job->core->dir);
+    if (status != VARVE_OK) {
+        output_abort(&output);
+        version_set_remove_outputs(job->versions, edit, added_before);
+    }
+    buf_deinit(&state.user_key);
+    buf_deinit(&state.tombstone);
+    return status;
+}
+
+enum varve_status merge_outputs_verify(struct core *core, const struct manifest_edit *edit)
+{
+    enum varve_status status = VARVE_OK;
+
+    for (size_t i = 0; status == VARVE_OK && i < edit->added_count; i++) {
+        struct sstable_reader *reader = NULL;
+        struct varve_error error = {0};
+        status = table_open(core->env, core->dir, &edit->added[i], &reader, &error);
+        if (status == VARVE_OK)
+            status = sstable_reader_load_filter(reader, true, &error);
+        if (status != VARVE_OK)
+            log_write(&core->log, VARVE_LOG_ERROR,
+                      "the compaction output %s cannot be verified: %s", error.path, error.text);
+        sstable_reader_free(reader);
+    }
+    return status;
+}

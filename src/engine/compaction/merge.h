@@ -1,0 +1,58 @@
+/*
+ * engine/compaction/merge.h: the merge loop of flushes and compactions. It writes sorted entries to
+ * tables and drops obsolete entries. It does not edit the manifest.
+ */
+#ifndef ENGINE_COMPACTION_MERGE_H
+#define ENGINE_COMPACTION_MERGE_H
+
+#include <stdbool.h>
+
+#include "base/hash.h"
+#include "engine/core/snapshot.h"
+#include "format/entry.h"
+#include "format/manifest_edit.h"
+
+struct core;
+struct version_set;
+
+struct merge_job {
+    struct core *core;
+    struct version_set *versions; /* assigns the ids of the tables */
+    struct entry_iterator *input; /* borrowed */
+    struct snapshots_keep keep;   /* what snapshots needed when the job began */
+    uint32_t level;
+    uint64_t run_id;
+    uint64_t table_bytes; /* a table ends once it reaches this size; UINT64_MAX: one table */
+    /* Output boundaries (user keys, ascending). A table also ends before the first key above a
+     * boundary if the table has reached boundary_bytes, or if merge_boundary_is_shared is true for
+     * that boundary. */
+    const struct varve_slice *boundaries;
+    size_t boundary_count;
+    uint64_t boundary_bytes;
+    uint64_t boundary_mask;
+    uint64_t time_min_ms, time_max_ms;
+    /* True if an older run outside the inputs may contain the key. NULL: always true. */
+    bool (*older_may_hold)(void *context, struct varve_slice user_key);
+    bool (*cancelled)(void *context); /* NULL: never */
+    void *context;
+};
+
+/* True if all compactions end their output tables at `boundary`. The key's hash selects one out of
+ * every boundary_mask + 1 boundaries (a power of two). A smaller mask also selects all boundaries
+ * that a larger one selects. */
+static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_t boundary_mask)
+{
+    return (hash_slice(boundary) & boundary_mask) == 0;
+}
+
+/* Writes the output tables and adds them to `edit`. Files and names are durable on return. All
+ * entries of a key are in one table. On failure all outputs are removed, and `edit` must not be
+ * used. VARVE_CLOSED if cancelled. */
+MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit);
+
+/* Opens the tables that `edit` adds and verifies their indexes and filters. Called before the
+ * inputs are removed. */
+MUST_CHECK enum varve_status merge_outputs_verify(struct core *core,
+                                                  const struct manifest_edit *edit);
+
+#endif

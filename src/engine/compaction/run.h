@@ -1,0 +1,46 @@
+/*
+ * engine/compaction/run.h: plans and executes compactions, several at the same time. It touches
+ * neither log nor memtables.
+ */
+#ifndef ENGINE_COMPACTION_RUN_H
+#define ENGINE_COMPACTION_RUN_H
+
+#include <stdbool.h>
+
+#include "engine/compaction/running.h"
+
+/* What to plan. All fields except the mode are only for COMPACTION_ON_REQUEST (plan/plan.h);
+ * the keys are borrowed. */
+struct compaction_task {
+    enum compaction_mode mode;
+    struct varve_slice start, end;
+    uint64_t manual_sequence, manual_time_ms;
+    bool for_reads; /* iterators or sampling found much garbage in the range */
+};
+
+struct compaction;
+
+/* Plans and registers a compaction of the current version that may run beside the running ones. If
+ * no such compaction is found, *ret_compaction is NULL, and *ret_alone is true unless a running
+ * compaction blocks the task or holds a table that the task covers. The caller ends the returned
+ * compaction with compaction_finish. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
+                                              const struct compaction_task *task,
+                                              struct compaction **ret_compaction, bool *ret_alone);
+
+bool compaction_takes_level0(const struct compaction *compaction);
+uint64_t compaction_input_bytes(const struct compaction *compaction);
+
+/* Executes the plan. On failure the inputs remain and the outputs are removed. VARVE_NO_SPACE: it
+ * can be executed again. VARVE_CLOSED: cancelled because the store closes. VARVE_IO, VARVE_CORRUPT:
+ * an input cannot be read, or writing failed. */
+MUST_CHECK enum varve_status compaction_execute(struct compaction *compaction);
+
+/* Ends the compaction after compaction_execute returned `status`: puts damaged inputs in
+ * quarantine, unregisters the plan, reports any failure, and frees the compaction. Returns
+ * `status`, or VARVE_OK if inputs were put in quarantine, so that the next plan is a different one.
+ * After a failed write the store is read-only. */
+MUST_CHECK enum varve_status compaction_finish(struct compaction *compaction,
+                                               enum varve_status status);
+
+#endif

@@ -1,0 +1,31 @@
+/* engine/compaction/running.h: tracks the running compactions, so that new ones can be planned
+ * without conflicts, and points to the parts of the store that compactions use. It neither plans
+ * nor executes compactions. */
+#ifndef ENGINE_COMPACTION_RUNNING_H
+#define ENGINE_COMPACTION_RUNNING_H
+
+#include "engine/manifest/version_set.h"
+#include "engine/plan/plan.h"
+#include "engine/table/cache.h"
+
+struct compactions {
+    struct core *core;
+    struct version_set *versions;
+    struct table_cache *tables; /* set during open, before any table is used */
+    /* Held while a compaction is planned and registered. A plan stays registered until its edit is
+     * installed, so each new plan sees the results of all finished compactions. */
+    struct mutex lock;
+    size_t running_count;
+    const struct compaction_plan
+        *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for sweep.c */
+    struct buf cursors[VARVE_LEVELS_MAX]; /* where the last compaction out of each level ended */
+};
+void compactions_init(struct compactions *compactions, struct core *core,
+                      struct version_set *versions);
+void compactions_deinit(struct compactions *compactions);
+
+/* Removes a plan that was executed or given up. */
+void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan);
+void compactions_remove_locked(struct compactions *compactions, const struct compaction_plan *plan);
+
+#endif

@@ -1,0 +1,246 @@
+/*
+ * A job that is scheduled while it is running may have missed the triggering change, so it is
+ * marked to run again. The mark is set under the lock that the job takes when it finishes, so no
+ * request is lost.
+ *
+ * A compaction job searches for a compaction and executes it. Any event that may make a compaction
+ * due (a flush, a finished compaction, an API call) requests two searches: one for due work
+ * (automatic compactions) and one for manual compactions. Each request stays pending until a search
+ * of its own kind begins. While a request is pending, some compaction slot is queued or busy, and a
+ * slot that finishes queues the next search. After a failure, the next search for due work is
+ * delayed, because it would fail again.
+ */
+#include "engine/core/background.h"
+
+#include <assert.h>
+
+#include "engine/core/core.h"
+
+#define RETRY_US ((uint64_t)500000)
+/* The retry delay after damage was found. It is long because damage rarely goes away. */
+#define DAMAGE_RETRY_US ((uint64_t)5000000)
+
+/* At this nice value, compactions get a quarter of a processor when they compete with callers; see
+ * "Priority" in DESIGN.md. */
+#define COMPACTION_NICE 5
+
+struct thread_pool_options background_workers(size_t flushes, size_t compactions)
+{
+    return (struct thread_pool_options){
+        .name = "varve-work",
+        .high_priority_workers = flushes,
+        .low_priority_workers = compactions,
+        .low_priority_nice = COMPACTION_NICE,
+        .on_demand = true,
+    };
+}
+
+void background_deinit(struct background *background)
+{
+    cond_deinit(&background->mu.progress);
+    mutex_deinit(&background->mu.lock);
+}
+
+void background_signal_locked(struct background *background)
+{
+    background->mu.progress_count++;
+    cond_broadcast(&background->mu.progress);
+}
+
+static void job_schedule(struct background *background, struct background_job_state *state,
+                         struct thread_job *job)
+{
+    mutex_lock(&background->mu.lock);
+    bool submit = !state->queued && !background->mu.closing;
+    state->again = state->queued;
+    if (submit)
+        state->queued = true;
+    mutex_unlock(&background->mu.lock);
+    if (submit)
+        thread_pool_submit(background->core->pool, job);
+}
+
+void background_schedule_flush(struct background *background)
+{
+    job_schedule(background, &background->mu.flush, &background->flush_job);
+}
+
+void background_schedule_log(struct background *background)
+{
+    job_schedule(background, &background->mu.log, &background->log_job);
+}
+
+bool background_has_manual(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    bool has = background->mu.manual != NULL;
+    mutex_unlock(&background->mu.lock);
+    return has;
+}
+
+bool background_manual_is_ready_locked(const struct background *background)
+{
+    const struct manual_compaction *merge = background->mu.manual;
+    return merge != NULL &&
+           atomic_load(&background->core->figures.first_live_segment) > merge->segment_id;
+}
+
+static bool search_is_requested_locked(const struct background *background)
+{
+    bool manual = background->mu.manual_pending && background_manual_is_ready_locked(background);
+    return !background->mu.closing && (background->mu.due_pending || manual);
+}
+
+struct compaction_slot *background_queue_search_locked(struct background *background)
+{
+    struct compaction_slot *idle = NULL;
+    if (!search_is_requested_locked(background))
+        return NULL;
+    for (size_t i = 0; i < background->slot_count; i++) {
+        struct compaction_slot *slot = &background->mu.compactions[i];
+        if (slot->state == COMPACTION_SLOT_QUEUED)
+            return NULL;
+        if (slot->state == COMPACTION_SLOT_IDLE)
+            idle = slot;
+    }
+    if (idle != NULL)
+        idle->state = COMPACTION_SLOT_QUEUED;
+    return idle;
+}
+
+struct compaction_slot *background_request_search_locked(struct background *background)
+{
+    background->mu.due_pending = background->mu.manual_pending = true;
+    return background_queue_search_locked(background);
+}
+
+void background_submit_search(struct background *background, struct compaction_slot *slot)
+{
+    if (slot != NULL)
+        thread_pool_submit(background->core->pool, &slot->job);
+}
+
+void background_schedule_compaction(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    struct compaction_slot *slot = background_request_search_locked(background);
+    mutex_unlock(&background->mu.lock);
+    background_submit_search(background, slot);
+}
+
+void background_request_idle_compactions(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    background->mu.idle_compactions = true;
+    struct compaction_slot *slot = background_request_search_locked(background);
+    mutex_unlock(&background->mu.lock);
+    background_submit_search(background, slot);
+}
+
+bool background_is_compacting_locked(const struct background *background)
+{
+    for (size_t i = 0; i < background->slot_count; i++)
+        if (background->mu.compactions[i].state != COMPACTION_SLOT_IDLE)
+            return true;
+    return false;
+}
+
+/* True if no background work is expected, because the store is closing or read-only. */
+static bool nothing_can_progress_locked(const struct background *background)
+{
+    return background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
+}
+
+void background_assert_level0_locked(const struct background *background)
+{
+    const struct core *core = background->core;
+    bool progress = background->mu.flush.queued || background_is_compacting_locked(background) ||
+                    background->mu.retry_at_us != 0;
+    assert(progress || nothing_can_progress_locked(background) ||
+           atomic_load(&core->figures.level0_runs) < core->options.level0_stop);
+}
+
+void background_assert_progress(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    assert(background->mu.flush.queued || background->mu.retry_at_us != 0 ||
+           nothing_can_progress_locked(background) ||
+           atomic_load(&background->core->figures.waiting_memtables) == 0);
+    background_assert_level0_locked(background);
+    mutex_unlock(&background->mu.lock);
+}
+
+void background_retry_later_locked(struct background *background, bool soon)
+{
+    uint64_t at_us = env_mono_us(background->core->env) + (soon ? RETRY_US : DAMAGE_RETRY_US);
+    if (background->mu.retry_at_us == 0 || at_us < background->mu.retry_at_us)
+        background->mu.retry_at_us = at_us;
+}
+
+bool background_retry_due(struct background *background)
+{
+    struct compaction_slot *slot = NULL;
+    bool flush = false;
+    mutex_lock(&background->mu.lock);
+    bool waits = background->mu.retry_at_us != 0;
+    bool due = waits && env_mono_us(background->core->env) >= background->mu.retry_at_us;
+    if (due) {
+        /* Clear the retry time and queue the jobs atomically: a stalled writer must always find
+         * either a pending retry or a queued job. */
+        background->mu.retry_at_us = 0;
+        flush = background->mu.flush_failure != VARVE_OK && !background->mu.flush.queued &&
+                !background->mu.closing;
+        background->mu.flush.queued = background->mu.flush.queued || flush;
+        slot = background_request_search_locked(background);
+    }
+    mutex_unlock(&background->mu.lock);
+    if (flush)
+        thread_pool_submit(background->core->pool, &background->flush_job);
+    background_submit_search(background, slot);
+    return waits && !due;
+}
+
+bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms)
+{
+    if (background->core->stepped)
+        return thread_pool_step(background->core->pool);
+    mutex_lock(&background->mu.lock);
+    if (background->mu.progress_count == *seen)
+        (void)cond_wait_for(&background->mu.progress, &background->mu.lock, timeout_ms);
+    *seen = background->mu.progress_count;
+    mutex_unlock(&background->mu.lock);
+    return true;
+}
+
+enum varve_status background_failure(struct background *background, bool level0)
+{
+    mutex_lock(&background->mu.lock);
+    enum varve_status status = background->mu.flush_failure;
+    if (status == VARVE_OK && level0)
+        status = background->mu.compaction_failure;
+    mutex_unlock(&background->mu.lock);
+    return status;
+}
+
+bool background_is_compacting(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    bool compacting = background_is_compacting_locked(background);
+    mutex_unlock(&background->mu.lock);
+    return compacting;
+}
+
+bool background_is_flushing(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    bool queued = background->mu.flush.queued;
+    mutex_unlock(&background->mu.lock);
+    return queued;
+}
+
+void background_signal(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    background_signal_locked(background);
+    mutex_unlock(&background->mu.lock);
+}

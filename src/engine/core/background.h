@@ -1,0 +1,144 @@
+/*
+ * engine/core/background.h: schedules jobs on the worker pool: one flush at a time, one WAL
+ * maintenance job after a rotation, and one compaction per compaction worker. A job that fails for
+ * lack of space, memory or file descriptors is retried after a delay. "Write stalls" in DESIGN.md
+ * says what stalled writers rely on. For the jobs themselves, see jobs/jobs.h.
+ */
+#ifndef ENGINE_CORE_BACKGROUND_H
+#define ENGINE_CORE_BACKGROUND_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/options.h>
+
+#include "base/buf.h"
+#include "os/sync.h"
+#include "os/thread_pool.h"
+
+struct core;
+struct sweep;
+struct write_room;
+
+struct background_job_state {
+    bool queued; /* the job is queued or running */
+    bool again;  /* the job was scheduled while `queued`, so it runs once more */
+};
+
+/* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller
+ * and each running search for it. Guarded by background.lock. */
+struct manual_compaction {
+    struct manual_compaction *next;
+    unsigned references;
+    struct buf start, end; /* the range of user keys [start, end); an empty key is no bound */
+    /* The visible sequence and the store time of the request. The compaction need not cover later
+     * writes; otherwise it might never finish. */
+    uint64_t sequence, time_ms;
+    uint64_t segment_id; /* the log must be flushed up to this segment first */
+    bool for_reads;      /* requested by housekeeping, to drop garbage */
+    bool begun, done;
+    enum varve_status status; /* the result, valid once it is done */
+};
+
+/* A job that searches for a compaction and executes it. */
+struct compaction_slot {
+    struct thread_job job;
+    struct background *background;
+    enum { COMPACTION_SLOT_IDLE, COMPACTION_SLOT_QUEUED, COMPACTION_SLOT_BUSY } state;
+};
+
+struct background {
+    struct core *core;
+    /* `room` and `sweep` are for the jobs in jobs/jobs.c. */
+    struct write_room *room;
+    struct sweep *sweep;
+    struct {
+        struct mutex lock;
+        struct cond progress; /* broadcast when a job has ended or the store's state has changed */
+        uint64_t progress_count;
+        struct background_job_state flush, log;
+        struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
+        size_t compactions_running;
+        /* True while a search for due (automatic) or manual compactions, respectively, is
+         * requested. Cleared when such a search begins or has failed. */
+        bool due_pending, manual_pending;
+        bool due_deferred; /* running compactions blocked some work in the last search */
+        bool closing;      /* no new jobs start, and running compactions stop */
+        enum varve_status flush_failure; /* result of the last flush */
+        /* The error of the last automatic compaction that failed. Reset to VARVE_OK when a
+         * compaction of level 0 succeeds, or when a search finds that no work is due. */
+        enum varve_status compaction_failure;
+        uint64_t retry_at_us; /* monotonic time to retry failed jobs; 0: no retry pending */
+        struct manual_compaction *manual; /* a queue, oldest first */
+        bool manual_passed;    /* the last search gave due work priority over the manual queue */
+        unsigned waiters;      /* threads in manual_compact */
+        bool idle_compactions; /* searches for due work include idle compactions */
+    } mu;
+    struct thread_job flush_job, log_job;
+    size_t slot_count; /* number of slots in mu.compactions */
+};
+void background_deinit(struct background *background);
+
+/* Returns options for a pool with `flushes` workers for flushes and short jobs, and `compactions`
+ * workers for compactions. */
+struct thread_pool_options background_workers(size_t flushes, size_t compactions);
+
+/* Any thread may call these, even with wal.lock held. */
+void background_schedule_flush(struct background *background);
+void background_schedule_log(struct background *background); /* not retried after a failure */
+void background_schedule_compaction(struct background *background);
+/* Like background_schedule_compaction, but also enables idle compactions until none are left or the
+ * store is busy again. */
+void background_request_idle_compactions(struct background *background);
+
+/* Retries failed jobs whose delay has passed. True if a retry is still pending. wal.lock may be
+ * held. */
+bool background_retry_due(struct background *background);
+
+/* Asserts that a job or a retry is pending if memtables wait for a flush or level 0 stalls writes.
+ * The caller must hold wal.lock, because the assertion can be false between a rotation and the
+ * scheduling of its flush. */
+void background_assert_progress(struct background *background);
+
+/* Waits up to `timeout_ms` for the progress counter to differ from `*seen`, then updates `*seen`
+ * (start with 0). This way the caller misses no progress between checking the store and waiting. In
+ * a stepped store (one without threads), runs one job instead, and returns false if there is none.
+ * The caller must hold no lock. */
+bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms);
+
+/* Returns the error of the last flush. If that flush succeeded and `level0` is set, returns the
+ * error of the last failed automatic compaction (mu.compaction_failure). A later success resets
+ * each to VARVE_OK. */
+enum varve_status background_failure(struct background *background, bool level0);
+
+/* True if a manual compaction is running or queued. */
+bool background_has_manual(struct background *background);
+
+/* True if a compaction or a flush, respectively, is running or queued. */
+bool background_is_compacting(struct background *background);
+bool background_is_flushing(struct background *background);
+
+/* Wakes all threads in background_wait. */
+void background_signal(struct background *background);
+void background_signal_locked(struct background *background);
+
+/* The following are for jobs/jobs.c. */
+
+/* background_request_search_locked requests both kinds of search (due and manual) after a change
+ * that may affect either. background_queue_search_locked only queues a slot for an existing
+ * request. The caller submits the returned slot after unlocking. NULL means that no slot is needed,
+ * or that all are busy and the first to finish will queue the search. */
+struct compaction_slot *background_request_search_locked(struct background *background);
+struct compaction_slot *background_queue_search_locked(struct background *background);
+void background_submit_search(struct background *background, struct compaction_slot *slot);
+
+/* True if the first queued manual compaction can start, because all writes that it covers are
+ * flushed. False if the queue is empty. */
+bool background_manual_is_ready_locked(const struct background *background);
+bool background_is_compacting_locked(const struct background *background);
+/* Asserts that a flush, compaction or retry is pending whenever level 0 stalls writes. */
+void background_assert_level0_locked(const struct background *background);
+/* Schedules a retry of failed jobs, after a short or a long delay. */
+void background_retry_later_locked(struct background *background, bool soon);
+
+#endif

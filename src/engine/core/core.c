@@ -1,0 +1,134 @@
+/* A store stays in state READ_ONLY until it is reopened. It leaves state NO_SPACE when all causes
+ * of that state have been removed. */
+#include "engine/core/core.h"
+
+#include <stdio.h>
+
+#define DISK_SPACE_BYTES ((uint64_t)64 << 20)
+
+enum varve_status core_init(struct core *core, const char *path,
+                            const struct varve_options *options, struct env *env, bool stepped,
+                            struct varve_error *ret_error)
+{
+    enum varve_status status =
+        store_dir_open(&core->home, env, path, options->create_if_missing, ret_error);
+    if (status != VARVE_OK) {
+        store_dir_close(&core->home);
+        return status;
+    }
+    core->env = core->home.env;
+    core->dir = core->home.path;
+    process_watch_forks();
+    core->process = process_generation();
+    core->options = *options;
+    core->log = (struct log){.write = options->log, .context = options->log_context};
+    core->stepped = stepped;
+    store_clock_init(&core->clock, env, &core->log);
+    mutex_init(&core->state_mu.lock);
+    return VARVE_OK;
+}
+
+void core_deinit(struct core *core)
+{
+    mutex_deinit(&core->state_mu.lock);
+    store_clock_deinit(&core->clock);
+    store_dir_close(&core->home);
+}
+
+void core_no_space(struct core *core, enum core_no_space_cause cause, const char *what)
+{
+    const char *reason = status_reason(VARVE_NO_SPACE);
+    mutex_lock(&core->state_mu.lock);
+    bool first = (core->state_mu.no_space_causes & cause) == 0;
+    core->state_mu.no_space_causes |= cause;
+    if (core_state(core) == VARVE_STATE_OK) {
+        atomic_store_explicit(&core->state, VARVE_STATE_NO_SPACE, memory_order_release);
+        snprintf(core->state_mu.reason, sizeof core->state_mu.reason, "%s: %s", what, reason);
+    }
+    mutex_unlock(&core->state_mu.lock);
+    if (first)
+        log_write(&core->log, VARVE_LOG_ERROR, "%s: %s; trying again", what, reason);
+}
+
+void core_space_back(struct core *core, enum core_no_space_cause cause)
+{
+    if (core_state(core) != VARVE_STATE_NO_SPACE)
+        return;
+    mutex_lock(&core->state_mu.lock);
+    core->state_mu.no_space_causes &= ~(unsigned)cause;
+    bool over = core->state_mu.no_space_causes == 0 && core_state(core) == VARVE_STATE_NO_SPACE;
+    if (over) {
+        atomic_store_explicit(&core->state, VARVE_STATE_OK, memory_order_release);
+        core->state_mu.reason[0] = '\0';
+    }
+    mutex_unlock(&core->state_mu.lock);
+    if (over)
+        log_write(&core->log, VARVE_LOG_WARNING, "there is free space again");
+}
+
+void core_read_only(struct core *core, enum varve_status cause, const char *what)
+{
+    mutex_lock(&core->state_mu.lock);
+    bool first = core_state(core) != VARVE_STATE_READ_ONLY;
+    if (first) {
+        atomic_store_explicit(&core->state, VARVE_STATE_READ_ONLY, memory_order_release);
+        snprintf(core->state_mu.reason, sizeof core->state_mu.reason, "%s: %s", what,
+                 status_reason(cause));
+    }
+    mutex_unlock(&core->state_mu.lock);
+    if (first)
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s: %s; the store is read-only until it is reopened", what,
+                  status_reason(cause));
+}
+
+bool core_is_idle(const struct core *core)
+{
+    return env_mono_us(core->env) >= atomic_load(&core->figures.last_commit_us) + CORE_IDLE_US;
+}
+
+bool core_is_quiet(const struct core *core)
+{
+    uint64_t written = atomic_load(&core->counters.user_write_bytes);
+    uint64_t until = atomic_load(&core->figures.trickle_until_bytes);
+    return written < until || core_is_idle(core);
+}
+
+bool core_disk_has_space(const struct core *core)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    return env_space(core->env, core->dir, &free_bytes, &total_bytes) == VARVE_OK &&
+           free_bytes >= DISK_SPACE_BYTES;
+}
+
+bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = filename_path(path, core->dir, kind, id);
+    if (status == VARVE_OK)
+        status = env_remove(core->env, path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
+                  status_reason(status));
+    return status == VARVE_OK;
+}
+
+enum varve_status core_check_interrupted(struct core *core)
+{
+    return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CLOSED : VARVE_OK;
+}
+
+uint64_t core_store_time_ms(struct core *core)
+{
+    bool stepped = false;
+    uint64_t time_ms = store_clock_ms(&core->clock, &stepped);
+    if (stepped)
+        core->nudge(core); /* housekeeping saves the clock jump in the manifest */
+    return time_ms;
+}
+
+int64_t core_time_lead_s(struct core *core)
+{
+    (void)core_store_time_ms(core); /* notices a jump of the clock */
+    return store_clock_lead_s(&core->clock);
+}

@@ -1,0 +1,66 @@
+/*
+ * engine/core/snapshot.h: registered snapshots, and the GC horizon that follows from them. It knows
+ * neither memtables nor tables. Thread safe.
+ */
+#ifndef ENGINE_CORE_SNAPSHOT_H
+#define ENGINE_CORE_SNAPSHOT_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+
+#include <varve/db.h>
+
+#include "base/status.h"
+#include "os/sync.h"
+
+struct varve_snapshot {
+    struct varve_snapshot *older, *newer;
+    bool held_back; /* it was the GC horizon of a flush, a compaction or their planning */
+    uint64_t sequence;
+    uint64_t horizon; /* the sequence of the oldest snapshot when this one was registered */
+    uint64_t time_ms; /* store time at which it was taken; used for expiry checks */
+};
+
+struct snapshots {
+    struct {
+        struct mutex lock;
+        struct varve_snapshot *oldest, *newest;
+        uint64_t latest_ms; /* the latest time given to a snapshot or a compaction */
+    } mu;
+};
+
+void snapshots_init(struct snapshots *snapshots);
+void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left */
+
+/* Reads `visible` and registers the caller's snapshot under one lock. The snapshot's time is
+ * `time_ms`, but no earlier than any time given to another snapshot or returned by snapshots_keep:
+ * a compaction may already have dropped entries that expired before then. */
+void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
+                   struct varve_snapshot *snapshot);
+/* Unregisters the snapshot. Returns true if compactions can now drop more: the snapshot was the
+ * oldest, has `held_back` set, and removing it advances the GC horizon. */
+bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
+                      const struct varve_snapshot *snapshot);
+
+#define SNAPSHOTS_KEPT_MAX 64u
+
+/* What a flush or compaction must keep for readers; snapshots_keep() fills it in under one lock.
+ * `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry
+ * checks: `now_ms`, or the oldest snapshot's time if that is earlier. */
+struct snapshots_keep {
+    uint64_t sequence;
+    uint64_t time_ms;
+    /* The sequences at which readers may read. Future snapshots use `visible` or higher.
+     * `sequences` lists those of existing snapshots in ascending order; any that did not fit lie
+     * between the last one listed and `newest`. */
+    uint64_t visible, newest;
+    size_t count;
+    uint64_t sequences[SNAPSHOTS_KEPT_MAX];
+};
+struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic uint64_t *visible,
+                                     uint64_t now_ms);
+/* True if a reader may see the entry at `sequence`, given that the next newer entry of the same key
+ * has the sequence `newer`. */
+bool snapshots_keep_needs(const struct snapshots_keep *keep, uint64_t sequence, uint64_t newer);
+
+#endif

@@ -1,0 +1,243 @@
+/*
+ * Store time is the uptime plus an offset. While the wall clock runs normally, store time is
+ * derived from it, which needs only one clock reading. If the result is too far from the latest
+ * time that was returned, the lock is taken, the uptime is read as well, and a possible jump is
+ * handled. This slow path reads the wall clock first, so preemption between the two readings can
+ * only make the wall clock seem behind. If it seemed ahead, store time would advance too far.
+ */
+#include "engine/core/store_clock.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <stdlib.h>
+
+/* A larger forward jump of the wall clock counts as a clock adjustment, not as elapsed time. */
+#define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
+/* Smaller differences between the clocks are ignored. */
+#define STEP_MS_MIN 100
+#define STEP_TOLD_MS_MIN 1000
+/* The year 2020. A clock before that has not been set since the machine started. */
+#define CLOCK_SET_MS ((int64_t)1577836800000)
+/* Sums of times below this do not overflow, not even in microseconds. */
+#define TIME_MS_MAX ((int64_t)1 << 52)
+
+#define EXPIRY_MARK ((uint64_t)1 << 63)
+#define EXPIRY_MARKED_MAX ((uint64_t)1 << 62) /* larger marked values are read as unix time */
+
+static int64_t clamp_ms(uint64_t time_ms)
+{
+    return time_ms < (uint64_t)TIME_MS_MAX ? (int64_t)time_ms : TIME_MS_MAX;
+}
+
+static int64_t read_wall_ms(const struct store_clock *clock)
+{
+    return clamp_ms(env_wall_ms(clock->env));
+}
+
+static int64_t read_uptime_us(const struct store_clock *clock)
+{
+    return (int64_t)env_uptime_us(clock->env);
+}
+
+static int64_t read_store_us(const struct store_clock *clock)
+{
+    return read_uptime_us(clock) + atomic_load_explicit(&clock->offset_us, memory_order_relaxed);
+}
+
+void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log)
+{
+    *clock = (struct store_clock){.env = env, .log = log};
+    mutex_init(&clock->lock);
+    int64_t wall_ms = read_wall_ms(clock);
+    atomic_store(&clock->offset_us, wall_ms * 1000 - read_uptime_us(clock));
+}
+
+void store_clock_deinit(struct store_clock *clock)
+{
+    mutex_deinit(&clock->lock);
+}
+
+static void offset_raise_locked(struct store_clock *clock, int64_t by_us)
+{
+    assert(mutex_is_held(&clock->lock));
+    atomic_fetch_add_explicit(&clock->offset_us, by_us, memory_order_relaxed);
+}
+
+static void set_lead_locked(struct store_clock *clock, int64_t lead_ms)
+{
+    assert(mutex_is_held(&clock->lock));
+    if (llabs(lead_ms) < STEP_MS_MIN)
+        lead_ms = 0;
+    atomic_store_explicit(&clock->lead_ms, lead_ms, memory_order_relaxed);
+    /* Once store time has caught up with the wall clock, drop the negative base offset. */
+    if (lead_ms >= 0)
+        atomic_store_explicit(&clock->base_ms, 0, memory_order_relaxed);
+}
+
+/* The result of comparing both clocks; 0: no jump. */
+struct clock_step {
+    int64_t passed_ms; /* the wall clock jumped ahead, and store time followed */
+    int64_t set_ms;    /* the wall clock was set (negative: back); store time did not follow */
+};
+
+static struct clock_step step_look_locked(struct store_clock *clock)
+{
+    struct clock_step step = {0};
+    int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    int64_t base_ms = atomic_load_explicit(&clock->base_ms, memory_order_relaxed);
+    int64_t lead_ms = atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+    int64_t before_ms = read_wall_ms(clock);
+    int64_t now_us = read_store_us(clock);
+    int64_t after_ms = read_wall_ms(clock);
+
+    if (now_us / 1000 < latest_ms) { /* the uptime went back: a virtual machine was migrated */
+        offset_raise_locked(clock, latest_ms * 1000 - now_us);
+        now_us = latest_ms * 1000;
+    }
+    int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
+    bool is_set_now = now_us / 1000 - lead_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
+    if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_set_now) {
+        offset_raise_locked(clock, ahead_us);
+        now_us += ahead_us;
+        step.passed_ms = ahead_us / 1000;
+    } else if (ahead_us > 0) {
+        atomic_store_explicit(&clock->base_ms, now_us / 1000 - before_ms, memory_order_relaxed);
+    }
+    /* When store time was read, the wall clock was between `before_ms` and `after_ms`. */
+    int64_t least_ms = now_us / 1000 - after_ms, most_ms = now_us / 1000 - before_ms;
+    if (lead_ms < least_ms - STEP_MS_MIN || lead_ms > most_ms + STEP_MS_MIN) {
+        step.set_ms = lead_ms - least_ms;
+        set_lead_locked(clock, least_ms);
+    }
+    return step;
+}
+
+/* If the jump is large enough, logs and counts it, sets `unsaved`, and returns true. */
+static bool step_tell(struct store_clock *clock, struct clock_step step)
+{
+    if (step.passed_ms < STEP_TOLD_MS_MIN && llabs(step.set_ms) < STEP_TOLD_MS_MIN)
+        return false;
+    atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
+    atomic_store_explicit(&clock->unsaved, true, memory_order_relaxed);
+    if (step.passed_ms >= STEP_TOLD_MS_MIN)
+        log_write(clock->log, VARVE_LOG_WARNING,
+                  "the wall clock jumped forward by %" PRId64 ".%03" PRId64
+                  " s: keys due to expire in that interval have expired",
+                  step.passed_ms / 1000, step.passed_ms % 1000);
+    else
+        log_write(
+            clock->log, VARVE_LOG_WARNING,
+            "the wall clock was set %s by %lld.%03lld s: keys keep their remaining time to live",
+            step.set_ms < 0 ? "back" : "ahead", llabs(step.set_ms) / 1000,
+            llabs(step.set_ms) % 1000);
+    return true;
+}
+
+/* Raises `latest_ms` to at least `now_ms` and returns it, so that store time never goes back. */
+static uint64_t time_give(struct store_clock *clock, int64_t now_ms)
+{
+    int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    while (latest_ms < now_ms &&
+           !atomic_compare_exchange_weak_explicit(&clock->latest_ms, &latest_ms, now_ms,
+                                                  memory_order_relaxed, memory_order_relaxed))
+        ;
+    return (uint64_t)(latest_ms > now_ms ? latest_ms : now_ms);
+}
+
+uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped)
+{
+    int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    int64_t now_ms =
+        read_wall_ms(clock) + atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+
+    *ret_stepped = false;
+    if (now_ms < latest_ms - STEP_MS_MIN || now_ms > latest_ms + STEP_TOLD_MS_MIN) {
+        mutex_lock(&clock->lock);
+        struct clock_step step = step_look_locked(clock);
+        now_ms = read_store_us(clock) / 1000;
+        mutex_unlock(&clock->lock);
+        *ret_stepped = step_tell(clock, step);
+    }
+    return time_give(clock, now_ms);
+}
+
+void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
+{
+    mutex_lock(&clock->lock);
+    int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
+    if (behind_us > 0) {
+        offset_raise_locked(clock, behind_us);
+        set_lead_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
+    }
+    mutex_unlock(&clock->lock);
+}
+
+/* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
+ * clock seems to have been set in between. `lead_ms` is how far store time was ahead of the wall
+ * clock at `then_ms`. */
+static int64_t passed_since(int64_t then_ms, int64_t lead_ms, int64_t wall_ms)
+{
+    int64_t passed_ms = wall_ms - then_ms;
+    if (passed_ms < 0 || (then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS))
+        return 0;
+    /* If the wall clock was behind store time, ignore a large jump: it may be a correction. */
+    return lead_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
+}
+
+void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
+{
+    mutex_lock(&clock->lock);
+    int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
+    int64_t store_ms = clamp_ms(time_ms), lead_ms = store_ms - then_ms;
+
+    store_ms += passed_since(then_ms, lead_ms, now_ms);
+    bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
+    if (lead_ms >= 0 && store_ms < now_ms && was_set)
+        store_ms = now_ms;
+    atomic_store(&clock->offset_us, store_ms * 1000 - read_uptime_us(clock));
+    atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
+    set_lead_locked(clock, store_ms - now_ms);
+    lead_ms = atomic_load(&clock->lead_ms);
+    mutex_unlock(&clock->lock);
+    if (llabs(lead_ms) >= STEP_TOLD_MS_MIN)
+        log_write(clock->log, VARVE_LOG_WARNING,
+                  "store time is %lld s %s the wall clock: keys keep their remaining time to live",
+                  llabs(lead_ms) / 1000, lead_ms > 0 ? "ahead of" : "behind");
+}
+
+int64_t store_clock_lead_ms(const struct store_clock *clock)
+{
+    return atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+}
+
+int64_t store_clock_lead_s(const struct store_clock *clock)
+{
+    int64_t lead_ms = store_clock_lead_ms(clock) - STEP_MS_MIN;
+    return lead_ms > 0 ? (lead_ms + 999) / 1000
+                       : lead_ms / 1000; /* rounded up, so that nothing expires too early */
+}
+
+uint64_t expiry_mark(uint64_t store_s)
+{
+    return EXPIRY_MARK | (store_s < EXPIRY_MARKED_MAX ? store_s : EXPIRY_MARKED_MAX - 1);
+}
+
+/* Saturating addition. The lower limit is 1, because an expiry of 0 means "never". */
+static uint64_t seconds_add(uint64_t seconds, int64_t by)
+{
+    if (by < 0)
+        return seconds > (uint64_t)-by ? seconds - (uint64_t)-by : 1;
+    return seconds < UINT64_MAX - (uint64_t)by ? seconds + (uint64_t)by : UINT64_MAX;
+}
+
+uint64_t expiry_to_store(uint64_t given, int64_t lead_s)
+{
+    if (given >= EXPIRY_MARK && given - EXPIRY_MARK < EXPIRY_MARKED_MAX)
+        return given - EXPIRY_MARK;
+    return lead_s == 0 ? given : seconds_add(given, lead_s);
+}
+
+uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s)
+{
+    return lead_s == 0 || store_s == 0 ? store_s : seconds_add(store_s, -lead_s);
+}

@@ -1,0 +1,51 @@
+/*
+ * engine/core/store_clock.h: store time, which determines when keys expire. It runs at the speed of
+ * real time and never goes back, whatever happens to the wall clock. It may follow the wall clock's
+ * forward jumps, though. The clock knows neither keys nor tables. See "Store time" in
+ * DESIGN.md. Thread safe.
+ */
+#ifndef ENGINE_CORE_STORE_CLOCK_H
+#define ENGINE_CORE_STORE_CLOCK_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+
+#include "os/env.h"
+#include "os/log.h"
+#include "os/sync.h"
+
+struct store_clock {
+    struct env *env;
+    const struct log *log;
+    _Atomic int64_t offset_us; /* store time minus uptime; never decreases after open */
+    _Atomic int64_t latest_ms; /* the latest time that was returned */
+    _Atomic int64_t base_ms;   /* <= 0; store time is at least the wall clock plus this */
+    _Atomic int64_t lead_ms;   /* store time minus the wall clock, 0 while they agree */
+    _Atomic uint64_t steps;    /* jumps of the wall clock since the store was opened */
+    atomic_bool unsaved;       /* a jump is not in the manifest yet */
+    struct mutex lock;         /* held while a jump is handled */
+};
+void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
+void store_clock_deinit(struct store_clock *clock);
+
+/* Returns the current store time. Sets *ret_stepped if the wall clock has jumped; `unsaved` is then
+ * true. */
+uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped);
+
+/* Continues from persisted values: store time, and the wall clock at that moment. */
+void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms);
+/* Makes sure that store time is never below `time_ms` again. */
+void store_clock_raise(struct store_clock *clock, uint64_t time_ms);
+
+/* Store time minus the wall clock; 0 while they agree. */
+int64_t store_clock_lead_ms(const struct store_clock *clock);
+/* The seconds to add to unix seconds of the wall clock to get store time. */
+int64_t store_clock_lead_s(const struct store_clock *clock);
+
+/* In a batch, an expiry is either in unix seconds or, if flagged by expiry_mark, in store time.
+ * Stored entries always contain store time, without the flag. */
+uint64_t expiry_mark(uint64_t store_s);
+uint64_t expiry_to_store(uint64_t given, int64_t lead_s);
+uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s);
+
+#endif

@@ -1,0 +1,328 @@
+/*
+ * Locking may create a file. So CURRENT and the backup file list, if any, are read first to find
+ * out whether this is a store. Some file names of LevelDB and RocksDB are the same as varve's.
+ */
+#include "engine/core/store_dir.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include <varve/db.h>
+
+#include "base/buf.h"
+#include "engine/core/store_files.h"
+#include "format/backup_list.h"
+
+#define CURRENT_OF_OURS "varve " /* how varve's CURRENT file begins */
+
+/* Returns the content of CURRENT, truncated if it is too long, or "" if it is missing. */
+static enum varve_status current_peek(const struct store_dir *dir, char ret[CURRENT_BYTES_MAX + 1])
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file *file = NULL;
+    size_t size = 0;
+    enum varve_status status = filename_path(path, dir->path, FILE_CURRENT, 0);
+    if (status == VARVE_OK)
+        status = env_open(dir->env, path, ENV_OPEN_READ, &file);
+    if (status == VARVE_OK)
+        status = env_file_read(file, 0, ret, CURRENT_BYTES_MAX, &size);
+    if (file != NULL)
+        (void)env_file_close(file); /* it was only read */
+    ret[size] = '\0';
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* Reads the directory's backup list into `list`, and puts the file's path in `path`. The caller
+ * frees both, even on failure. */
+static enum varve_status list_read(const struct store_dir *dir, struct buf *path,
+                                   struct backup_list *list)
+{
+    struct buf text = {0};
+    enum varve_status status = buf_append_format(path, "%s/" BACKUP_LIST_NAME, dir->path);
+    if (status == VARVE_OK)
+        status = env_read_file(dir->env, (const char *)path->data, BACKUP_LIST_BYTES_MAX, &text);
+    if (status == VARVE_OK)
+        status = backup_list_decode(buf_slice(&text), list);
+    buf_deinit(&text);
+    return status;
+}
+
+/* True for a backup that was never opened. Opening turns a backup into a store, whose CURRENT names
+ * a newer manifest than the backup list does. */
+static bool backup_is_whole(const struct store_dir *dir, const char *current)
+{
+    struct buf path = {0};
+    struct backup_list list = {0};
+    uint64_t manifest_id = 0;
+    bool whole = false;
+    enum varve_status status = current_decode(current, strlen(current), &manifest_id);
+    if (status == VARVE_OK)
+        status = list_read(dir, &path, &list);
+    for (size_t i = 0; status == VARVE_OK && i < list.count; i++)
+        whole = whole || (list.files[i].kind == FILE_MANIFEST && list.files[i].id == manifest_id);
+    backup_list_deinit(&list);
+    buf_deinit(&path);
+    return whole;
+}
+
+static enum varve_status kind_check(const struct store_dir *dir, struct varve_error *ret_error)
+{
+    char current[CURRENT_BYTES_MAX + 1] = "";
+    const char *text = NULL;
+    enum varve_status status = current_peek(dir, current);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot read CURRENT: %s",
+                         status_reason(status));
+    status = current_stranger(current, strlen(current), &text);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "%s", text);
+    if (backup_is_whole(dir, current))
+        return error_set(ret_error, VARVE_INVALID, dir->path, STATUS_NO_OFFSET,
+                         "this is a backup, and opening it would change it: create a store from it "
+                         "with varve-tool restore, or remove its file " BACKUP_LIST_NAME
+                         " to open it anyway");
+    return VARVE_OK;
+}
+
+/* Syncs the parent directory of a new store, whose directory entry must be as durable as its first
+ * write. If somebody else created the store's directory (`made` is false), a failed sync is
+ * ignored, because we may lack the permission. */
+static enum varve_status name_sync(const struct store_dir *dir, struct env *env, bool made)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    enum varve_status status = VARVE_OK;
+    if (!made) {
+        status = filename_path(path, dir->path, FILE_CURRENT, 0);
+        if (status != VARVE_OK || env_info(dir->env, path, &info) != VARVE_NOT_FOUND)
+            return status;
+    }
+    /* DIR/.. is the right parent even if the path is "." or a link. Environments without directory
+     * handles support neither "." nor links. */
+    int size = 0;
+    if (dir->env != env)
+        size = snprintf(path, sizeof path, "%s/..", dir->path);
+    else
+        filename_parent(path, dir->path);
+    status = (size_t)size < sizeof path ? env_sync_dir(dir->env, path) : VARVE_TOO_LARGE;
+    return made ? status : VARVE_OK;
+}
+
+static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool create,
+                                  bool *ret_made, struct varve_error *ret_error)
+{
+    struct env_file_info info = {0};
+    enum varve_status status = env_info(env, dir->path, &info);
+    if (status == VARVE_OK && !info.is_directory)
+        return error_set(ret_error, VARVE_INVALID, dir->path, STATUS_NO_OFFSET,
+                         "is not a directory");
+    if (status == VARVE_NOT_FOUND && !create)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "there is no store here");
+    if (status == VARVE_NOT_FOUND) {
+        status = env_make_dir(env, dir->path);
+        *ret_made = status == VARVE_OK;
+        if (status == VARVE_EXISTS) /* another process has just created it */
+            status = VARVE_OK;
+    }
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
+                         status == VARVE_NOT_FOUND
+                             ? "cannot be created: its parent directory does not exist"
+                             : "cannot create or read the directory: %s",
+                         status_reason(status));
+    return VARVE_OK;
+}
+
+static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    enum varve_status status = filename_path(path, dir->path, FILE_LOCK, 0);
+    if (status == VARVE_OK && env_info(dir->env, path, &info) == VARVE_OK && info.is_directory)
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "is a directory, not a lock file: remove it");
+    if (status == VARVE_OK)
+        status = env_lock_file(dir->env, path, &dir->lock);
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                     status == VARVE_LOCKED ? "another process has this store open"
+                                            : "cannot be opened and locked: %s",
+                     status_reason(status));
+}
+
+enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const char *path,
+                                 bool create, struct varve_error *ret_error)
+{
+    bool made = false;
+    *dir = (struct store_dir){.outer = env};
+    size_t size = strlen(path);
+    while (size > 1 && path[size - 1] == '/')
+        size--;
+    if (size == 0 || size >= sizeof dir->path)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "the directory's name is empty or too long");
+    memcpy(dir->path, path, size);
+
+    enum varve_status status = dir_make(dir, env, create, &made, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    status = env_hold_dir(env, dir->path, 0, &dir->env);
+    if (status == VARVE_OK)
+        status = name_sync(dir, env, made);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
+                         "cannot open the directory or sync its parent: %s", status_reason(status));
+    status = kind_check(dir, ret_error);
+    return status == VARVE_OK ? dir_lock(dir, ret_error) : status;
+}
+
+enum varve_status store_dir_hold_lost(const struct store_dir *dir,
+                                      char ret_path[FILENAME_BYTES_MAX], struct env **ret_env)
+{
+    enum varve_status status = filename_path(ret_path, dir->path, FILE_LOST_DIR, 0);
+    if (status == VARVE_OK)
+        status = env_make_dir(dir->env, ret_path);
+    if (status == VARVE_OK || status == VARVE_EXISTS)
+        status = env_hold_dir(dir->env, ret_path, ENV_HOLD_NO_LINKS, ret_env);
+    return status;
+}
+
+unsigned store_dir_changes(const struct store_dir *dir)
+{
+    char lock[FILENAME_BYTES_MAX];
+    struct env_file_info held = {0}, named = {0};
+    unsigned changes = 0;
+    if (env_info(dir->env, dir->path, &held) != VARVE_OK ||
+        filename_path(lock, dir->path, FILE_LOCK, 0) != VARVE_OK)
+        return 0;
+    enum varve_status status = env_info(dir->outer, dir->path, &named);
+    if (status == VARVE_NOT_FOUND ||
+        (status == VARVE_OK && (held.inode != named.inode || held.device != named.device)))
+        changes |= STORE_DIR_MOVED;
+    if (env_info(dir->env, lock, &named) == VARVE_NOT_FOUND)
+        changes |= STORE_DIR_UNLOCKED;
+    return changes;
+}
+
+void store_dir_close(struct store_dir *dir)
+{
+    if (dir->lock != NULL)
+        env_unlock_file(dir->env, dir->lock);
+    if (dir->env != NULL)
+        env_release_dir(dir->env);
+    dir->lock = NULL;
+    dir->env = NULL;
+}
+
+static enum varve_status file_remove(const struct store_dir *dir, enum file_kind kind, uint64_t id,
+                                     struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = filename_path(path, dir->path, kind, id);
+    if (status == VARVE_OK)
+        status = env_remove(dir->env, path);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        return VARVE_OK;
+    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot remove: %s",
+                     status_reason(status));
+}
+
+/* Removes the backup list, which a store that once was a backup may still have. A file of that name
+ * that cannot be read as a list may be somebody else's, and stays. */
+static enum varve_status list_remove(const struct store_dir *dir, struct varve_error *ret_error)
+{
+    struct buf path = {0};
+    struct backup_list list = {0};
+    enum varve_status status = VARVE_OK;
+    if (list_read(dir, &path, &list) == VARVE_OK)
+        status = env_remove(dir->env, (const char *)path.data);
+    if (status != VARVE_OK)
+        (void)error_set(ret_error, status, (const char *)path.data, STATUS_NO_OFFSET,
+                        "cannot remove: %s", status_reason(status));
+    backup_list_deinit(&list);
+    buf_deinit(&path);
+    return status;
+}
+
+static enum varve_status anything_refuse(void *context, const char *name)
+{
+    (void)context;
+    return strcmp(name, "LOCK") == 0 ? VARVE_OK : VARVE_EXISTS;
+}
+
+/* CURRENT is removed first, so that an interrupted removal does not leave a store. The manifests
+ * are removed last, because their names are unique to varve and so identify the remaining files as
+ * varve's. */
+static enum varve_status files_remove(const struct store_dir *dir, struct varve_error *ret_error)
+{
+    struct store_scan scan = {0};
+    enum varve_status status = store_scan_read(dir->env, dir->path, &scan);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "listing failed: %s",
+                         status_reason(status));
+    const struct {
+        enum file_kind kind;
+        const struct id_list *ids;
+    } lists[] = {
+        {FILE_TABLE, &scan.tables}, {FILE_WAL, &scan.segments}, {FILE_MANIFEST, &scan.manifests}};
+
+    char current[CURRENT_BYTES_MAX + 1] = "";
+    if (current_peek(dir, current) != VARVE_OK ||
+        (scan.manifests.count == 0 &&
+         strncmp(current, CURRENT_OF_OURS, sizeof CURRENT_OF_OURS - 1) != 0))
+        status = error_set(ret_error, VARVE_NOT_FOUND, dir->path, STATUS_NO_OFFSET,
+                           "there is no store here, so nothing was removed");
+    if (status == VARVE_OK && scan.has_current)
+        status = file_remove(dir, FILE_CURRENT, 0, ret_error);
+    if (status == VARVE_OK && scan.has_current_temporary)
+        status = file_remove(dir, FILE_CURRENT_TEMPORARY, 0, ret_error);
+    if (status == VARVE_OK && scan.has_reserve)
+        status = file_remove(dir, FILE_RESERVE, 0, ret_error);
+    if (status == VARVE_OK && scan.has_live)
+        status = file_remove(dir, FILE_LIVE, 0, ret_error);
+    if (status == VARVE_OK && scan.has_live)
+        status = file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error);
+    if (status == VARVE_OK)
+        status = list_remove(dir, ret_error);
+    for (size_t k = 0; k < sizeof lists / sizeof lists[0]; k++)
+        for (size_t i = 0; status == VARVE_OK && i < lists[k].ids->count; i++)
+            status = file_remove(dir, lists[k].kind, lists[k].ids->ids[i], ret_error);
+    store_scan_deinit(&scan);
+    return status;
+}
+
+enum varve_status store_dir_destroy(const char *path, struct env *env, bool keeps_dir,
+                                    struct varve_error *ret_error)
+{
+    struct store_dir dir = {0};
+    struct env_file_info info = {0};
+    char lock[FILENAME_BYTES_MAX];
+    bool had_lock = filename_path(lock, path, FILE_LOCK, 0) == VARVE_OK &&
+                    env_info(env, lock, &info) == VARVE_OK;
+    enum varve_status status = store_dir_open(&dir, env, path, false, ret_error);
+    if (status == VARVE_OK && env_list(dir.env, dir.path, anything_refuse, NULL) != VARVE_OK)
+        status = files_remove(&dir, ret_error);
+    if (status == VARVE_OK || (dir.lock != NULL && !had_lock)) {
+        enum varve_status removed =
+            file_remove(&dir, FILE_LOCK, 0, status == VARVE_OK ? ret_error : NULL);
+        status = status != VARVE_OK ? status : removed;
+    }
+    store_dir_close(&dir);
+    if (status != VARVE_OK || keeps_dir)
+        return status;
+    /* The directory remains if it contains other entries, such as lost/. That is not an error. */
+    enum varve_status removed = env_remove_dir(env, dir.path);
+    (void)removed;
+    return VARVE_OK;
+}
+
+enum varve_status db_destroy(const char *path, struct env *env, struct varve_error *ret_error)
+{
+    return store_dir_destroy(path, env, false, ret_error);
+}
+
+enum varve_status varve_destroy(const char *path, struct varve_error *ret_error)
+{
+    return db_destroy(path, env_posix(), ret_error);
+}

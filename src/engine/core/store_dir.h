@@ -1,0 +1,50 @@
+/*
+ * engine/core/store_dir.h: the directory of an open store. It is accessed by descriptor, so
+ * renaming it does no harm. It is locked, so that nobody else opens it. This file does not read
+ * tables, log or manifest.
+ */
+#ifndef ENGINE_CORE_STORE_DIR_H
+#define ENGINE_CORE_STORE_DIR_H
+
+#include "format/filename.h"
+#include "os/env.h"
+
+/* Zeroed: closed. Must not be moved in memory while it is open. */
+struct store_dir {
+    struct env *outer; /* resolves `path` on each use, so a rename affects it */
+    struct env *env;   /* resolves `path` to this directory, even after a rename */
+    struct env_lock *lock;
+    char path[FILENAME_BYTES_MAX]; /* as given, without trailing slashes */
+};
+
+/* Opens the directory; with `create`, creates it if needed. Changes nothing in a directory of
+ * another engine or of a backup. Returns the same errors as varve_open. Call store_dir_close even
+ * after a failure. */
+MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *env,
+                                            const char *path, bool create,
+                                            struct varve_error *ret_error);
+void store_dir_close(struct store_dir *dir);
+
+/* Opens lost/, where recovery saves files, creating it if needed. In *ret_env, `ret_path` resolves
+ * to that directory, never through a symbolic link. The caller releases *ret_env with
+ * env_release_dir. */
+MUST_CHECK enum varve_status store_dir_hold_lost(const struct store_dir *dir,
+                                                 char ret_path[FILENAME_BYTES_MAX],
+                                                 struct env **ret_env);
+
+/* External changes to the directory of an open store. */
+enum store_dir_change {
+    STORE_DIR_MOVED = 1 << 0,    /* its path names another directory, or nothing */
+    STORE_DIR_UNLOCKED = 1 << 1, /* LOCK was removed */
+};
+/* Checks for these changes now. Returns a mask of enum store_dir_change. */
+unsigned store_dir_changes(const struct store_dir *dir);
+
+/* varve_destroy with an environment as an argument. */
+MUST_CHECK enum varve_status db_destroy(const char *path, struct env *env,
+                                        struct varve_error *ret_error);
+/* As db_destroy, but with `keeps_dir` the directory stays even if it is empty. */
+MUST_CHECK enum varve_status store_dir_destroy(const char *path, struct env *env, bool keeps_dir,
+                                               struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,44 @@
+/*
+ * engine/manifest/check.h: consistency checks for the files of a store. Recovery and verification
+ * share them, and differ only in how they handle damage. Changes nothing on disk.
+ *
+ * VARVE_CORRUPT is damage, which `ret_error` describes. Any call may also return VARVE_UNSUPPORTED,
+ * VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_IO.
+ */
+#ifndef ENGINE_MANIFEST_CHECK_H
+#define ENGINE_MANIFEST_CHECK_H
+
+#include "engine/core/store_files.h"
+#include "engine/manifest/replay.h"
+
+#define REPAIR_ADVICE "; restore a backup, or see what varve-tool repair --dry-run finds"
+
+struct store_files {
+    struct env *env;
+    const char *dir;
+    struct store_scan scan;
+};
+
+/* Reads the manifest id from CURRENT. Returns VARVE_NOT_FOUND, without setting `ret_error`, if the
+ * directory has no store or only the leftovers of an interrupted creation. */
+MUST_CHECK enum varve_status store_check_current(const struct store_files *files,
+                                                 uint64_t *ret_manifest_id,
+                                                 struct varve_error *ret_error);
+
+/* Replays a manifest into `replay`, whose state and owner the caller must have set. If the file
+ * ends in a torn record, *ret_torn_offset is its offset, else UINT64_MAX. */
+MUST_CHECK enum varve_status store_check_manifest(const struct store_files *files,
+                                                  uint64_t manifest_id,
+                                                  struct manifest_replay *replay,
+                                                  uint64_t *ret_torn_offset,
+                                                  struct varve_error *ret_error);
+
+/* Checks that a segment exists if the manifest needs it, and is sealed unless it is the last one. A
+ * segment beyond the manifest's last segment is part of the WAL (*ret_in_log) only if it has frames
+ * and directly follows an unsealed last segment. Frames in any other such segment count as damage.
+ * See "WAL rotation" in DESIGN.md. */
+MUST_CHECK enum varve_status store_check_segment(const struct store_files *files,
+                                                 const struct manifest_state *state, uint64_t id,
+                                                 bool *ret_in_log, struct varve_error *ret_error);
+
+#endif

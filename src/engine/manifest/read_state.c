@@ -1,0 +1,88 @@
+/* "Read path" in DESIGN.md explains why the visible sequence is read under the slot's lock. */
+#include "engine/manifest/read_state.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+enum varve_status read_state_new(struct read_state **ret_read_state)
+{
+    struct read_state *read_state = calloc(1, sizeof *read_state);
+    if (read_state == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    atomic_init(&read_state->references, 1);
+    *ret_read_state = read_state;
+    return VARVE_OK;
+}
+
+static void waiting_add(struct read_state *read_state, struct memtable *memtable)
+{
+    assert(read_state->waiting_count < READ_STATE_WAITING_MAX);
+    memtable_ref(memtable);
+    read_state->waiting[read_state->waiting_count++] = memtable;
+}
+
+void read_state_follow(struct read_state *read_state, const struct read_state *before,
+                       struct version *version, struct memtable *active,
+                       const struct memtable *flushed)
+{
+    if (before != NULL && active != NULL)
+        waiting_add(read_state, before->active);
+    for (size_t i = 0; before != NULL && i < before->waiting_count; i++)
+        if (before->waiting[i] != flushed)
+            waiting_add(read_state, before->waiting[i]);
+    read_state->active = active != NULL ? active : before->active;
+    memtable_ref(read_state->active);
+    read_state->version = version;
+    version_ref(version);
+}
+
+void read_state_ref(struct read_state *read_state)
+{
+    atomic_fetch_add_explicit(&read_state->references, 1, memory_order_relaxed);
+}
+
+void read_state_unref(struct read_state *read_state)
+{
+    if (read_state == NULL ||
+        atomic_fetch_sub_explicit(&read_state->references, 1, memory_order_acq_rel) != 1)
+        return;
+    memtable_unref(read_state->active);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        memtable_unref(read_state->waiting[i]);
+    version_unref(read_state->version);
+    free(read_state);
+}
+
+void read_state_slot_init(struct read_state_slot *slot)
+{
+    *slot = (struct read_state_slot){0};
+    mutex_init(&slot->change);
+    rwlock_init(&slot->rw.lock);
+}
+
+void read_state_slot_deinit(struct read_state_slot *slot)
+{
+    read_state_unref(slot->rw.read_state);
+    rwlock_deinit(&slot->rw.lock);
+    mutex_deinit(&slot->change);
+}
+
+struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence)
+{
+    rwlock_read_lock(&slot->rw.lock);
+    struct read_state *read_state = slot->rw.read_state;
+    read_state_ref(read_state);
+    *ret_sequence = atomic_load_explicit(&slot->visible, memory_order_acquire);
+    rwlock_read_unlock(&slot->rw.lock);
+    return read_state;
+}
+
+struct read_state *read_state_slot_replace(struct read_state_slot *slot,
+                                           struct read_state *read_state)
+{
+    rwlock_write_lock(&slot->rw.lock);
+    struct read_state *before = slot->rw.read_state;
+    slot->rw.read_state = read_state;
+    rwlock_write_unlock(&slot->rw.lock);
+    return before;
+}

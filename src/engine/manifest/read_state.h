@@ -1,0 +1,65 @@
+/*
+ * engine/manifest/read_state.h: the read state references everything that a read needs: the active
+ * memtable, the memtables waiting for a flush, and the version. A read state is immutable except
+ * for its reference count; each change publishes a new one. This file reads no memtable or table
+ * entries.
+ */
+#ifndef ENGINE_MANIFEST_READ_STATE_H
+#define ENGINE_MANIFEST_READ_STATE_H
+
+#include <stdatomic.h>
+
+#include "base/cache_line.h"
+#include "engine/memtable/memtable.h"
+#include "engine/table/version.h"
+#include "os/sync.h"
+
+/* Far more than the option memtables_max allows, because a memtable is rotated early when a frame
+ * cannot be written completely on a full disk. */
+#define READ_STATE_WAITING_MAX 128
+
+struct read_state {
+    _Atomic uint32_t references;
+    struct cache_line_pad pad;
+    struct memtable *active;
+    struct version *version;
+    size_t waiting_count;
+    struct memtable *waiting[READ_STATE_WAITING_MAX]; /* newest first */
+};
+
+/* Returns an empty read state, to be filled by read_state_follow. The caller owns its one
+ * reference. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status read_state_new(struct read_state **ret_read_state);
+
+/* Fills `read_state` as the successor of `before` (NULL for the first), taking its own references.
+ * If `active` is set, it becomes the active memtable, and the previous one joins the waiting list,
+ * which must have room. If `flushed` is set, it is left out of that list. Cannot fail. */
+void read_state_follow(struct read_state *read_state, const struct read_state *before,
+                       struct version *version, struct memtable *active,
+                       const struct memtable *flushed);
+void read_state_ref(struct read_state *read_state);
+void read_state_unref(
+    struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */
+
+/* Holds the current read state and the visible sequence. Readers take the lock in shared mode. */
+struct read_state_slot {
+    struct mutex change; /* held while the next read state is made and published */
+    struct {
+        struct rwlock lock;
+        struct read_state *read_state;
+    } rw;
+    _Atomic uint64_t visible; /* the newest published sequence */
+};
+void read_state_slot_init(struct read_state_slot *slot);
+void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read state */
+
+/* Returns the current read state, referenced, and the newest sequence visible in it. Both are read
+ * under one lock, so they are consistent. */
+struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
+
+/* Publishes `read_state` and takes over its reference. `change` must be held. Returns the previous
+ * read state (NULL on the first call); the caller must unref it after releasing all locks. */
+struct read_state *read_state_slot_replace(struct read_state_slot *slot,
+                                           struct read_state *read_state);
+
+#endif

@@ -1,0 +1,231 @@
+/*
+ * An edit is durable before its read state is published, and both happen under manifest.lock. So
+ * readers never see what a crash would undo.
+ */
+#include "engine/manifest/version_set.h"
+
+#include <assert.h>
+
+#include "engine/plan/rewrite.h"
+
+void version_set_init(struct version_set *versions, struct core *core, struct table_owner *owner,
+                      void (*published)(struct version_set *versions, struct compaction_debt debt))
+{
+    versions->core = core;
+    versions->published = published;
+    live_files_init(&versions->live);
+    snapshots_init(&versions->snapshots);
+    read_state_slot_init(&versions->read_state);
+    manifest_init(&versions->manifest, core->env, core->dir, owner);
+}
+
+void version_set_deinit(struct version_set *versions)
+{
+    read_state_slot_deinit(&versions->read_state);
+    manifest_deinit(&versions->manifest);
+    buf_deinit(&versions->undecided_tables);
+    snapshots_deinit(&versions->snapshots);
+    live_files_deinit(&versions->live);
+}
+
+void version_set_remove_table(struct version_set *versions, uint64_t file_id)
+{
+    struct core *core = versions->core;
+    char path[FILENAME_BYTES_MAX];
+    live_files_forget(&versions->live, file_id);
+    enum varve_status status = filename_path(path, core->dir, FILE_TABLE, file_id);
+    if (status == VARVE_OK)
+        status = env_remove(core->env, path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot remove table %llu: %s",
+                  (unsigned long long)file_id, status_reason(status));
+}
+
+void version_set_remove_outputs(struct version_set *versions, const struct manifest_edit *edit,
+                                size_t from)
+{
+    for (size_t i = from; i < edit->added_count; i++)
+        version_set_remove_table(versions, edit->added[i].file_id);
+}
+
+void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
+{
+    edit->has_store_time = true;
+    edit->store_time_ms = core_store_time_ms(versions->core);
+    int64_t lead_ms = store_clock_lead_ms(&versions->core->clock);
+    edit->has_wall_time = lead_ms != 0;
+    edit->wall_time_ms = edit->store_time_ms - (uint64_t)lead_ms;
+}
+
+/* Handles a failed manifest append. Returns `status` if the edit certainly did not take effect, and
+ * VARVE_OUTCOME_UNKNOWN otherwise. */
+static enum varve_status edit_failed_locked(struct version_set *versions, enum varve_status status,
+                                            bool begun)
+{
+    if (!versions->manifest.mu.broken)
+        return status;
+    if (status == VARVE_NO_SPACE)
+        core_no_space(versions->core, CORE_NO_SPACE_LOG, "writing the manifest");
+    else
+        core_read_only(versions->core, status, "writing the manifest");
+    if (!begun)
+        return status;
+    if (status == VARVE_NO_SPACE && manifest_rotate_locked(&versions->manifest) == VARVE_OK)
+        return status;
+    return status_raise(VARVE_OUTCOME_UNKNOWN);
+}
+
+enum varve_status version_set_repair(struct version_set *versions)
+{
+    struct buf obsolete = {0};
+    enum varve_status status = VARVE_OK;
+    mutex_lock(&versions->manifest.mu.lock);
+    if (versions->manifest.mu.broken)
+        status = manifest_rotate_locked(&versions->manifest);
+    if (status == VARVE_OK) {
+        obsolete = versions->undecided_tables;
+        versions->undecided_tables = (struct buf){0};
+    }
+    mutex_unlock(&versions->manifest.mu.lock);
+    /* The current manifest does not reference these tables. */
+    for (size_t at = 0; at < obsolete.size; at += sizeof(uint64_t))
+        version_set_remove_table(versions, fixed64_decode(obsolete.data + at));
+    buf_deinit(&obsolete);
+    return status;
+}
+
+void version_set_drop_outputs(struct version_set *versions, const struct manifest_edit *edit,
+                              enum varve_status failure)
+{
+    if (failure != VARVE_OUTCOME_UNKNOWN) {
+        version_set_remove_outputs(versions, edit, 0);
+        return;
+    }
+    mutex_lock(&versions->manifest.mu.lock);
+    for (size_t i = 0; i < edit->added_count; i++) {
+        enum varve_status status =
+            buf_append_fixed64(&versions->undecided_tables, edit->added[i].file_id);
+        if (status != VARVE_OK) /* the next open removes it */
+            log_write(&versions->core->log, VARVE_LOG_WARNING,
+                      "unused table %llu will not be removed until the next open",
+                      (unsigned long long)edit->added[i].file_id);
+    }
+    mutex_unlock(&versions->manifest.mu.lock);
+}
+
+static void figures_update(struct version_set *versions, const struct read_state *read_state)
+{
+    struct figures *figures = &versions->core->figures;
+    struct compaction_policy policy;
+    compaction_policy_fill(&versions->core->options, COMPACTION_DUE, &policy);
+    atomic_store(&figures->waiting_memtables, read_state->waiting_count);
+    atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
+    atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
+    atomic_store(&figures->idle_compaction_pays,
+                 compaction_idle_pays(read_state->version, &policy));
+    atomic_store(&figures->garbage_due_s, compaction_garbage_due_s(read_state->version, 0));
+    versions->published(versions, compaction_debt_of(read_state->version, &policy,
+                                                     versions->core->options.level0_stop));
+}
+
+static void log_figures_update(struct version_set *versions)
+{
+    const struct manifest_state *state = &versions->manifest.mu.state;
+    uint64_t sealed_bytes = 0;
+    for (size_t i = 0; i < state->sealed_count; i++)
+        sealed_bytes += state->sealed[i].length;
+    atomic_store(&versions->core->figures.first_live_segment, state->first_live_segment);
+    atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
+}
+
+/* Fills `read_state` and publishes it; returns the previous one. A NULL `version` keeps the current
+ * version. With any other `version`, the caller must hold manifest.lock. */
+static struct read_state *publish_locked(struct version_set *versions,
+                                         struct read_state *read_state, struct version *version,
+                                         struct memtable *active, const struct memtable *flushed)
+{
+    assert(mutex_is_held(&versions->read_state.change));
+    const struct read_state *now =
+        versions->read_state.rw.read_state; /* only replaced under this lock */
+    read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
+    struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
+    if (version != NULL)
+        /* These figures tell waiters that a flush has finished, so update them only after its table
+         * has been published. */
+        log_figures_update(versions);
+    figures_update(versions, read_state);
+    return before;
+}
+
+void version_set_begin(struct version_set *versions, struct read_state *read_state,
+                       uint64_t visible)
+{
+    atomic_store(&versions->read_state.visible, visible);
+    (void)read_state_slot_replace(&versions->read_state, read_state);
+    log_figures_update(versions);
+    figures_update(versions, read_state);
+}
+
+enum varve_status version_set_activate(struct version_set *versions, struct memtable *active)
+{
+    struct read_state *read_state = NULL, *before = NULL;
+    enum varve_status status = read_state_new(&read_state);
+    if (status != VARVE_OK)
+        return status;
+    mutex_lock(&versions->read_state.change);
+    if (versions->read_state.rw.read_state->waiting_count == READ_STATE_WAITING_MAX)
+        status = status_raise(VARVE_BUSY);
+    else
+        before = publish_locked(versions, read_state, NULL, active, NULL);
+    mutex_unlock(&versions->read_state.change);
+    read_state_unref(status == VARVE_OK ? before : read_state);
+    return status;
+}
+
+void version_set_write_live(struct version_set *versions)
+{
+    enum varve_status status = live_files_write(&versions->live, &versions->manifest);
+    if (status != VARVE_OK)
+        log_write(&versions->core->log, VARVE_LOG_WARNING,
+                  "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
+}
+
+enum varve_status version_set_install(struct version_set *versions, struct manifest_edit *edit,
+                                      struct memtable *flushed)
+{
+    struct manifest *manifest = &versions->manifest;
+    struct version *version = NULL;
+    struct read_state *read_state = NULL, *before = NULL;
+
+    version_set_stamp(versions, edit);
+    mutex_lock(&manifest->mu.lock);
+    edit->has_next_file_id = edit->has_next_run_id = true;
+    edit->next_file_id = atomic_load_explicit(&manifest->next_file_id, memory_order_relaxed);
+    edit->next_run_id = manifest->mu.state.next_run_id;
+    enum varve_status status =
+        manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, NULL);
+    if (status == VARVE_OK)
+        status = read_state_new(&read_state);
+    if (status == VARVE_OK) {
+        bool begun = false;
+        status = manifest_log_locked(manifest, edit, version, &begun);
+        if (status != VARVE_OK)
+            status = edit_failed_locked(versions, status, begun);
+    }
+    if (status == VARVE_OK) {
+        mutex_lock(&versions->read_state.change);
+        before = publish_locked(versions, read_state, version, NULL, flushed);
+        mutex_unlock(&versions->read_state.change);
+        live_files_follow(&versions->live, before->version, edit);
+        version = NULL; /* the manifest has taken it over */
+        read_state = NULL;
+    }
+    mutex_unlock(&manifest->mu.lock);
+    /* Write LIVE while `before` still keeps the files of the removed tables on disk. */
+    if (status == VARVE_OK && edit->removed_count > 0)
+        version_set_write_live(versions);
+    read_state_unref(read_state);
+    version_unref(version);
+    read_state_unref(before);
+    return status;
+}

@@ -1,0 +1,82 @@
+/*
+ * engine/manifest/version_set.h: the current version and the read state. Makes a manifest edit
+ * durable, and then publishes the read state that follows from it. Does not know the log or the
+ * write queue.
+ */
+#ifndef ENGINE_MANIFEST_VERSION_SET_H
+#define ENGINE_MANIFEST_VERSION_SET_H
+
+#include "engine/core/core.h"
+#include "engine/core/snapshot.h"
+#include "engine/manifest/live_files.h"
+#include "engine/manifest/manifest.h"
+#include "engine/manifest/read_state.h"
+#include "engine/plan/plan.h"
+
+struct version_set {
+    struct snapshots snapshots;
+    struct read_state_slot read_state;
+    struct manifest manifest;
+    struct live_files live;
+    struct core *core;
+    /* File ids (fixed64) of the tables added by edits whose outcome is unknown. Guarded by
+     * manifest.lock. */
+    struct buf undecided_tables;
+    /* Called after each change of the read state, before the next one. May acquire leaf locks
+     * only. */
+    void (*published)(struct version_set *versions, struct compaction_debt debt);
+};
+void version_set_init(struct version_set *versions, struct core *core, struct table_owner *owner,
+                      void (*published)(struct version_set *versions, struct compaction_debt debt));
+void version_set_deinit(struct version_set *versions);
+
+/* The GC horizon. */
+static inline struct snapshots_keep version_set_keep(struct version_set *versions)
+{
+    return snapshots_keep(&versions->snapshots, &versions->read_state.visible,
+                          core_store_time_ms(versions->core));
+}
+
+/* Sets the current time in an edit, so that entries that have expired by now stay expired. */
+void version_set_stamp(struct version_set *versions, struct manifest_edit *edit);
+
+/* Sets the next ids and the time in `edit`, makes it durable, and publishes the resulting read
+ * state. `flushed`, if not NULL, is removed from the waiting memtables. The caller may hold only
+ * wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CORRUPT (the
+ * edit does not match the version): nothing has changed. VARVE_OUTCOME_UNKNOWN: the edit may be on
+ * disk, so the files that it names must stay until version_set_repair succeeds; the store has been
+ * marked as out of space or read-only. */
+MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
+                                                 struct manifest_edit *edit,
+                                                 struct memtable *flushed);
+
+/* Rewrites the LIVE file if that is due (see live_files.h). A failure is logged, and the next
+ * compaction tries again. */
+void version_set_write_live(struct version_set *versions);
+
+/* Publishes a new active memtable. The previous one then waits for its flush. The caller holds
+ * wal.lock. VARVE_NO_MEMORY, VARVE_BUSY (too many are waiting): nothing has changed. */
+MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,
+                                                  struct memtable *active);
+
+/* Publishes the first read state, which recovery made, and takes over its reference. */
+void version_set_begin(struct version_set *versions, struct read_state *read_state,
+                       uint64_t visible);
+
+/* If the outcome of an edit is unknown, writes a new manifest without it, and removes the tables
+ * that it would have added. */
+MUST_CHECK enum varve_status version_set_repair(struct version_set *versions);
+
+/* Removes the tables that `edit` would have added, after version_set_install returned `failure`. If
+ * the outcome is unknown, the removal is deferred to version_set_repair. */
+void version_set_drop_outputs(struct version_set *versions, const struct manifest_edit *edit,
+                              enum varve_status failure);
+
+/* Removes a table's file. If that fails, the file is removed when the store is next opened. */
+void version_set_remove_table(struct version_set *versions, uint64_t file_id);
+
+/* Removes the files of the tables that `edit` adds, from index `from` on. */
+void version_set_remove_outputs(struct version_set *versions, const struct manifest_edit *edit,
+                                size_t from);
+
+#endif

@@ -1,0 +1,162 @@
+/*
+ * Picks the level that exceeds its target size the most, and compacts one of its tables into the
+ * next level. Tables are picked round-robin by key, starting where the level's last compaction
+ * ended.
+ */
+#include "engine/plan/leveled.h"
+
+#include "engine/plan/units.h"
+
+/* The target size of a level. */
+static uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level)
+{
+    uint64_t target = policy->memtable_bytes * policy->level0_trigger;
+    for (size_t l = 1; l < level; l++) {
+        if (target > UINT64_MAX / policy->level_multiplier)
+            return UINT64_MAX;
+        target *= policy->level_multiplier;
+    }
+    return target;
+}
+
+/* Sets what all plans of this style have in common. Empties the plan if it may not run now. */
+static void plan_finish(const struct version *version, const struct compaction_policy *policy,
+                        size_t level, struct compaction_plan *plan)
+{
+    plan->output_level = (uint32_t)level + 1;
+    plan->output_run_id = level_newest_run(version, policy, level + 1);
+    plan->output_bytes = policy->table_bytes;
+    plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
+    plan->move = plan_is_disjoint(plan);
+    for (size_t s = 0; s < plan->source_count; s++)
+        plan->move = plan->move && plan->sources[s].level != plan->output_level;
+    (void)plan_complete(policy, plan);
+}
+
+/* Plans to compact the tables of `level` that overlap `range`, together with the overlapping tables
+ * of the next level. */
+static enum varve_status plan_down(const struct version *version,
+                                   const struct compaction_policy *policy, size_t level,
+                                   struct key_range range, struct compaction_plan *plan)
+{
+    key_range_widen(&range, version, level);
+    enum varve_status status = plan_add_level(plan, version, level, &range);
+    key_range_widen(&range, version, level + 1);
+    if (status == VARVE_OK)
+        status = plan_add_level(plan, version, level + 1, &range);
+    if (status == VARVE_OK)
+        plan_finish(version, policy, level, plan);
+    return status;
+}
+
+/* Plans to compact one table of the run: the first after the level's cursor that the policy wants
+ * and that can be compacted now. */
+static enum varve_status plan_next_of_run(const struct version *version,
+                                          const struct compaction_policy *policy, size_t level,
+                                          const struct run *run, struct compaction_plan *plan)
+{
+    size_t first = run_first(run, policy->cursors[level]);
+    if (first < run->table_count &&
+        varve_slice_compare(entry_user_key(table_largest(run->tables[first])),
+                            policy->cursors[level]) == 0)
+        first++;
+    for (size_t i = 0; i < run->table_count; i++) {
+        const struct table *table = run->tables[(first + i) % run->table_count];
+        struct key_range range = {0};
+        if (!policy_wants(policy, table))
+            continue;
+        key_range_add(&range, table);
+        enum varve_status status = plan_down(version, policy, level, range, plan);
+        if (status != VARVE_OK || plan->source_count > 0)
+            return status;
+    }
+    return VARVE_OK;
+}
+
+/* Plans to compact the level's next table. Taking one table at a time means that no compaction
+ * needs disk space for a whole level. */
+static enum varve_status plan_next_table(const struct version *version,
+                                         const struct compaction_policy *policy, size_t level,
+                                         struct compaction_plan *plan)
+{
+    const struct level *from = &version->levels[level];
+    enum varve_status status = VARVE_OK;
+    for (size_t r = 0; r < from->run_count && status == VARVE_OK && plan->source_count == 0; r++)
+        status = plan_next_of_run(version, policy, level, &from->runs[r], plan);
+    return status;
+}
+
+/* While writes wait for level 0, its score is multiplied by this. Level 0 then goes before deeper
+ * levels that are slightly too large, but level 1 cannot grow without limit. */
+#define LEVEL0_STOP_WEIGHT 2.0
+
+static double level_score(const struct version *version, const struct compaction_policy *policy,
+                          size_t level)
+{
+    if (level == 0) {
+        double score = (double)version->levels[0].run_count / (double)policy->level0_trigger;
+        bool stops =
+            policy->level0_stop != 0 && compaction_level0_runs(version) >= policy->level0_stop;
+        return stops ? LEVEL0_STOP_WEIGHT * score : score;
+    }
+    return (double)version_level_bytes(version, level) /
+           (double)compaction_level_target(policy, level);
+}
+
+/* For manual compactions: returns the topmost level that has wanted tables and is not marked in
+ * `passed`, or max_levels if there is none. The deepest level with wanted tables is the destination
+ * and is skipped, unless it is level 0. */
+static size_t level_choose_manual(const struct version *version,
+                                  const struct compaction_policy *policy, const bool *passed)
+{
+    size_t deepest = deepest_wanted(version, policy, 1, policy->max_levels - 1);
+    for (size_t l = 0; l < deepest || l == 0; l++)
+        if (!passed[l] && level_has_wanted(version, policy, l))
+            return l;
+    return policy->max_levels;
+}
+
+/* Chooses the level to compact into the next one, skipping the levels marked in `passed`. Returns
+ * max_levels if there is none. */
+static size_t level_choose(const struct version *version, const struct compaction_policy *policy,
+                           const bool *passed)
+{
+    size_t chosen = policy->max_levels;
+    double best = 1.0;
+    if (policy->mode == COMPACTION_ON_REQUEST)
+        return level_choose_manual(version, policy, passed);
+    for (size_t l = 0; l + 1 < policy->max_levels; l++) {
+        if (version->levels[l].run_count == 0 || passed[l])
+            continue;
+        double score = level_score(version, policy, l);
+        if (score >= best && (chosen == policy->max_levels || score > best)) {
+            best = score;
+            chosen = l;
+        }
+    }
+    return chosen;
+}
+
+enum varve_status compaction_push_leveled(const struct version *version,
+                                          const struct compaction_policy *policy, size_t level,
+                                          struct compaction_plan *plan)
+{
+    return level == 0 ? plan_down(version, policy, 0, level0_range(version, policy), plan)
+                      : plan_next_table(version, policy, level, plan);
+}
+
+enum varve_status compaction_plan_leveled(const struct version *version,
+                                          const struct compaction_policy *policy,
+                                          struct compaction_plan *plan)
+{
+    bool passed[VARVE_LEVELS_MAX] = {false};
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && plan->source_count == 0) {
+        size_t level = level_choose(version, policy, passed);
+        if (level == policy->max_levels)
+            return VARVE_OK;
+        passed[level] = true;
+        status = compaction_push_leveled(version, policy, level, plan);
+    }
+    return status;
+}

@@ -1,0 +1,208 @@
+/*
+ * Levels, runs and key ranges of the tables decide which compactions may run at the same time, and
+ * what they may drop.
+ */
+#include "engine/plan/plan.h"
+
+#include <stdlib.h>
+
+#include "engine/core/options.h"
+
+const char *compaction_reason_name(enum compaction_reason reason)
+{
+    static const char *const names[COMPACTION_REASONS] = {
+        [COMPACTION_LEVEL0] = "level0",   [COMPACTION_RUNS] = "runs",
+        [COMPACTION_SHARE] = "share",     [COMPACTION_SIZE] = "size",
+        [COMPACTION_GARBAGE] = "garbage", [COMPACTION_IDLE] = "idle",
+        [COMPACTION_MANUAL] = "manual",
+    };
+    return names[reason];
+}
+
+void key_range_add(struct key_range *range, const struct table *table)
+{
+    struct varve_slice smallest = entry_user_key(table_smallest(table));
+    struct varve_slice largest = entry_user_key(table_largest(table));
+    if (range->smallest.data == NULL || varve_slice_compare(smallest, range->smallest) < 0)
+        range->smallest = smallest;
+    if (range->largest.data == NULL || varve_slice_compare(largest, range->largest) > 0)
+        range->largest = largest;
+}
+
+bool key_range_overlaps(const struct key_range *range, const struct table *table)
+{
+    return range->smallest.data != NULL &&
+           varve_slice_compare(entry_user_key(table_smallest(table)), range->largest) <= 0 &&
+           varve_slice_compare(entry_user_key(table_largest(table)), range->smallest) >= 0;
+}
+
+bool key_ranges_are_apart(const struct key_range *a, const struct key_range *b)
+{
+    return varve_slice_compare(a->largest, b->smallest) < 0 ||
+           varve_slice_compare(b->largest, a->smallest) < 0;
+}
+
+bool policy_wants(const struct compaction_policy *policy, const struct table *table)
+{
+    return (policy->only == NULL || policy->only == table) &&
+           (policy->manual_sequence == 0 || table->meta.sequence_min <= policy->manual_sequence) &&
+           (policy->end.size == 0 ||
+            varve_slice_compare(entry_user_key(table_smallest(table)), policy->end) < 0) &&
+           varve_slice_compare(entry_user_key(table_largest(table)), policy->start) >= 0;
+}
+
+bool policy_wants_all(const struct compaction_policy *policy)
+{
+    return policy->start.size == 0 && policy->end.size == 0 && policy->manual_sequence == 0 &&
+           policy->only == NULL;
+}
+
+bool compaction_runs_wanted(const struct compaction_policy *policy)
+{
+    for (size_t i = 0; i < policy->running_count; i++) {
+        const struct compaction_plan *plan = policy->running[i];
+        for (size_t s = 0; s < plan->source_count; s++)
+            for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
+                if (policy_wants(policy, plan->sources[s].run.tables[t]))
+                    return true;
+    }
+    return false;
+}
+
+void compaction_plan_deinit(struct compaction_plan *plan)
+{
+    for (size_t i = 0; i < plan->source_count; i++)
+        free(plan->sources[i].run.tables);
+    free(plan->sources);
+    free(plan->boundaries);
+    *plan = (struct compaction_plan){0};
+}
+
+static bool plan_has(const struct compaction_plan *plan, const struct table *table);
+
+/* True if for every key all entries of `a` are newer than those of `b`, and remain above them. */
+static bool plan_is_above(const struct compaction_plan *a, const struct compaction_plan *b)
+{
+    return a->output_level <= b->sources[0].level && a->output_level < b->output_level;
+}
+
+bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b)
+{
+    if (key_ranges_are_apart(&a->range, &b->range))
+        return true;
+    if (!plan_is_above(a, b) && !plan_is_above(b, a))
+        return false;
+    for (size_t s = 0; s < a->source_count; s++)
+        for (size_t t = 0; t < a->sources[s].run.table_count; t++)
+            if (plan_has(b, a->sources[s].run.tables[t]))
+                return false;
+    return true;
+}
+
+static bool plan_has(const struct compaction_plan *plan, const struct table *table)
+{
+    for (size_t s = 0; s < plan->source_count; s++)
+        for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
+            if (plan->sources[s].run.tables[t] == table)
+                return true;
+    return false;
+}
+
+bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
+                      const struct table *table)
+{
+    return !plan->move && source->level == plan->output_level &&
+           table->meta.level == plan->output_level && source->run.id < table->meta.run_id;
+}
+
+static bool older_may_hold(const struct version *version, const struct compaction_plan *plan,
+                           struct varve_slice user_key, bool quarantined_too)
+{
+    for (size_t l = plan->output_level; l < VARVE_LEVELS_MAX; l++) {
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct table *table = run_find(&version->levels[l].runs[r], user_key);
+            if (table != NULL && !plan_has(plan, table) &&
+                (quarantined_too || !table_is_quarantined(table)))
+                return true;
+        }
+    }
+    return false;
+}
+
+bool compaction_older_may_hold(const struct version *version, const struct compaction_plan *plan,
+                               struct varve_slice user_key)
+{
+    return older_may_hold(version, plan, user_key, true);
+}
+
+bool compaction_older_readable_may_hold(const struct version *version,
+                                        const struct compaction_plan *plan,
+                                        struct varve_slice user_key)
+{
+    return older_may_hold(version, plan, user_key, false);
+}
+
+size_t compaction_level0_runs(const struct version *version)
+{
+    const struct level *level = &version->levels[0];
+    size_t count = 0;
+    for (size_t r = 0; r < level->run_count; r++) {
+        bool readable = false;
+        for (size_t t = 0; t < level->runs[r].table_count; t++)
+            readable = readable || !table_is_quarantined(level->runs[r].tables[t]);
+        count += readable;
+    }
+    return count;
+}
+
+/* The position of `value` between `from` and `to`, in percent. */
+static unsigned way_percent(uint64_t value, uint64_t from, uint64_t to)
+{
+    if (value >= to)
+        return 100;
+    return value <= from ? 0 : (unsigned)((value - from) * 100 / (to - from));
+}
+
+struct compaction_debt compaction_debt_of(const struct version *version,
+                                          const struct compaction_policy *policy,
+                                          size_t level0_stop)
+{
+    /* `slope` is the number of level-0 runs above which writes are slowed down: twice the trigger,
+     * or halfway between the trigger and level0_stop if that is less. */
+    size_t slope = 2 * policy->level0_trigger;
+    if (slope > (policy->level0_trigger + level0_stop) / 2)
+        slope = (policy->level0_trigger + level0_stop) / 2;
+    struct compaction_debt debt = {
+        .level0_percent = way_percent(compaction_level0_runs(version), slope, level0_stop),
+    };
+    if (policy->style == VARVE_COMPACTION_LEVELED)
+        return debt;
+
+    /* `due` is the size allowed for the tiers: their share of the last level's size, plus slack for
+     * the output of level-0 compactions. */
+    size_t last = policy->max_levels - 1;
+    uint64_t tiers_bytes = 0;
+    uint64_t due = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
+                   2 * policy->level0_trigger * policy->memtable_bytes;
+    for (size_t l = 1; l < last; l++)
+        tiers_bytes += version_level_bytes(version, l);
+    debt.tiers_percent = way_percent(tiers_bytes, due, 2 * due);
+    return debt;
+}
+
+void compaction_policy_fill(const struct varve_options *options, enum compaction_mode mode,
+                            struct compaction_policy *policy)
+{
+    *policy = (struct compaction_policy){
+        .style = options->compaction,
+        .level0_trigger = options->level0_trigger,
+        .level0_stop = options->level0_stop,
+        .max_levels = options->max_levels,
+        .level_multiplier = options->level_multiplier,
+        .memtable_bytes = options->memtable_bytes,
+        .table_bytes = options->table_bytes,
+        .mode = mode,
+        .compression = options_compression(options->compression),
+        .compression_bottom = options_compression(options->compression_bottom),
+    };
+}

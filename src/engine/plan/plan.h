@@ -1,0 +1,161 @@
+/*
+ * engine/plan/plan.h: compaction plans, and the policy that guides the planner. Planning
+ * is a pure function of a version and a policy, so a script can test it. plan/pick.h makes
+ * plans.
+ *
+ * There are two styles. *Leveled*, as in LevelDB: below level 0 each level is one run, and
+ * `level_multiplier` times as large as the one above. If a level is too large, one of its tables is
+ * compacted with the tables that it overlaps one level down. *Tiered* (default): the last level is
+ * one run with most of the data. The levels above, the tiers, have several runs. Once they exceed a
+ * fixed share of the last level, they are compacted into it, one unit of overlapping tables after
+ * the other, so each compaction rewrites little old data. Tables of the tiers end where tables of
+ * the last level end, which keeps units small.
+ */
+#ifndef ENGINE_PLAN_PLAN_H
+#define ENGINE_PLAN_PLAN_H
+
+#include "engine/core/snapshot.h"
+#include "engine/table/version.h"
+
+/* The maximum size of the tiers, in percent of the last level. A higher value costs space and
+ * reads, a lower one costs writes: each new byte is written about 2 + 100 / share times. */
+#define COMPACTION_TIER_SHARE_PERCENT 25u
+
+enum compaction_mode {
+    COMPACTION_DUE, /* a level exceeds its trigger */
+    /* For a store with few writes. Compacts more than is due, so that reads search fewer runs and
+     * at most COMPACTION_IDLE_GARBAGE_PERCENT is garbage. Never rewrites a large level for a few
+     * keys. */
+    COMPACTION_WHEN_IDLE,
+    /* A manual compaction: moves everything in the policy's range to the deepest level. */
+    COMPACTION_ON_REQUEST,
+};
+
+/* With COMPACTION_WHEN_IDLE these replace COMPACTION_TIER_SHARE_PERCENT and level0_trigger. */
+#define COMPACTION_IDLE_SHARE_PERCENT 5u
+#define COMPACTION_IDLE_TRIGGER 2u
+
+/* An inclusive range of user keys. The range is empty if `smallest.data` is NULL. */
+struct key_range {
+    struct varve_slice smallest, largest;
+};
+void key_range_add(struct key_range *range, const struct table *table);
+bool key_range_overlaps(const struct key_range *range, const struct table *table);
+bool key_ranges_are_apart(const struct key_range *a, const struct key_range *b);
+
+struct compaction_plan;
+struct compaction_quarantine;
+
+struct compaction_policy {
+    enum varve_compaction style;
+    size_t level0_trigger;
+    size_t level0_stop; /* writes wait at this number of runs; 0: never */
+    size_t max_levels;
+    size_t level_multiplier;
+    uint64_t memtable_bytes;
+    uint64_t table_bytes;
+    struct snapshots_keep keep; /* the GC horizon */
+    enum compaction_mode mode;
+    enum compression compression, compression_bottom; /* upper levels; the last level */
+    /* Leveled: the user key at which the last compaction out of each level ended, or empty. */
+    struct varve_slice cursors[VARVE_LEVELS_MAX];
+    /* The running compactions. A new plan must be able to run beside them (compaction_plans_agree).
+     */
+    const struct compaction_plan *const *running;
+    size_t running_count;
+    /* Limits a manual compaction to tables with user keys from `start` (inclusive) to `end`
+     * (exclusive), plus the tables that must be compacted with them. Empty: no bound. */
+    struct varve_slice start, end;
+    /* These limits let a manual compaction finish even if writes continue. It wants only tables
+     * that have an entry at or below `manual_sequence`, and counts entries as expired only if they
+     * had expired by `manual_time_ms`. 0 means no limit. */
+    uint64_t manual_sequence, manual_time_ms;
+    const struct table *only; /* if not NULL, compact only this table and its overlaps */
+    struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
+    bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
+};
+
+/* Fills the policy from the options; the rest is zeroed. */
+void compaction_policy_fill(const struct varve_options *options, enum compaction_mode mode,
+                            struct compaction_policy *policy);
+
+enum compaction_reason {
+    COMPACTION_LEVEL0,  /* level 0 has too many runs */
+    COMPACTION_RUNS,    /* a tier has too many runs */
+    COMPACTION_SHARE,   /* the tiers are too large in proportion to the last level */
+    COMPACTION_SIZE,    /* a level is too large */
+    COMPACTION_GARBAGE, /* a table of the deepest level is mostly expired or deleted */
+    COMPACTION_IDLE,    /* there are few writes */
+    COMPACTION_MANUAL,  /* a caller requested it */
+    COMPACTION_REASONS
+};
+const char *compaction_reason_name(enum compaction_reason reason);
+
+/* Input tables of one run, in key order. */
+struct compaction_source {
+    uint32_t level;
+    struct run run; /* the plan owns the array; the version owns the tables */
+};
+
+struct compaction_plan {
+    size_t source_count;               /* 0: nothing to do */
+    struct compaction_source *sources; /* newest first */
+    struct key_range range;            /* covers all sources */
+    uint32_t output_level;
+    uint64_t output_run_id; /* the run that the outputs join; 0: a new one */
+    uint64_t output_bytes;  /* an output ends when it exceeds this size */
+    /* Output boundaries, see struct merge_job. User keys, borrowed from the version. */
+    struct varve_slice *boundaries;
+    size_t boundary_count;
+    uint64_t boundary_bytes;
+    uint64_t boundary_mask;
+    bool move;    /* a trivial move: nothing overlaps, so the tables only change their level */
+    bool recheck; /* only verifies quarantined tables again */
+    bool inspect; /* only verifies a table in which a read found damage */
+    enum compaction_reason reason;
+};
+
+void compaction_plan_deinit(struct compaction_plan *plan);
+
+/* False if the policy's range, or its other limits, exclude the table. */
+bool policy_wants(const struct compaction_policy *policy, const struct table *table);
+bool policy_wants_all(const struct compaction_policy *policy);
+
+/* True if two compactions may run at the same time and end in any order. */
+bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b);
+
+/* True if a running compaction has a table that the policy wants. */
+bool compaction_runs_wanted(const struct compaction_policy *policy);
+
+/* True if the key may be in a table of the output level or a deeper level, not counting the plan's
+ * inputs. */
+bool compaction_older_may_hold(const struct version *version, const struct compaction_plan *plan,
+                               struct varve_slice user_key);
+
+/* Like compaction_older_may_hold, but ignores quarantined tables. The caller checks those with
+ * quarantine_may_hold. */
+bool compaction_older_readable_may_hold(const struct version *version,
+                                        const struct compaction_plan *plan,
+                                        struct varve_slice user_key);
+
+/* True if `source` is older than the quarantined `table`, but reads would search the compaction's
+ * output first. The source's entries for keys that the table may contain must then stay out of the
+ * output. */
+bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
+                      const struct table *table);
+
+/* The number of level-0 runs that a compaction can remove: those with a table that is not
+ * quarantined. Once this number reaches `level0_trigger`, a compaction is always running or due, so
+ * writers can safely wait for it to fall. */
+size_t compaction_level0_runs(const struct version *version);
+
+/* How far compactions are behind: from 0 (they keep up) to 100 (writes have to wait). */
+struct compaction_debt {
+    unsigned level0_percent; /* based on the number of runs in level 0 */
+    unsigned tiers_percent;  /* based on the size of the tiers relative to the last level */
+};
+struct compaction_debt compaction_debt_of(const struct version *version,
+                                          const struct compaction_policy *policy,
+                                          size_t level0_stop);
+
+#endif

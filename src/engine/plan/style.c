@@ -1,0 +1,44 @@
+/* Calls the planner of the configured style. */
+#include "engine/plan/style.h"
+
+#include "engine/plan/covered.h"
+#include "engine/plan/leveled.h"
+#include "engine/plan/rewrite.h"
+#include "engine/plan/tiered.h"
+
+/* Plans to move a table down if it hides many entries of older tables. */
+static enum varve_status plan_covered(const struct version *version,
+                                      const struct compaction_policy *policy,
+                                      struct compaction_plan *plan)
+{
+    struct compaction_policy one = *policy;
+    enum varve_status status = covered_find(version, policy, &one.only);
+    if (status == VARVE_OK && one.only != NULL)
+        status = compaction_push(version, &one, one.only->meta.level, plan);
+    return status;
+}
+
+enum varve_status compaction_plan_styled(const struct version *version,
+                                         const struct compaction_policy *policy,
+                                         struct compaction_plan *plan)
+{
+    enum varve_status status = policy->style == VARVE_COMPACTION_LEVELED
+                                   ? compaction_plan_leveled(version, policy, plan)
+                                   : compaction_plan_tiered(version, policy, plan);
+    if (status == VARVE_OK && plan->source_count == 0 && policy->mode == COMPACTION_WHEN_IDLE)
+        status = plan_covered(version, policy, plan);
+    if (status == VARVE_OK && plan->source_count == 0)
+        status = plan_garbage(version, policy, plan);
+    if (status == VARVE_OK && plan->source_count == 0 && policy->mode != COMPACTION_DUE)
+        status = plan_moved(version, policy, plan);
+    return status;
+}
+
+enum varve_status compaction_push(const struct version *version,
+                                  const struct compaction_policy *policy, size_t level,
+                                  struct compaction_plan *plan)
+{
+    return policy->style == VARVE_COMPACTION_LEVELED
+               ? compaction_push_leveled(version, policy, level, plan)
+               : compaction_push_tiered(version, policy, level, plan);
+}

@@ -1,0 +1,85 @@
+/*
+ * engine/plan/units.h: helpers for the leveled and tiered planners. They find atomic
+ * compaction units and build plans. A table is "wanted" if policy_wants accepts it. Pure.
+ */
+#ifndef ENGINE_PLAN_UNITS_H
+#define ENGINE_PLAN_UNITS_H
+
+#include "engine/plan/plan.h"
+
+/* The tables of a run that overlap the range. */
+struct table_list key_range_tables(const struct key_range *range, const struct run *run);
+bool key_range_meets_level(const struct key_range *range, const struct version *version,
+                           size_t level);
+
+/* Extends the range until no table of `level` is only partly inside. One pass suffices if the level
+ * has one run. A level that was written with another style or max_levels may have several runs. */
+void key_range_widen(struct key_range *range, const struct version *version, size_t level);
+
+bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
+                      size_t level);
+/* The deepest level between `from` and `to` that has a wanted table; 0 if there is none. */
+size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
+                      size_t from, size_t to);
+/* The key range of a level-0 compaction. It covers the wanted tables and all tables that overlap
+ * them, directly or transitively. */
+struct key_range level0_range(const struct version *version,
+                              const struct compaction_policy *policy);
+
+/* An atomic compaction unit: tables of an upper and a lower level that overlap each other, directly
+ * or transitively. No other table of the two levels overlaps them. */
+struct unit {
+    struct key_range range;
+    uint64_t upper_bytes, lower_bytes;
+    size_t upper_depth; /* number of upper-level runs with tables in this unit */
+};
+typedef void (*unit_fn)(void *context, const struct unit *unit);
+
+/* Calls `each` for every unit with tables of `upper`, in key order. Pass VARVE_LEVELS_MAX as
+ * `lower` for no lower level. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status units_walk(const struct version *version, size_t upper, size_t lower,
+                                        unit_fn each, void *context);
+
+/* Adds the tables of a level that overlap `range`, newest run first. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status plan_add_level(struct compaction_plan *plan,
+                                            const struct version *version, size_t level,
+                                            const struct key_range *range);
+/* Sets output boundaries at the ends of tables in `level`, which is one run. Add the plan's sources
+ * first. An output table ends at the first boundary after its size reaches `bytes`. At the
+ * boundaries shared by all compactions, it ends regardless of size. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status plan_end_at_level(struct compaction_plan *plan,
+                                               const struct version *version, size_t level,
+                                               uint64_t bytes);
+struct key_range plan_range(const struct compaction_plan *plan);
+uint64_t plan_bytes(const struct compaction_plan *plan);
+
+/* True if the sources do not overlap each other and contain no tombstones. */
+bool plan_is_disjoint(const struct compaction_plan *plan);
+
+/* Sets the plan's key range and checks that the plan may run. Empties the plan and returns false if
+ * it has no inputs, conflicts with a running compaction, or would move newer entries below a
+ * quarantined table. */
+bool plan_complete(const struct compaction_policy *policy, struct compaction_plan *plan);
+
+/* The newest run of a level, including one that a running compaction is about to create; 0 if there
+ * is none. */
+uint64_t level_newest_run(const struct version *version, const struct compaction_policy *policy,
+                          size_t level);
+/* Returns level_newest_run if that run has no table in `range`, else 0 (start a new run). */
+uint64_t level_run_to_join(const struct version *version, const struct compaction_policy *policy,
+                           size_t level, const struct key_range *range);
+
+/* The quarantined tables of a version. */
+struct compaction_quarantine {
+    size_t count;
+    const struct table **tables;
+    const struct table *in_the_way; /* the quarantined table that last blocked a plan */
+};
+/* True if a run, existing or planned, is older than the table. */
+bool run_is_older(uint32_t level, uint64_t run_id, const struct table *table);
+/* True if `table` overlaps another table of `run` that is not quarantined. */
+bool run_shares_keys(const struct run *run, const struct table *table);
+/* True if a quarantined table has keys in the range of `table`. */
+bool quarantine_covers(const struct compaction_quarantine *quarantine, const struct table *table);
+
+#endif

@@ -1,0 +1,649 @@
+/* The merged iterator returns entries in internal-key order: the newest entry of a user key first.
+ * Entries above the visible sequence may be among them, because the memtable continues to grow, or
+ * because a snapshot is older.
+ *
+ * Moving forward, the merged iterator stays on the entry that is shown, and key and value are
+ * borrowed from it. Moving backward, a key's oldest entry comes first, and the newest visible one
+ * is only known after stepping past it. So key and value are copied, and the merged iterator is
+ * positioned before all entries of the key. A change of direction seeks.
+ *
+ * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
+ * the rest. So a move costs a few seeks at most for each key that it passes.
+ *
+ * There may also be any number of hidden keys. If `hidden_max` is set, a move pauses after skipping
+ * that many entries. It pauses only before a new key, or before an entry above the visible
+ * sequence. The position of the merged iterator is all that is needed to continue. The count starts
+ * again after each pause, so each move makes progress.
+ *
+ * Hidden entries that no snapshot needs are garbage. `garbage` grows with each of them and shrinks
+ * with each key that is shown. So it becomes large in a range that is mostly garbage, and the store
+ * is told to compact that range.
+ *
+ * The merged iterator may be replaced between two moves, or freed during a pause. The new one has
+ * all visible entries, but may lack hidden ones and have newer ones. So the position is saved as an
+ * internal key: a forward scan resumes at the first entry at or after it, a backward scan at the
+ * last entry before it. */
+#include "engine/read/db_iterator.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+#include "engine/core/store_clock.h"
+#include "os/heap.h"
+#include "os/process.h"
+
+#define HIDDEN_STEPS_MAX 8u
+
+/* Skipping this many entries takes about 0.1 ms. */
+#define GARBAGE_MIN 1000u
+
+/* Tags for seek targets that sort before, or after, all entries with the same user key. */
+#define TAG_BEFORE_ALL UINT64_MAX
+#define TAG_BEHIND_ALL UINT64_C(0)
+
+struct varve_iterator {
+    struct entry_source *entries;
+    struct entry_iterator *merged; /* entries->merged; do not use it while parked */
+    uint64_t sequence;
+    uint64_t horizon;
+    uint64_t now_seconds;
+    int64_t lead_seconds;
+    uint64_t hidden_max; /* 0: no limit */
+    struct buf start, end;
+    unsigned process; /* the creating process; see core_is_forked */
+    bool skips_damage;
+
+    bool on_key;
+    bool paused;
+    bool parked;              /* the source is paused; `target` holds the position */
+    bool is_copied;           /* paused moving backward; key in `current`, value in `candidate` */
+    bool backward;            /* direction of the last move */
+    uint64_t hidden;          /* hidden entries passed since the last pause */
+    uint64_t garbage;         /* see the comment at the top of this file */
+    struct buf garbage_first; /* the key at which `garbage` began to grow */
+    enum varve_status status; /* a failure remains until the next seek */
+    struct varve_slice key, value;
+    uint64_t revision;
+    uint64_t expires_at;
+
+    struct buf current;   /* the user key whose entries are being read */
+    struct buf candidate; /* backward: the value of `current` */
+    struct buf target;    /* an internal key to seek */
+};
+
+enum varve_status db_iterator_new(const struct db_iterator_source *source,
+                                  struct varve_iterator **ret_iterator)
+{
+    enum varve_status status = VARVE_OK;
+    struct varve_iterator *it = heap_zalloc(sizeof *it);
+    if (it == NULL) {
+        source->entries->ops->free(source->entries);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    it->entries = source->entries;
+    it->merged = source->entries->merged;
+    it->sequence = source->sequence;
+    it->horizon = source->horizon;
+    it->now_seconds = source->now_seconds;
+    it->lead_seconds = source->lead_seconds;
+    it->hidden_max = source->hidden_max;
+    it->skips_damage = source->skips_damage;
+    it->process = process_generation();
+    status = buf_append_slice(&it->start, source->start);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&it->end, source->end);
+    if (status != VARVE_OK) {
+        varve_iterator_free(it);
+        return status;
+    }
+    *ret_iterator = it;
+    return VARVE_OK;
+}
+
+void varve_iterator_free(struct varve_iterator *it)
+{
+    if (it == NULL || it->process != process_generation())
+        return;
+    if (it->parked)
+        it->entries->ops->resume(it->entries);
+    it->entries->ops->free(it->entries);
+    buf_deinit(&it->start);
+    buf_deinit(&it->end);
+    buf_deinit(&it->garbage_first);
+    buf_deinit(&it->current);
+    buf_deinit(&it->candidate);
+    buf_deinit(&it->target);
+    free(it);
+}
+
+/* The current user key of the merged iterator, which must be valid. */
+static inline struct varve_slice merged_user_key(const struct varve_iterator *it)
+{
+    return entry_user_key(it->merged->key);
+}
+static inline bool merged_is_at_current(const struct varve_iterator *it)
+{
+    return it->merged->valid && user_key_compare(merged_user_key(it), buf_slice(&it->current)) == 0;
+}
+
+static inline bool merged_is_newer(const struct varve_iterator *it)
+{
+    return it->merged->valid && entry_tag_sequence(entry_key_tag(it->merged->key)) > it->sequence;
+}
+static inline bool merged_is_beyond_end(const struct varve_iterator *it)
+{
+    return it->end.size > 0 && user_key_compare(merged_user_key(it), buf_slice(&it->end)) >= 0;
+}
+
+static inline void set_direction(struct varve_iterator *it, bool backward)
+{
+    if (it->backward != backward)
+        it->garbage = 0;
+    it->backward = backward;
+}
+
+/* Adds `count` skipped entries of the current user key to `garbage`, unless a snapshot may need
+ * them. `sequence` belongs to that key's newest visible entry. */
+static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uint64_t count)
+{
+    if (count == 0 || sequence > it->horizon)
+        return;
+    if (it->garbage == 0 && buf_assign(&it->garbage_first, buf_slice(&it->current)) != VARVE_OK)
+        return; /* a later scan will find this garbage again */
+    it->garbage += count;
+}
+
+/* At the end of a move, reports the scanned range if it has enough garbage. The range extends to
+ * `current`: the last key that was skipped or, when moving backward, shown. */
+static inline void garbage_report(struct varve_iterator *it)
+{
+    if (it->garbage < GARBAGE_MIN)
+        return;
+    struct varve_slice first = buf_slice(&it->garbage_first), last = buf_slice(&it->current);
+    it->entries->ops->found_garbage(it->entries, it->backward ? last : first,
+                                    it->backward ? first : last, it->garbage);
+    it->garbage = 0;
+}
+
+/* Positions the iterator on a key whose newest visible entry has this tag. */
+static enum varve_status show(struct varve_iterator *it, struct varve_slice key,
+                              struct varve_slice value, uint64_t tag)
+{
+    garbage_report(it);
+    it->garbage -= it->garbage > 0;
+    it->on_key = true;
+    it->key = key;
+    it->value = value;
+    it->revision = entry_tag_sequence(tag);
+    return VARVE_OK;
+}
+
+static enum varve_status fail(struct varve_iterator *it, enum varve_status status)
+{
+    it->on_key = false;
+    it->status = status;
+    return status;
+}
+
+/* Ends a move that found no key. Returns the merged iterator's error, or else VARVE_END. */
+static enum varve_status finish(struct varve_iterator *it)
+{
+    if (!it->merged->valid && it->merged->status != VARVE_OK)
+        return fail(it, it->merged->status);
+    it->on_key = false;
+    garbage_report(it);
+    return VARVE_END;
+}
+
+static inline bool is_spent(const struct varve_iterator *it)
+{
+    return it->hidden_max > 0 && it->hidden >= it->hidden_max;
+}
+
+static enum varve_status pause_search(struct varve_iterator *it)
+{
+    it->on_key = false;
+    it->paused = true;
+    it->hidden = 0;
+    return VARVE_BUSY;
+}
+
+static enum varve_status renew(struct varve_iterator *it)
+{
+    enum varve_status status = it->entries->ops->renew(it->entries);
+    it->merged = it->entries->merged;
+    return status;
+}
+
+static inline bool is_outdated(const struct varve_iterator *it)
+{
+    return atomic_load_explicit(it->entries->outdated, memory_order_acquire);
+}
+
+/* Switches to a newer read state. Call it before a seek, because the position is lost. If memory is
+ * short, the old state stays in use. */
+static inline void renew_if_outdated(struct varve_iterator *it)
+{
+    if (is_outdated(it))
+        (void)renew(it);
+}
+
+static enum varve_status target_set(struct varve_iterator *it, struct varve_slice user_key,
+                                    uint64_t tag)
+{
+    buf_clear(&it->target);
+    enum varve_status status = buf_append_slice(&it->target, user_key);
+    return status == VARVE_OK ? buf_append_fixed64(&it->target, tag) : status;
+}
+
+/* Seeks the merged iterator. May switch to a newer read state, which invalidates slices into the
+ * old one. `user_key` may be such a slice, because it is copied first. */
+static enum varve_status merged_seek(struct varve_iterator *it, struct varve_slice user_key,
+                                     uint64_t tag)
+{
+    enum varve_status status = target_set(it, user_key, tag);
+    if (status != VARVE_OK)
+        return status;
+    renew_if_outdated(it);
+    it->merged->ops->seek(it->merged, buf_slice(&it->target));
+    return VARVE_OK;
+}
+
+/* Moves from the first entry at or after a target to the last one before it. */
+static void merged_step_before(struct varve_iterator *it)
+{
+    if (it->merged->valid)
+        it->merged->ops->prev(it->merged);
+    else if (it->merged->status == VARVE_OK)
+        it->merged->ops->seek_last(it->merged);
+}
+
+/* Seeks the last entry before (user_key, tag). The caller checks the merged iterator's status. */
+static enum varve_status merged_seek_before(struct varve_iterator *it, struct varve_slice user_key,
+                                            uint64_t tag)
+{
+    enum varve_status status = merged_seek(it, user_key, tag);
+    if (status == VARVE_OK)
+        merged_step_before(it);
+    return status;
+}
+
+/* Resumes the source. Sets *ret_renewed if the merged iterator is new and needs a seek. */
+static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_renewed)
+{
+    if (it->parked)
+        it->entries->ops->resume(it->entries);
+    it->parked = false;
+    it->merged = it->entries->merged;
+    *ret_renewed = it->merged == NULL;
+    return it->merged == NULL ? renew(it) : VARVE_OK;
+}
+
+/* Checks by a point lookup that damage does not hide the key's newest entry, because an older one
+ * must not be shown. If the key cannot be read, counts it as skipped and returns
+ * VARVE_NOT_FOUND. */
+static enum varve_status newest_check(struct varve_iterator *it, struct varve_slice user_key)
+{
+    enum varve_status status = it->entries->ops->check(it->entries, user_key, it->sequence);
+    if (status != VARVE_CORRUPT && status != VARVE_IO)
+        return status;
+    it->entries->skipped++;
+    return VARVE_NOT_FOUND;
+}
+
+/* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise moves the expiry
+ * time, if any, from the front of *value to it->expires_at. */
+static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kind kind,
+                                       struct varve_slice *value)
+{
+    it->expires_at = 0;
+    switch (kind) {
+    case ENTRY_DELETE:
+        return VARVE_NOT_FOUND;
+    case ENTRY_PUT:
+        return VARVE_OK;
+    case ENTRY_PUT_EXPIRING:
+        if (value->size < ENTRY_EXPIRY_BYTES)
+            break;
+        it->expires_at = fixed64_decode(value->data);
+        if (it->expires_at <= it->now_seconds)
+            return VARVE_NOT_FOUND;
+        *value = varve_slice_of(value->data + ENTRY_EXPIRY_BYTES, value->size - ENTRY_EXPIRY_BYTES);
+        return VARVE_OK;
+    case ENTRY_KIND_SEEK:
+        break;
+    }
+    return status_raise(VARVE_CORRUPT);
+}
+
+/* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
+ * entry is not added to `hidden` here. */
+static inline enum varve_status leave_forward(struct varve_iterator *it)
+{
+    it->merged->ops->next(it->merged);
+    for (size_t steps = 1; merged_is_at_current(it); steps++) {
+        it->hidden++;
+        if (steps == HIDDEN_STEPS_MAX)
+            return merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL);
+        it->merged->ops->next(it->merged);
+    }
+    return VARVE_OK;
+}
+
+/* Moves backward past the remaining entries of `current`, if any. The entry at which the merged
+ * iterator starts is not added to `hidden` here. */
+static enum varve_status leave_backward(struct varve_iterator *it)
+{
+    for (size_t steps = 0; merged_is_at_current(it); steps++) {
+        it->hidden += steps > 0;
+        if (steps == HIDDEN_STEPS_MAX)
+            return merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+        it->merged->ops->prev(it->merged);
+    }
+    return VARVE_OK;
+}
+
+/* Skips entries that are newer than the iterator's sequence, with a seek if one key has many. Stops
+ * at the end bound, or once the move has skipped `hidden_max` entries. */
+static enum varve_status skip_newer_forward(struct varve_iterator *it)
+{
+    for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);
+         steps++) {
+        it->hidden++;
+        if (steps == HIDDEN_STEPS_MAX) {
+            enum varve_status status = buf_assign(&it->current, merged_user_key(it));
+            if (status != VARVE_OK)
+                return status;
+        }
+        it->merged->ops->next(it->merged);
+        if (steps == HIDDEN_STEPS_MAX) {
+            steps = 0;
+            if (merged_is_at_current(it))
+                return merged_seek(it, buf_slice(&it->current),
+                                   entry_tag(it->sequence, ENTRY_KIND_SEEK));
+        }
+    }
+    return VARVE_OK;
+}
+
+/* Moves to the first visible key at or after the merged iterator's position. The merged iterator
+ * must be at the newest entry of a key. */
+static enum varve_status find_forward(struct varve_iterator *it)
+{
+    set_direction(it, false);
+    for (;;) {
+        enum varve_status status = skip_newer_forward(it);
+        if (status != VARVE_OK)
+            return fail(it, status);
+        struct entry_iterator *merged = it->merged;
+        if (!merged->valid || merged_is_beyond_end(it))
+            return finish(it);
+        if (is_spent(it))
+            return pause_search(it);
+        if (merged_is_newer(it))
+            continue;
+        struct varve_slice user_key = merged_user_key(it), value = merged->value;
+        uint64_t tag = entry_key_tag(merged->key);
+        status = entry_resolve(it, entry_tag_kind(tag), &value);
+        if (status == VARVE_OK && it->skips_damage)
+            status = newest_check(it, user_key);
+        if (status == VARVE_OK)
+            return show(it, user_key, value, tag);
+        const uint64_t hidden = it->hidden++;
+        if (status == VARVE_NOT_FOUND)
+            status = buf_assign(&it->current, user_key);
+        if (status == VARVE_OK)
+            status = leave_forward(it);
+        if (status != VARVE_OK)
+            return fail(it, status);
+        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
+    }
+}
+
+/* The merged iterator is at the oldest entry of `current`, or at an entry too new to be visible.
+ * Finds the newest visible entry, copies its value to `candidate`, and moves before the key.
+ * VARVE_NOT_FOUND: no entry is visible. */
+static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_t *ret_tag)
+{
+    struct entry_iterator *merged = it->merged;
+    enum varve_status status = VARVE_OK, result = VARVE_NOT_FOUND;
+    bool newest = false;
+    for (size_t steps = 0; !newest && merged_is_at_current(it) && !merged_is_newer(it); steps++) {
+        if (steps == HIDDEN_STEPS_MAX) {
+            newest = true;
+            /* Avoid merged_seek: a newer read state may lack the key if it is deleted. */
+            status =
+                target_set(it, buf_slice(&it->current), entry_tag(it->sequence, ENTRY_KIND_SEEK));
+            if (status != VARVE_OK)
+                return status;
+            merged->ops->seek(merged, buf_slice(&it->target));
+            if (!merged_is_at_current(it))
+                return merged->status != VARVE_OK ? merged->status : status_raise(VARVE_CORRUPT);
+        }
+        status = buf_assign(&it->candidate, merged->value);
+        if (status != VARVE_OK)
+            return status;
+        *ret_tag = entry_key_tag(merged->key);
+        result = VARVE_OK;
+        it->hidden += steps > 0;
+        if (!newest)
+            merged->ops->prev(merged);
+    }
+    status = leave_backward(it);
+    return status != VARVE_OK ? status : result;
+}
+
+/* Moves to the last visible key at or before the merged iterator's position. The merged iterator
+ * must be at the oldest entry of a key. */
+static enum varve_status find_backward(struct varve_iterator *it)
+{
+    set_direction(it, true);
+    while (it->merged->valid) {
+        struct varve_slice user_key = merged_user_key(it);
+        if (it->start.size > 0 && varve_slice_compare(user_key, buf_slice(&it->start)) < 0)
+            break;
+        if (is_spent(it))
+            return pause_search(it);
+        uint64_t tag = TAG_BEFORE_ALL; /* of the newest visible entry, if there is one */
+        const uint64_t hidden = it->hidden;
+        enum varve_status status = buf_assign(&it->current, user_key);
+        if (status == VARVE_OK)
+            status = take_newest_backward(it, &tag);
+        if (!it->merged->valid && it->merged->status != VARVE_OK)
+            break;
+        struct varve_slice value = buf_slice(&it->candidate);
+        if (status == VARVE_OK)
+            status = entry_resolve(it, entry_tag_kind(tag), &value);
+        if (status == VARVE_OK && it->skips_damage)
+            status = newest_check(it, buf_slice(&it->current));
+        if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+            return fail(it, status);
+        it->hidden += status == VARVE_NOT_FOUND;
+        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
+        if (status == VARVE_OK)
+            return show(it, buf_slice(&it->current), value, tag);
+    }
+    return finish(it);
+}
+
+/* Prepares for a seek: clears any failure and ends a pause. */
+static enum varve_status begin(struct varve_iterator *it)
+{
+    bool renewed = false;
+    it->on_key = it->paused = it->is_copied = false;
+    it->garbage = 0;
+    it->status = it->process == process_generation() ? entries_resume(it, &renewed)
+                                                     : status_raise(VARVE_CLOSED);
+    return it->status;
+}
+
+enum varve_status varve_iterator_seek_first(struct varve_iterator *it)
+{
+    if (it->start.size > 0)
+        return varve_iterator_seek(it, buf_slice(&it->start));
+    if (begin(it) != VARVE_OK)
+        return it->status;
+    renew_if_outdated(it);
+    it->merged->ops->seek_first(it->merged);
+    return find_forward(it);
+}
+
+enum varve_status varve_iterator_seek_last(struct varve_iterator *it)
+{
+    if (begin(it) != VARVE_OK)
+        return it->status;
+    if (it->end.size == 0) {
+        renew_if_outdated(it);
+        it->merged->ops->seek_last(it->merged);
+        return find_backward(it);
+    }
+    enum varve_status status = merged_seek_before(it, buf_slice(&it->end), TAG_BEFORE_ALL);
+    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+}
+
+enum varve_status varve_iterator_seek(struct varve_iterator *it, struct varve_slice target)
+{
+    if (begin(it) != VARVE_OK)
+        return it->status;
+    if (varve_slice_compare(target, buf_slice(&it->start)) < 0)
+        target = buf_slice(&it->start);
+    enum varve_status status = merged_seek(it, target, entry_tag(it->sequence, ENTRY_KIND_SEEK));
+    return status == VARVE_OK ? find_forward(it) : fail(it, status);
+}
+
+enum varve_status varve_iterator_seek_for_prev(struct varve_iterator *it, struct varve_slice target)
+{
+    if (it->end.size > 0 && varve_slice_compare(target, buf_slice(&it->end)) >= 0)
+        return varve_iterator_seek_last(it);
+    if (begin(it) != VARVE_OK)
+        return it->status;
+    enum varve_status status = merged_seek_before(it, target, TAG_BEHIND_ALL);
+    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+}
+
+/* Returns VARVE_OK if next and prev are allowed at this position. */
+static enum varve_status check_on_key(const struct varve_iterator *it)
+{
+    if (it->process != process_generation())
+        return status_raise(VARVE_CLOSED);
+    if (it->on_key)
+        return VARVE_OK;
+    return it->status != VARVE_OK ? it->status : status_raise(VARVE_INVALID);
+}
+
+enum varve_status varve_iterator_next(struct varve_iterator *it)
+{
+    enum varve_status status = check_on_key(it);
+    if (status != VARVE_OK)
+        return status;
+    if (!it->backward)
+        status = buf_assign(&it->current, it->key);
+    const uint64_t hidden = it->hidden;
+    if (status == VARVE_OK)
+        status = it->backward || is_outdated(it)
+                     ? merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL)
+                     : leave_forward(it);
+    if (status != VARVE_OK)
+        return fail(it, status);
+    garbage_add(it, it->revision, it->hidden - hidden);
+    return find_forward(it);
+}
+
+enum varve_status varve_iterator_prev(struct varve_iterator *it)
+{
+    enum varve_status status = check_on_key(it);
+    if (status != VARVE_OK)
+        return status;
+    if (!it->backward)
+        status = buf_assign(&it->current, it->key);
+    if (status == VARVE_OK && is_outdated(it))
+        status = merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+    else if (status == VARVE_OK && !it->backward)
+        status = leave_backward(it);
+    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+}
+
+/* Writes the position to `target`, where merged_return finds it. */
+static enum varve_status position_save(struct varve_iterator *it)
+{
+    if (it->is_copied) /* the merged iterator has passed the key */
+        return target_set(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+    const uint64_t tag = entry_key_tag(it->merged->key);
+    return target_set(it, merged_user_key(it), it->backward ? tag - 1 : tag);
+}
+
+static void merged_return(struct varve_iterator *it)
+{
+    it->merged->ops->seek(it->merged, buf_slice(&it->target));
+    if (it->backward)
+        merged_step_before(it);
+}
+
+void varve_iterator_pause(struct varve_iterator *it)
+{
+    const bool is_held = !it->parked && it->merged != NULL; /* NULL after a failed resume */
+    if (it->process != process_generation() || !is_held || !(it->on_key || it->paused))
+        return;
+    it->is_copied = it->backward && (it->on_key || it->is_copied);
+    it->on_key = false;
+    it->paused = true;
+    if (position_save(it) != VARVE_OK)
+        return; /* keep the merged iterator, which still has the position */
+    it->parked = true;
+    it->entries->ops->pause(it->entries);
+}
+
+enum varve_status varve_iterator_resume(struct varve_iterator *it)
+{
+    bool renewed = false;
+    if (it->process != process_generation())
+        return status_raise(VARVE_CLOSED);
+    if (!it->paused)
+        return it->status != VARVE_OK ? it->status : status_raise(VARVE_INVALID);
+    enum varve_status status = entries_resume(it, &renewed);
+    if (status != VARVE_OK)
+        return status;
+    if (renewed)
+        merged_return(it);
+    it->paused = false;
+    if (it->is_copied) {
+        it->is_copied = false;
+        it->on_key = true;
+        return VARVE_OK;
+    }
+    return it->backward ? find_backward(it) : find_forward(it);
+}
+
+struct varve_slice varve_iterator_key(const struct varve_iterator *it)
+{
+    assert(it->on_key);
+    return it->key;
+}
+
+struct varve_slice varve_iterator_value(const struct varve_iterator *it)
+{
+    assert(it->on_key);
+    return it->value;
+}
+
+uint64_t varve_iterator_revision(const struct varve_iterator *it)
+{
+    assert(it->on_key);
+    return it->revision;
+}
+
+uint64_t varve_iterator_expires_at(const struct varve_iterator *it)
+{
+    assert(it->on_key);
+    return expiry_to_unix(it->expires_at, it->lead_seconds);
+}
+
+uint64_t varve_iterator_view_revision(const struct varve_iterator *it)
+{
+    return it->sequence;
+}
+
+uint64_t varve_iterator_skipped(const struct varve_iterator *it)
+{
+    return it->entries->skipped;
+}

@@ -1,0 +1,58 @@
+/*
+ * engine/read/db_iterator.h: the iterator that users see. From a merged iterator over all entries
+ * it selects, for each key, the newest entry at or below a sequence, unless that is deleted or
+ * expired. It works within bounds and in both directions. Implements varve/iterator.h, except that
+ * iterate.c provides the entries. This file knows neither memtables nor tables.
+ */
+#ifndef ENGINE_READ_DB_ITERATOR_H
+#define ENGINE_READ_DB_ITERATOR_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+
+#include <varve/iterator.h>
+
+#include "format/entry.h"
+
+/* The entries that an iterator reads. They may be replaced during the iterator's life, provided
+ * that the new set has the newest entry of every key at or below the iterator's sequence. */
+struct entry_source {
+    struct entry_iterator *merged; /* NULL: was freed during a pause */
+    const _Atomic bool *outdated;  /* set when `renew` would free memory */
+    uint64_t skipped;              /* blocks, tables and keys that could not be read */
+    const struct entry_source_ops *ops;
+};
+struct entry_source_ops {
+    /* Replaces `merged` by a new one, which is not positioned yet. After a failure the old one, if
+     * any, is still usable. */
+    enum varve_status (*renew)(struct entry_source *source);
+    /* Between `pause` and `resume`, another thread may free `merged` and set it to NULL. */
+    void (*pause)(struct entry_source *source);
+    void (*resume)(struct entry_source *source);
+    void (*free)(struct entry_source *source); /* the source must not be paused */
+    /* Does a point lookup of the key as of `sequence`, for `skips_damage`. VARVE_CORRUPT or
+     * VARVE_IO means that damage may hide an entry newer than those in `merged`. */
+    enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
+                               uint64_t sequence);
+    /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
+     * range from `first` to `last` inclusive. */
+    void (*found_garbage)(struct entry_source *source, struct varve_slice first,
+                          struct varve_slice last, uint64_t count);
+};
+
+struct db_iterator_source {
+    struct entry_source *entries;  /* ownership passes to the iterator */
+    uint64_t sequence;             /* the highest visible sequence */
+    uint64_t horizon;              /* GC horizon: every snapshot sees this sequence */
+    uint64_t now_seconds;          /* snapshot's store time; entries expired by then are hidden */
+    int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
+    struct varve_slice start, end; /* copied; empty: no bound */
+    uint64_t hidden_max;           /* see struct varve_iterator_options */
+    bool skips_damage;             /* `merged` skips damaged data */
+};
+
+/* Takes ownership of source->entries, even if it fails. */
+MUST_CHECK enum varve_status db_iterator_new(const struct db_iterator_source *source,
+                                             struct varve_iterator **ret_iterator);
+
+#endif

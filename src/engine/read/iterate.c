@@ -1,0 +1,395 @@
+/*
+ * An iterator merges the memtables and tables of a read state. Once the oldest of those memtables
+ * is flushed, the iterator switches to the newest read state on its next move. If the iterator is
+ * paused, iterators_reclaim releases the old read state instead.
+ */
+#include "engine/read/iterate.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+#include "engine/read/db_iterator.h"
+#include "engine/read/lookup.h"
+#include "engine/table/merge_iterator.h"
+#include "os/heap.h"
+
+/* New iterators are refused if the memory budget is exceeded and idle readers hold more than a
+ * quarter of it in flushed memtables. */
+#define READERS_FRACTION 4u
+
+struct state_source {
+    struct entry_source base;
+    struct iterators *iterators;
+    struct read_state *read_state;  /* NULL whenever base.merged is NULL */
+    struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
+    bool is_registered;
+    bool fill;
+    bool skips_damage;
+    struct buf start, end; /* the bounds as internal seek keys; empty: unbounded */
+    bool is_paused;        /* on the paused list; iterators.lock guards this and the links */
+    struct state_source *before, *next;
+};
+
+void iterators_init(struct iterators *iterators, struct version_set *versions,
+                    const struct lookup_env *lookups, struct memtable_pool *memtables)
+{
+    *iterators = (struct iterators){.versions = versions,
+                                    .lookups = lookups,
+                                    .tables = lookups->tables,
+                                    .memtables = memtables};
+    mutex_init(&iterators->mu.lock);
+}
+
+void iterators_deinit(struct iterators *iterators)
+{
+    assert(iterators->mu.paused == NULL);
+    buf_deinit(&iterators->mu.garbage_first);
+    buf_deinit(&iterators->mu.garbage_last);
+    mutex_deinit(&iterators->mu.lock);
+}
+
+static void snapshot_add(struct version_set *versions, struct varve_snapshot *snapshot)
+{
+    snapshots_add(&versions->snapshots, &versions->read_state.visible,
+                  core_store_time_ms(versions->core), snapshot);
+}
+
+/* Unregisters the snapshot. If entries may have become garbage as a result, and idle compactions
+ * are worthwhile, wakes the commit thread to request them again. */
+static void snapshot_remove(struct version_set *versions, struct varve_snapshot *snapshot)
+{
+    struct core *core = versions->core;
+    if (snapshots_remove(&versions->snapshots, &versions->read_state.visible, snapshot) &&
+        atomic_load_explicit(&core->figures.idle_compaction_pays, memory_order_relaxed) &&
+        !atomic_exchange_explicit(&core->figures.garbage_changed, true, memory_order_relaxed))
+        core->nudge(core);
+}
+
+enum varve_status iterators_snapshot(struct iterators *iterators,
+                                     const struct varve_snapshot **ret_snapshot)
+{
+    struct varve_snapshot *snapshot = calloc(1, sizeof *snapshot);
+    if (snapshot == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    snapshot_add(iterators->versions, snapshot);
+    COUNT(iterators->versions->core->counters.snapshots, 1);
+    *ret_snapshot = snapshot;
+    return VARVE_OK;
+}
+
+void iterators_snapshot_release(struct iterators *iterators, const struct varve_snapshot *snapshot)
+{
+    struct varve_snapshot *own = (struct varve_snapshot *)(uintptr_t)snapshot;
+    snapshot_remove(iterators->versions, own);
+    free(own);
+    COUNT(iterators->versions->core->counters.snapshots, (uint64_t)-1);
+}
+
+static size_t read_state_source_count(const struct read_state *read_state)
+{
+    size_t count = 1 + read_state->waiting_count;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        count += read_state->version->levels[l].run_count;
+    return count;
+}
+
+/* Opens an iterator for each memtable and run. On failure, frees them all. */
+static enum varve_status children_open(struct state_source *source,
+                                       const struct read_state *read_state,
+                                       struct entry_iterator **children, size_t *ret_count)
+{
+    size_t count = 0;
+    enum varve_status status = VARVE_OK;
+    /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
+    if (memtable_entry_count(read_state->active) > 0) {
+        status = memtable_iterator_new(read_state->active, &children[count]);
+        if (status == VARVE_OK)
+            count++;
+    }
+    for (size_t i = 0; status == VARVE_OK && i < read_state->waiting_count; i++) {
+        status = memtable_iterator_new(read_state->waiting[i], &children[count]);
+        if (status == VARVE_OK)
+            count++;
+    }
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
+        const struct level *level = &read_state->version->levels[l];
+        for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
+            status = run_iterator_new_within(source->iterators->tables, &level->runs[r],
+                                             source->fill, buf_slice(&source->start),
+                                             buf_slice(&source->end), &children[count]);
+            if (status == VARVE_OK && source->skips_damage)
+                run_iterator_skip_damage(children[count], &source->base.skipped);
+            if (status == VARVE_OK)
+                count++;
+        }
+    }
+    if (status != VARVE_OK)
+        while (count > 0)
+            entry_iterator_free(children[--count]);
+    *ret_count = count;
+    return status;
+}
+
+/* Appends `bound` as an internal seek key. Does nothing if `bound` is empty. */
+static enum varve_status bound_append(struct buf *out, struct varve_slice bound)
+{
+    if (bound.size == 0)
+        return VARVE_OK;
+    enum varve_status status = buf_append_slice(out, bound);
+    return status == VARVE_OK ? buf_append_fixed64(out, UINT64_MAX) : status;
+}
+
+static enum varve_status read_state_merged(struct state_source *source,
+                                           const struct read_state *read_state,
+                                           struct entry_iterator **ret_merged)
+{
+    size_t count = 0;
+    struct entry_iterator **children =
+        heap_zalloc(read_state_source_count(read_state) * sizeof(struct entry_iterator *));
+    if (children == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    enum varve_status status = children_open(source, read_state, children, &count);
+    if (status == VARVE_OK)
+        status = merge_iterator_new(children, count, ret_merged);
+    free(children);
+    return status;
+}
+
+/* Returns the "flushed" flag of the read state's oldest memtable. */
+static const _Atomic bool *read_state_outdated(const struct read_state *read_state)
+{
+    const size_t waiting = read_state->waiting_count;
+    return memtable_is_flushed(waiting > 0 ? read_state->waiting[waiting - 1] : read_state->active);
+}
+
+static void source_drop(struct state_source *source)
+{
+    entry_iterator_free(source->base.merged);
+    read_state_unref(source->read_state);
+    source->base.merged = NULL;
+    source->read_state = NULL;
+}
+
+static enum varve_status source_renew(struct entry_source *base)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct entry_iterator *merged = NULL;
+    uint64_t sequence = 0;
+    struct read_state *read_state =
+        read_state_slot_acquire(&source->iterators->versions->read_state, &sequence);
+    enum varve_status status = read_state_merged(source, read_state, &merged);
+    if (status != VARVE_OK) {
+        read_state_unref(read_state);
+        return status;
+    }
+    source_drop(source);
+    base->merged = merged;
+    base->outdated = read_state_outdated(read_state);
+    source->read_state = read_state;
+    return VARVE_OK;
+}
+
+static void source_pause(struct entry_source *base)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct iterators *iterators = source->iterators;
+    mutex_lock(&iterators->mu.lock);
+    /* Read `outdated` under the lock. Then either this thread sees it set, or iterators_reclaim
+     * finds the source on the paused list. */
+    const bool outdated = atomic_load(base->outdated);
+    if (!outdated) {
+        source->before = NULL;
+        source->next = iterators->mu.paused;
+        if (source->next != NULL)
+            source->next->before = source;
+        iterators->mu.paused = source;
+        source->is_paused = true;
+    }
+    mutex_unlock(&iterators->mu.lock);
+    if (outdated)
+        source_drop(source);
+}
+
+static void unlink_locked(struct iterators *iterators, struct state_source *source)
+{
+    if (source->before != NULL)
+        source->before->next = source->next;
+    else
+        iterators->mu.paused = source->next;
+    if (source->next != NULL)
+        source->next->before = source->before;
+    source->is_paused = false;
+}
+
+static void source_resume(struct entry_source *base)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct iterators *iterators = source->iterators;
+    mutex_lock(&iterators->mu.lock);
+    if (source->is_paused)
+        unlink_locked(iterators, source);
+    mutex_unlock(&iterators->mu.lock);
+}
+
+static void source_free(struct entry_source *base)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct version_set *versions = source->iterators->versions;
+    source_drop(source);
+    if (source->is_registered)
+        snapshot_remove(versions, &source->snapshot);
+    buf_deinit(&source->start);
+    buf_deinit(&source->end);
+    free(source);
+    COUNT(versions->core->counters.iterators, (uint64_t)-1);
+}
+
+static enum varve_status source_check(struct entry_source *base, struct varve_slice user_key,
+                                      uint64_t sequence)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct key_state state = {0};
+    size_t bytes = 0;
+    return lookup_key_state(source->iterators->lookups, source->read_state, sequence, user_key,
+                            false, &state, &bytes);
+}
+
+/* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
+ * the commit thread when the total of skipped entries passes `garbage_tolerated`. */
+static void source_found_garbage(struct entry_source *base, struct varve_slice first,
+                                 struct varve_slice last, uint64_t count)
+{
+    struct iterators *iterators = ((struct state_source *)base)->iterators;
+    struct core *core = iterators->versions->core;
+    uint64_t before = UINT64_MAX;
+    mutex_lock(&iterators->mu.lock);
+    if (buf_assign(&iterators->mu.garbage_first, first) == VARVE_OK &&
+        buf_assign(&iterators->mu.garbage_last, last) == VARVE_OK)
+        before = atomic_fetch_add(&iterators->garbage, count);
+    mutex_unlock(&iterators->mu.lock);
+    /* Load the threshold after updating `garbage`. Then either this thread sees a new threshold, or
+     * the commit thread sees the new `garbage`. */
+    const uint64_t tolerated = atomic_load(&iterators->garbage_tolerated);
+    if (before <= tolerated && before + count > tolerated)
+        core->nudge(core);
+}
+
+bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,
+                            struct buf *ret_last)
+{
+    mutex_lock(&iterators->mu.lock);
+    bool taken = atomic_exchange(&iterators->garbage, 0) > 0;
+    if (taken) {
+        *ret_first = iterators->mu.garbage_first;
+        *ret_last = iterators->mu.garbage_last;
+        iterators->mu.garbage_first = iterators->mu.garbage_last = (struct buf){0};
+    }
+    mutex_unlock(&iterators->mu.lock);
+    return taken;
+}
+
+static const struct entry_source_ops source_ops = {
+    .renew = source_renew,
+    .pause = source_pause,
+    .resume = source_resume,
+    .free = source_free,
+    .check = source_check,
+    .found_garbage = source_found_garbage,
+};
+
+/* Detaches and returns the merged iterator and read state of one paused iterator. Unless `all` is
+ * set, its read state must be outdated. Returns NULL if there is no such iterator. */
+static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
+                                          struct read_state **ret_read_state)
+{
+    struct entry_iterator *merged = NULL;
+    mutex_lock(&iterators->mu.lock);
+    struct state_source *source = iterators->mu.paused;
+    while (source != NULL && !all && !atomic_load(source->base.outdated))
+        source = source->next;
+    if (source != NULL) {
+        unlink_locked(iterators, source);
+        merged = source->base.merged;
+        *ret_read_state = source->read_state;
+        source->base.merged = NULL;
+        source->read_state = NULL;
+    }
+    mutex_unlock(&iterators->mu.lock);
+    return merged;
+}
+
+void iterators_reclaim(struct iterators *iterators, bool all)
+{
+    struct read_state *read_state = NULL;
+    struct entry_iterator *merged = NULL;
+    while ((merged = reclaim_one(iterators, all, &read_state)) != NULL) {
+        entry_iterator_free(merged);
+        read_state_unref(read_state);
+    }
+}
+
+/* True if idle iterators and pinned values hold so much memory that another iterator could keep the
+ * store over its budget indefinitely. */
+static bool readers_hold_too_much(const struct iterators *iterators)
+{
+    const struct memory_budget *memory = &iterators->versions->core->memory;
+    return memtable_pool_pinned_bytes(iterators->memtables) >
+               memory->limit_bytes / READERS_FRACTION &&
+           memory_budget_is_over(memory, 0);
+}
+
+static enum varve_status source_new(struct iterators *iterators,
+                                    const struct varve_iterator_options *options,
+                                    struct state_source **ret_source)
+{
+    struct state_source *source = heap_zalloc(sizeof *source);
+    if (source == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    source->base.ops = &source_ops;
+    source->iterators = iterators;
+    source->fill = options->fill_cache;
+    source->skips_damage = options->skip_damaged;
+    source->is_registered = options->snapshot == NULL;
+    /* The snapshot must be registered before the read state is acquired; see DESIGN.md. */
+    if (source->is_registered)
+        snapshot_add(iterators->versions, &source->snapshot);
+    COUNT(iterators->versions->core->counters.iterators, 1);
+    enum varve_status status = bound_append(&source->start, options->start);
+    if (status == VARVE_OK)
+        status = bound_append(&source->end, options->end);
+    if (status == VARVE_OK)
+        status = source_renew(&source->base);
+    if (status == VARVE_OK)
+        *ret_source = source;
+    else
+        source_free(&source->base);
+    return status;
+}
+
+enum varve_status iterators_open(struct iterators *iterators,
+                                 const struct varve_iterator_options *options,
+                                 struct varve_iterator **ret_iterator)
+{
+    struct core *core = iterators->versions->core;
+    struct state_source *source = NULL;
+    if (readers_hold_too_much(iterators))
+        return status_raise(VARVE_BUSY);
+    enum varve_status status = source_new(iterators, options, &source);
+    if (status != VARVE_OK)
+        return status;
+    COUNT(core->counters.seeks, 1);
+    const struct varve_snapshot *snapshot =
+        options->snapshot != NULL ? options->snapshot : &source->snapshot;
+    const struct db_iterator_source iterator = {
+        .entries = &source->base,
+        .sequence = snapshot->sequence,
+        .horizon = snapshot->horizon,
+        .now_seconds = snapshot->time_ms / 1000,
+        .lead_seconds = store_clock_lead_s(&core->clock),
+        .start = options->start,
+        .end = options->end,
+        .hidden_max = options->hidden_max,
+        .skips_damage = options->skip_damaged,
+    };
+    return db_iterator_new(&iterator, ret_iterator);
+}

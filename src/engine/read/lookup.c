@@ -1,0 +1,204 @@
+/*
+ * A lookup holds a reference to the read state and no lock. It searches the memtables first and
+ * then the runs, from newest to oldest. The first entry found at or below the lookup's sequence is
+ * the newest one.
+ */
+#include "engine/read/lookup.h"
+
+#include "base/hash.h"
+#include "engine/core/core.h"
+#include "engine/table/block_cache.h"
+#include "engine/table/cache.h"
+
+static enum varve_status lookup_memtable(struct lookup *lookup, struct memtable *memtable)
+{
+    if (!memtable_may_contain(memtable, lookup->hash))
+        return VARVE_NOT_FOUND;
+    return memtable_get(memtable, lookup->target, &lookup->tag, &lookup->value);
+}
+
+static enum varve_status lookup_memtables(struct lookup *lookup)
+{
+    enum varve_status status = lookup_memtable(lookup, lookup->read_state->active);
+    for (size_t i = 0; status == VARVE_NOT_FOUND && i < lookup->read_state->waiting_count; i++)
+        status = lookup_memtable(lookup, lookup->read_state->waiting[i]);
+    return status;
+}
+
+/* Handles the `status` of reading a table's filter. If the filter is damaged or unsupported, logs a
+ * warning and makes the reader work without it from now on. Returns any other status unchanged. */
+static enum varve_status lookup_filter_status(const struct lookup *lookup,
+                                              struct sstable_reader *reader,
+                                              enum varve_status status)
+{
+    if (status != VARVE_CORRUPT && status != VARVE_UNSUPPORTED)
+        return status;
+    log_write(&lookup->env->core->log, VARVE_LOG_WARNING,
+              "%s: the Bloom filter is damaged; reads continue without it",
+              sstable_reader_path(reader));
+    return sstable_reader_do_without_filter(reader);
+}
+
+static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
+{
+    struct block_cache *blocks = lookup->env->blocks;
+    struct block_fetcher *fetcher = lookup->must_not_wait ? block_cache_fetcher_non_blocking(blocks)
+                                                          : block_cache_fetcher(blocks);
+    bool filtered = sstable_reader_has_filter(reader);
+    lookup->runs++;
+    lookup->filters += filtered;
+    enum varve_status status = sstable_reader_probe(reader, fetcher, lookup->hash);
+    if (status == VARVE_NOT_FOUND) {
+        lookup->filtered_out++;
+        return VARVE_NOT_FOUND;
+    }
+    if (status != VARVE_OK)
+        status = lookup_filter_status(lookup, reader, status);
+    if (status != VARVE_OK)
+        return status;
+    lookup->blocks++;
+    status = sstable_reader_get(reader, fetcher, lookup->target, true, &lookup->tag, &lookup->value,
+                                &lookup->ref);
+    lookup->false_positives += filtered && status == VARVE_NOT_FOUND;
+    return status;
+}
+
+/* Pins a table that may contain the key and appends it to `gathered`. Prefetches the key's cache
+ * line in the table's filter, or loads the filter if necessary. */
+static enum varve_status lookup_gather(struct lookup *lookup, const struct table *table)
+{
+    struct table_cache *tables = lookup->env->tables;
+    struct table_handle *handle = NULL;
+    enum varve_status status = VARVE_OK;
+    if (!lookup->must_not_wait)
+        status = table_cache_acquire(tables, table, &handle, NULL);
+    else if (!table_cache_acquire_open(tables, table, &handle))
+        status = VARVE_WOULD_BLOCK;
+    if (status != VARVE_OK) {
+        table_cache_suspect(tables, table, status);
+        return status;
+    }
+    struct sstable_reader *reader = table_handle_reader(handle);
+    if (!sstable_reader_prefetch_filter(reader, lookup->hash)) {
+        status = sstable_reader_load_filter(reader, !lookup->must_not_wait, NULL);
+        status = lookup_filter_status(lookup, reader, status);
+    }
+    if (status != VARVE_OK) {
+        table_cache_release(tables, handle);
+        return status;
+    }
+    lookup->gathered[lookup->gathered_count++] = handle;
+    return VARVE_OK;
+}
+
+/* Reports table `file_id` as possibly damaged, after reading it failed. */
+static void lookup_suspect(const struct lookup *lookup, uint64_t file_id, enum varve_status failure)
+{
+    const struct version *version = lookup->read_state->version;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
+            if (table != NULL && table->meta.file_id == file_id)
+                table_cache_suspect(lookup->env->tables, table, failure);
+        }
+}
+
+/* Searches the gathered tables until one has the key or fails, and releases all of them. */
+static enum varve_status lookup_gathered(struct lookup *lookup)
+{
+    enum varve_status status = VARVE_NOT_FOUND;
+    for (size_t i = 0; i < lookup->gathered_count; i++) {
+        struct sstable_reader *reader = table_handle_reader(lookup->gathered[i]);
+        if (status == VARVE_NOT_FOUND) {
+            status = lookup_table(lookup, reader);
+            if (status_failed(status))
+                lookup_suspect(lookup, sstable_reader_file_id(reader), status);
+        }
+        table_cache_release(lookup->env->tables, lookup->gathered[i]);
+    }
+    lookup->gathered_count = 0;
+    return status;
+}
+
+static enum varve_status lookup_tables(struct lookup *lookup)
+{
+    const struct version *version = lookup->read_state->version;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
+            if (table == NULL)
+                continue;
+            enum varve_status failure = lookup_gather(lookup, table);
+            if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
+                continue;
+            /* Search the gathered tables even if this table failed to open: they are newer, so
+             * the failure does not matter if one of them has the key. */
+            enum varve_status status = lookup_gathered(lookup);
+            if (status != VARVE_NOT_FOUND)
+                return status;
+            if (failure != VARVE_OK)
+                return failure;
+        }
+    }
+    return lookup_gathered(lookup);
+}
+
+enum varve_status lookup_find(struct lookup *lookup)
+{
+    enum varve_status status = lookup_memtables(lookup);
+    return status == VARVE_NOT_FOUND ? lookup_tables(lookup) : status;
+}
+
+static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
+                                     struct key_state *ret_state)
+{
+    struct key_state state = {.revision = entry_tag_sequence(tag)};
+    if (entry_tag_kind(tag) == ENTRY_DELETE)
+        state.revision = 0;
+    if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING) {
+        if (value.size < ENTRY_EXPIRY_BYTES)
+            return status_raise(VARVE_CORRUPT);
+        state.expires_at = fixed64_decode(value.data);
+    }
+    *ret_state = state;
+    return VARVE_OK;
+}
+
+enum varve_status lookup_key_state(const struct lookup_env *env, struct read_state *read_state,
+                                   uint64_t sequence, struct varve_slice key, bool must_not_wait,
+                                   struct key_state *ret_state, size_t *bytes)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    struct lookup lookup = {.env = env,
+                            .read_state = read_state,
+                            .user_key = key,
+                            .hash = hash_slice(key),
+                            .target = lookup_target(target, key, sequence),
+                            .must_not_wait = must_not_wait};
+
+    enum varve_status status = lookup_find(&lookup);
+    if (status == VARVE_OK)
+        status = entry_state(lookup.tag, lookup.value, ret_state);
+    else if (status == VARVE_NOT_FOUND)
+        *ret_state = (struct key_state){0};
+    if (status == VARVE_OK)
+        *bytes += lookup.value.size;
+    struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);
+    fetcher->release(fetcher, &lookup.ref);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+enum varve_status lookup_memtables_state(const struct read_state *read_state,
+                                         struct varve_slice key, uint64_t sequence,
+                                         struct key_state *ret_state)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    struct lookup lookup = {.read_state = (struct read_state *)(uintptr_t)read_state,
+                            .hash = hash_slice(key),
+                            .target = lookup_target(target, key, ENTRY_SEQUENCE_MAX)};
+
+    enum varve_status status = lookup_memtables(&lookup);
+    if (status == VARVE_OK && entry_tag_sequence(lookup.tag) <= sequence)
+        return VARVE_NOT_FOUND;
+    return status == VARVE_OK ? entry_state(lookup.tag, lookup.value, ret_state) : status;
+}

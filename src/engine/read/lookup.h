@@ -1,0 +1,86 @@
+/*
+ * engine/read/lookup.h: finds the newest entry of a key in a read state. The caller decides whether
+ * the entry has expired. This file changes nothing on disk.
+ */
+#ifndef ENGINE_READ_LOOKUP_H
+#define ENGINE_READ_LOOKUP_H
+
+#include <string.h>
+
+#include "base/coding.h"
+#include "engine/manifest/read_state.h"
+#include "format/entry.h"
+#include "format/sstable_reader.h"
+
+struct block_cache;
+struct core;
+struct table_cache;
+struct table_handle;
+
+/* The filters of this many tables are prefetched at the same time. */
+#define LOOKUP_TABLES_AHEAD 8u
+
+/* The state of a key, against which conditions are validated. */
+struct key_state {
+    uint64_t revision;   /* 0: absent */
+    uint64_t expires_at; /* 0: never */
+};
+
+/* The parts of the store that point lookups use. */
+struct lookup_env {
+    struct core *core;
+    struct read_state_slot *read_state;
+    struct table_cache *tables;
+    struct block_cache *blocks;
+};
+
+struct lookup {
+    const struct lookup_env *env;
+    struct read_state *read_state;
+    struct varve_slice target; /* internal key */
+    struct varve_slice user_key;
+    uint64_t hash;
+    struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned tables to search, newest first */
+    size_t gathered_count;
+    bool must_not_wait; /* never block on the disk */
+    /* Statistics: runs searched, filters probed, runs filtered out, blocks read, and filter false
+     * positives. */
+    unsigned runs, filters, filtered_out, blocks, false_positives;
+    /* The entry that was found. */
+    uint64_t tag;
+    struct varve_slice value;
+    uint64_t expires_at;
+    struct block_ref ref;
+};
+
+/* Builds a seek key in `bytes` and returns it. A seek to it finds the newest entry of `key` at or
+ * below `sequence`. */
+static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX],
+                                               struct varve_slice key, uint64_t sequence)
+{
+    memcpy(bytes, key.data, key.size);
+    fixed64_encode(bytes + key.size, entry_tag(sequence, ENTRY_KIND_SEEK));
+    return varve_slice_of(bytes, key.size + ENTRY_TAG_BYTES);
+}
+
+/* Finds the key's newest entry at or below the sequence in `lookup->target`, and stores it in
+ * `lookup`. `lookup->ref` pins the entry; the caller releases the pin even on failure.
+ * VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES; VARVE_WOULD_BLOCK with
+ * `must_not_wait`. */
+MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
+
+/* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the
+ * value's size to `*bytes`. With `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from
+ * disk. */
+MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
+                                              struct read_state *read_state, uint64_t sequence,
+                                              struct varve_slice key, bool must_not_wait,
+                                              struct key_state *ret_state, size_t *bytes);
+
+/* Reads the revision and expiry of the key's newest entry in the memtables of `read_state`. Returns
+ * VARVE_NOT_FOUND if they hold no entry of the key that is newer than `sequence`. */
+MUST_CHECK enum varve_status lookup_memtables_state(const struct read_state *read_state,
+                                                    struct varve_slice key, uint64_t sequence,
+                                                    struct key_state *ret_state);
+
+#endif

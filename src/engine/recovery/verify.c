@@ -1,0 +1,231 @@
+/*
+ * Runs the same checks as recovery, and also checks every block of every table. It continues after
+ * damage to find all of it. A torn tail that recovery would truncate is reported, but not as
+ * damage.
+ */
+#include "engine/recovery/verify.h"
+
+#include "engine/core/core.h"
+#include "engine/table/cache.h"
+#include "engine/table/verify.h"
+#include "engine/wal/replay.h"
+
+struct verify {
+    struct store_files files;
+    struct core *core;          /* the store whose copy is verified, or NULL */
+    struct table_cache *tables; /* that store's table cache */
+    bool salvages;              /* skip tables in quarantine */
+    varve_verify_fn each;
+    void *context;
+    struct varve_error *error; /* the first problem */
+    struct varve_verify_report report;
+    struct manifest_state state;
+};
+
+static void found(struct verify *verify, const struct varve_error *what, bool is_damage)
+{
+    if (is_damage && verify->report.problems++ == 0 && verify->error != NULL)
+        *verify->error = *what;
+    if (!is_damage)
+        verify->report.unfinished++;
+    if (verify->each != NULL)
+        verify->each(verify->context, what, is_damage);
+}
+
+/* Reports VARVE_CORRUPT as damage and returns OK, so that verification continues. Returns other
+ * errors unchanged. `what` describes `status`. */
+static enum varve_status damage_report(struct verify *verify, enum varve_status status,
+                                       struct varve_error *what)
+{
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    if (what->text[0] == '\0')
+        (void)error_set(what, status, verify->files.dir, STATUS_NO_OFFSET, "%s",
+                        status_reason(status));
+    if (status == VARVE_CORRUPT) {
+        found(verify, what, true);
+        return VARVE_OK;
+    }
+    if (verify->error != NULL)
+        *verify->error = *what;
+    return status;
+}
+
+/* Reports a torn tail, which recovery would truncate. */
+static void tail_report(struct verify *verify, enum file_kind kind, uint64_t id, uint64_t offset,
+                        const char *text)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct varve_error what = {0};
+    if (filename_path(path, verify->files.dir, kind, id) == VARVE_OK)
+        (void)error_set(&what, VARVE_OK, path, offset, "%s", text);
+    found(verify, &what, false);
+}
+
+static enum varve_status manifest_check(struct verify *verify, struct varve_error *what)
+{
+    struct manifest_replay replay = {.state = &verify->state};
+    uint64_t manifest_id = 0, torn_offset = 0;
+    enum varve_status status = store_check_current(&verify->files, &manifest_id, what);
+    if (status == VARVE_NOT_FOUND)
+        return error_set(what, status, verify->files.dir, STATUS_NO_OFFSET,
+                         "there is no store here");
+    if (status == VARVE_OK)
+        status = store_check_manifest(&verify->files, manifest_id, &replay, &torn_offset, what);
+    manifest_replay_deinit(&replay);
+    if (status == VARVE_OK && torn_offset != UINT64_MAX)
+        tail_report(verify, FILE_MANIFEST, manifest_id, torn_offset,
+                    "the manifest ends in an unfinished record");
+    return status;
+}
+
+static enum varve_status tables_check(struct verify *verify)
+{
+    const struct version *version = verify->state.version;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct run *run = &version->levels[l].runs[r];
+            for (size_t t = 0; t < run->table_count; t++) {
+                const struct manifest_table *meta = &run->tables[t]->meta;
+                struct varve_error what = {0};
+                if (verify->salvages && table_is_quarantined(run->tables[t]))
+                    continue;
+                enum varve_status status =
+                    verify->core != NULL ? core_check_interrupted(verify->core) : VARVE_OK;
+                if (status == VARVE_OK)
+                    status = table_verify(verify->files.env, verify->files.dir, meta,
+                                          &verify->report.blocks, &what);
+                if (status == VARVE_OK) {
+                    verify->report.tables++;
+                    verify->report.entries += meta->entry_count;
+                    verify->report.table_bytes += meta->file_bytes;
+                }
+                if (verify->tables != NULL)
+                    table_cache_suspect(verify->tables, run->tables[t], status);
+                status = damage_report(verify, status, &what);
+                if (status != VARVE_OK)
+                    return status;
+            }
+        }
+    return VARVE_OK;
+}
+
+static enum varve_status log_damaged(void *context, const struct log_damage *damage)
+{
+    found(context, damage->what, true);
+    return VARVE_OK;
+}
+
+static void segment_ended(void *context, uint64_t id, const struct log_end *end)
+{
+    if (end->torn != NULL)
+        tail_report(context, FILE_WAL, id, end->offset, end->torn);
+}
+
+static enum varve_status log_check(struct verify *verify)
+{
+    struct varve_error what = {0};
+    struct log_replay log = {.env = verify->files.env,
+                             .dir = verify->files.dir,
+                             .state = &verify->state,
+                             .damaged = log_damaged,
+                             .context = verify};
+    enum varve_status status = log_replay_all(&log, &verify->files, segment_ended, &what);
+    verify->report.segments = log.segments;
+    verify->report.frames = log.frames;
+    verify->report.revision = log_replay_last_sequence(&log);
+    return damage_report(verify, status, &what);
+}
+
+static enum varve_status all_check(struct verify *verify)
+{
+    struct store_files *files = &verify->files;
+    struct varve_error what = {0};
+    enum varve_status status = store_scan_read(files->env, files->dir, &files->scan);
+    if (status != VARVE_OK)
+        (void)error_set(&what, status, files->dir, STATUS_NO_OFFSET,
+                        status == VARVE_NOT_FOUND ? "there is no such directory"
+                                                  : "listing failed: %s",
+                        status_reason(status));
+    if (status == VARVE_OK)
+        status = manifest_state_init(&verify->state);
+    if (status == VARVE_OK)
+        status = manifest_check(verify, &what);
+    if (status != VARVE_OK)
+        return damage_report(verify, status,
+                             &what); /* nothing can be verified without a manifest */
+    status = tables_check(verify);
+    return status == VARVE_OK ? log_check(verify) : status;
+}
+
+static enum varve_status verify_run(struct verify *verify)
+{
+    enum varve_status status = all_check(verify);
+    manifest_state_deinit(&verify->state);
+    store_scan_deinit(&verify->files.scan);
+    return status == VARVE_OK && verify->report.problems > 0 ? VARVE_CORRUPT : status;
+}
+
+enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn each,
+                               void *context, struct varve_verify_report *ret_report,
+                               struct varve_error *ret_error)
+{
+    struct verify verify = {
+        .files = {.env = env, .dir = dir}, .each = each, .context = context, .error = ret_error};
+    enum varve_status status = verify_run(&verify);
+    if (ret_report != NULL)
+        *ret_report = verify.report;
+    return status;
+}
+
+enum varve_status store_verify_copy(struct core *core, struct table_cache *tables, struct env *env,
+                                    const char *dir, bool salvages, struct varve_error *ret_error)
+{
+    struct verify verify = {.files = {.env = env, .dir = dir},
+                            .core = core,
+                            .tables = tables,
+                            .salvages = salvages,
+                            .error = ret_error};
+    return verify_run(&verify);
+}
+
+enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env_lock **ret_lock,
+                                    struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    struct env_lock *lock = NULL;
+
+    enum varve_status status = filename_path(path, dir, FILE_LOCK, 0);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+    status = env_info(env, path, &info);
+    if (status == VARVE_OK && info.is_directory)
+        status = VARVE_NOT_FOUND; /* locking a directory named LOCK would not lock the store */
+    if (status == VARVE_OK)
+        status = env_lock_file(env, path, &lock);
+    /* LOCK was removed, or we may not write to it: lock the directory itself. */
+    if (status != VARVE_OK && status != VARVE_LOCKED && env_info(env, dir, &info) == VARVE_OK &&
+        info.is_directory)
+        status = env_lock_file(env, dir, &lock);
+    if (status == VARVE_LOCKED)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "another process has this store open");
+    *ret_lock = status == VARVE_OK ? lock : NULL;
+    return VARVE_OK;
+}
+
+enum varve_status varve_verify(const char *path, varve_verify_fn each, void *context,
+                               struct varve_verify_report *ret_report,
+                               struct varve_error *ret_error)
+{
+    struct env *env = env_posix();
+    struct env_lock *lock = NULL;
+    enum varve_status status = store_lock_if_any(env, path, &lock, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    status = store_verify(env, path, each, context, ret_report, ret_error);
+    if (lock != NULL)
+        env_unlock_file(env, lock);
+    return status;
+}

@@ -1,0 +1,35 @@
+/*
+ * engine/recovery/verify.h: variants of varve_verify that take an environment, for directories that
+ * nobody else is using. This file repairs nothing.
+ */
+#ifndef ENGINE_RECOVERY_VERIFY_H
+#define ENGINE_RECOVERY_VERIFY_H
+
+#include <varve/db.h>
+
+#include "base/status.h"
+#include "os/env.h"
+
+struct core;
+struct table_cache;
+
+/* Locks the store's LOCK file or, failing that, its directory. VARVE_LOCKED: the store is open. If
+ * the file system allows neither lock (it may be read-only), returns OK and sets *ret_lock to
+ * NULL. */
+MUST_CHECK enum varve_status store_lock_if_any(struct env *env, const char *dir,
+                                               struct env_lock **ret_lock,
+                                               struct varve_error *ret_error);
+
+/* Like varve_verify, for a directory that the caller has locked or that nobody else knows. */
+MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn each,
+                                          void *context, struct varve_verify_report *ret_report,
+                                          struct varve_error *ret_error);
+
+/* Verifies a copy that an open store has just written to `dir`. Reports damaged tables to `tables`,
+ * that store's table cache. Skips tables in quarantine if `salvages` is set. VARVE_CLOSED: the
+ * store was interrupted. */
+MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_cache *tables,
+                                               struct env *env, const char *dir, bool salvages,
+                                               struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,225 @@
+/* Damage is reported at the next intact frame, whose sequence shows which sequences are missing.
+ * Unlike recovery, this does not depend on the manifest. */
+#include "engine/repair/log.h"
+
+#include "engine/recovery/replay_buffer.h"
+#include "format/wal_reader.h"
+
+#define BUFFER_BYTES ((size_t)64 << 20)
+/* A sequence gap this large is a deliberate skip (lineage.h): no segment holds that many
+ * commits. */
+#define LEAP_MIN ((uint64_t)1 << 31)
+
+struct log_repair {
+    struct repair_job *job;
+    struct replay_buffer buffer;
+    uint64_t next_sequence;  /* the first sequence not yet seen in a table or frame */
+    uint64_t obsolete_until; /* frames up to this sequence are left out */
+    struct buf damage;       /* array of struct repair_finding: damage since the last frame */
+    uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
+};
+
+static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_t offset,
+                                    uint64_t end_offset, const char *text)
+{
+    const struct repair_finding damage = {
+        .kind = FILE_WAL, .id = id, .offset = offset, .end_offset = end_offset, .text = text};
+    return buf_append(&log->damage, &damage, sizeof damage);
+}
+
+/* Reports the damage found since the previous intact frame. The sequences from log->next_sequence
+ * to `last` are lost; if that range is empty, the damage does not count as a loss. */
+static enum varve_status damage_report(struct log_repair *log, uint64_t last)
+{
+    bool is_loss = last >= log->next_sequence;
+    enum varve_status status = VARVE_OK;
+    if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
+        last - log->next_sequence < LEAP_MIN)
+        status = damage_add(log, log->uncertain_id, 0, 0,
+                            "writes are missing from the log, and were not flushed to a table");
+    struct repair_finding *found = (struct repair_finding *)(void *)log->damage.data;
+    for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
+        found[i].is_loss = is_loss;
+        found[i].first_revision = log->next_sequence;
+        found[i].last_revision = last;
+        status = repair_report(log->job, &found[i]);
+    }
+    buf_clear(&log->damage);
+    log->uncertain_id = 0;
+    return status;
+}
+
+static enum varve_status buffer_flush(struct log_repair *log)
+{
+    struct entry_iterator *it = NULL;
+    if (log->buffer.count == 0)
+        return VARVE_OK;
+    enum varve_status status = replay_buffer_sort(&log->buffer, &it);
+    if (status != VARVE_OK)
+        return status;
+    for (it->ops->seek_first(it); status == VARVE_OK && it->valid; it->ops->next(it))
+        status = repair_write(log->job, it);
+    if (status == VARVE_OK)
+        status = it->status;
+    entry_iterator_free(it);
+    replay_buffer_clear(&log->buffer);
+    return status == VARVE_OK ? repair_write_end(log->job, 0, log->job->state.next_run_id++)
+                              : status;
+}
+
+/* Adds the operations of a frame to `buffer`. If `buffer` is NULL, only checks them. */
+static enum varve_status frame_read(const struct wal_frame *frame, struct replay_buffer *buffer)
+{
+    struct varve_slice rest = frame->payload, batch = {0};
+    for (uint32_t i = 0; i < frame->batch_count; i++) {
+        struct batch_reader reader = {0};
+        struct batch_op op = {0};
+        if (wal_frame_next_batch(&rest, &batch) != VARVE_OK)
+            return VARVE_CORRUPT;
+        enum varve_status status = batch_reader_init(&reader, batch);
+        while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
+            if (buffer != NULL)
+                status = replay_buffer_add(buffer, frame->first_sequence + i, &op,
+                                           wal_frame_offset_of(frame, op.value));
+        if (status != VARVE_END)
+            return status;
+    }
+    return rest.size == 0 && frame->first_sequence > 0 ? VARVE_OK : VARVE_CORRUPT;
+}
+
+static enum varve_status frame_keep(struct log_repair *log, uint64_t id,
+                                    const struct wal_frame *frame)
+{
+    uint64_t last = frame->first_sequence + frame->batch_count - 1;
+    if (frame_read(frame, NULL) != VARVE_OK)
+        return damage_add(log, id, frame->offset, frame->end_offset, "a malformed frame");
+    enum varve_status status = damage_report(log, frame->first_sequence - 1);
+    repair_saw(log->job, last, frame->commit_time_ms);
+    if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
+        log->job->merges = true; /* the frame is not newer than all earlier data */
+    log->next_sequence = log->job->last_sequence + 1;
+    if (status == VARVE_OK && last > log->obsolete_until)
+        status = frame_read(frame, &log->buffer);
+    return status == VARVE_OK && log->buffer.bytes >= BUFFER_BYTES ? buffer_flush(log) : status;
+}
+
+/* Moves to the next valid frame after damage at the reader's offset. VARVE_END: there is none. */
+static enum varve_status damage_skip(struct log_repair *log, struct wal_reader *reader)
+{
+    uint64_t offset = reader->offset, sequence = 0;
+    struct wal_tail tail = {.end_offset = reader->limit};
+    enum varve_status status = wal_reader_skip_damage(reader, &sequence);
+    if (status == VARVE_OK)
+        return damage_add(log, reader->segment_id, offset, reader->offset, "damaged frames");
+    if (status != VARVE_END)
+        return status;
+    reader->offset = offset;
+    status = reader->sealed ? VARVE_OK : wal_reader_classify_tail(reader, &tail);
+    bool is_cut = !reader->sealed && reader->file_bytes < WAL_BYTES_LEAST &&
+                  reader->segment_id <= log->job->state.last_segment;
+    if (!reader->sealed && tail.end_offset < reader->unreadable_end)
+        tail.end_offset = reader->unreadable_end;
+    if (status == VARVE_OK && (offset < tail.end_offset || is_cut))
+        status = damage_add(log, reader->segment_id, offset, tail.end_offset,
+                            "the last frames are damaged, missing or unfinished");
+    return status == VARVE_OK ? VARVE_END : status;
+}
+
+static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
+{
+    struct repair_job *job = log->job;
+    char path[FILENAME_BYTES_MAX];
+    struct wal_reader reader = {0};
+    struct wal_frame frame = {0};
+    enum varve_status status = filename_path(path, job->files.dir, FILE_WAL, id);
+    if (status == VARVE_OK)
+        status = wal_reader_open_damaged(&reader, job->files.env, path, id,
+                                         manifest_state_sealed_length(&job->state, id), job->error);
+    /* A bad header counts as damage only if the manifest names the segment. The header of a newer
+     * segment may not have been written yet. */
+    if (status == VARVE_CORRUPT)
+        status = id <= job->state.last_segment
+                     ? damage_add(log, id, 0, WAL_HEADER_BLOCK_BYTES, "the header is damaged")
+                     : VARVE_OK;
+    if (status == VARVE_OK)
+        status = replay_buffer_log(&log->buffer, job->files.env, path);
+    while (status == VARVE_OK) {
+        status = wal_reader_next(&reader, &frame);
+        if (status == VARVE_OK)
+            status = frame_keep(log, id, &frame);
+        else if (status == VARVE_END || status == VARVE_CORRUPT)
+            status = damage_skip(log, &reader);
+    }
+    if (!reader.sealed)
+        log->uncertain_id = id;
+    wal_reader_close(&reader);
+    return status == VARVE_END ? buffer_flush(log) : status;
+}
+
+/* Records that the segments in [first, end) are missing. */
+static enum varve_status segments_miss(struct log_repair *log, uint64_t first, uint64_t end)
+{
+    uint64_t last = log->job->state.last_segment;
+    if (first >= end)
+        return VARVE_OK;
+    log->uncertain_id = end - 1;
+    if (first > last)
+        return VARVE_OK;
+    return damage_add(log, first, 0, 0,
+                      first + 1 < end && first < last ? "this file and later ones are missing"
+                                                      : "the file is missing");
+}
+
+/* Without a manifest, reports data that may be missing after the last frame. All existing segments
+ * have ids below `next`. A store never removes its last segment, so at least one should exist. */
+static enum varve_status end_examine(struct log_repair *log, uint64_t next)
+{
+    struct repair_job *job = log->job;
+    if (job->files.scan.segments.count == 0)
+        return damage_add(log, next, 0, 0, "the whole log is missing");
+    if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
+        return damage_add(log, next, 0, 0, "this log segment and all later ones are missing");
+    const struct repair_finding doubt = {.kind = FILE_WAL,
+                                         .id = next - 1,
+                                         .text = "the end position of the log is unknown",
+                                         .is_doubt = true,
+                                         .first_revision = log->next_sequence,
+                                         .last_revision = UINT64_MAX};
+    return log->damage.size == 0 ? repair_report(job, &doubt) : VARVE_OK;
+}
+
+enum varve_status repair_log(struct repair_job *job)
+{
+    const struct id_list *segments = &job->files.scan.segments;
+    const struct manifest_state *state = &job->state;
+    bool has_manifest = state->last_segment != 0;
+    uint64_t flushed = job->last_sequence, next = state->first_live_segment;
+    struct log_repair log = {.job = job, .next_sequence = flushed + 1};
+    enum varve_status status = VARVE_OK;
+
+    if (!has_manifest && next < job->live.first_live_segment)
+        next = job->live.first_live_segment;
+    for (size_t i = 0; status == VARVE_OK && i < segments->count; i++) {
+        uint64_t id = segments->ids[i];
+        if (id < next)
+            continue;
+        /* Without a manifest, a segment before a gap in the ids may be an obsolete spare. Skip its
+         * frames unless they are newer than all tables: replaying old puts could resurrect keys
+         * whose tombstones have been dropped. */
+        bool before_gap = segments->ids[segments->count - 1] - id > segments->count - 1 - i;
+        log.obsolete_until = before_gap && !has_manifest ? flushed : 0;
+        status = segments_miss(&log, next, id);
+        if (status == VARVE_OK)
+            status = segment_repair(&log, id);
+        next = id + 1;
+    }
+    if (status == VARVE_OK)
+        status = segments_miss(&log, next, state->last_segment + 1);
+    if (status == VARVE_OK && !has_manifest)
+        status = end_examine(&log, next);
+    if (status == VARVE_OK)
+        status = damage_report(&log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
+    replay_buffer_deinit(&log.buffer);
+    buf_deinit(&log.damage);
+    return status;
+}

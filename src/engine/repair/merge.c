@@ -1,0 +1,123 @@
+/*
+ * The inputs may overlap in any way, and may contain the same entries. A table is open only while
+ * the merge is within its key range, so about as many are open as the store had runs.
+ */
+#include "engine/repair/merge.h"
+
+#include <stdlib.h>
+
+#include "engine/table/open.h"
+#include "engine/table/verify.h"
+
+#define TABLE_BYTES ((uint64_t)64 << 20)
+#define LEVEL (VARVE_LEVELS_MAX - 1)
+
+struct input {
+    struct sstable_reader *reader;
+    struct entry_iterator *it;
+};
+
+struct merge {
+    struct repair_job *job;
+    struct direct_fetcher fetcher;
+    struct input *open;
+    size_t open_count;
+    uint64_t run_id;
+    struct buf last_key; /* user key of the previous entry */
+};
+
+static int smallest_compare(const void *a, const void *b)
+{
+    const struct manifest_table *x = a, *y = b;
+    return entry_key_compare(buf_slice(&x->smallest), buf_slice(&y->smallest));
+}
+
+static enum varve_status input_open(struct merge *merge, const struct manifest_table *table)
+{
+    struct repair_job *job = merge->job;
+    struct input *input = &merge->open[merge->open_count++];
+    const char *dir = table->file_id >= job->first_new_id ? job->stage : job->files.dir;
+    *input = (struct input){0};
+    enum varve_status status = table_open(job->env, dir, table, &input->reader, job->error);
+    if (status == VARVE_OK)
+        status = sstable_iterator_new(input->reader, &merge->fetcher.base, false, &input->it);
+    if (status != VARVE_OK)
+        return status;
+    input->it->ops->seek_first(input->it);
+    return input->it->status;
+}
+
+static void input_close(struct merge *merge, struct input *input)
+{
+    entry_iterator_free(input->it);
+    sstable_reader_free(input->reader);
+    *input = merge->open[--merge->open_count];
+}
+
+/* Returns the open input with the smallest current key, or NULL if no input is open. */
+static struct input *input_first(const struct merge *merge)
+{
+    struct input *first = NULL;
+    for (size_t i = 0; i < merge->open_count; i++)
+        if (first == NULL || entry_key_compare(merge->open[i].it->key, first->it->key) < 0)
+            first = &merge->open[i];
+    return first;
+}
+
+/* Writes the newest entry of each key. Tombstones are dropped, because no older data remains. */
+static enum varve_status entry_write(struct merge *merge, const struct entry_iterator *it)
+{
+    struct repair_job *job = merge->job;
+    if (varve_slice_compare(entry_user_key(it->key), buf_slice(&merge->last_key)) == 0)
+        return VARVE_OK;
+    enum varve_status status = buf_assign(&merge->last_key, entry_user_key(it->key));
+    if (status != VARVE_OK || entry_tag_kind(entry_key_tag(it->key)) == ENTRY_DELETE)
+        return status;
+    status = repair_write(job, it);
+    if (status == VARVE_OK && sstable_writer_bytes(job->writer) >= TABLE_BYTES)
+        status = repair_write_end(job, LEVEL, merge->run_id);
+    return status;
+}
+
+static enum varve_status input_advance(struct merge *merge, struct input *input)
+{
+    enum varve_status status = entry_write(merge, input->it);
+    if (status != VARVE_OK)
+        return status;
+    input->it->ops->next(input->it);
+    status = input->it->status;
+    if (!input->it->valid)
+        input_close(merge, input);
+    return status;
+}
+
+enum varve_status repair_merge(struct repair_job *job)
+{
+    struct manifest_edit inputs = job->tables;
+    if (inputs.added_count == 0)
+        return VARVE_OK;
+    struct merge merge = {.job = job,
+                          .fetcher = direct_fetcher_make(),
+                          .open = calloc(inputs.added_count, sizeof *merge.open),
+                          .run_id = job->state.next_run_id++};
+    if (merge.open == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    job->tables = (struct manifest_edit){0};
+    qsort(inputs.added, inputs.added_count, sizeof *inputs.added, smallest_compare);
+    const struct manifest_table *next = inputs.added, *end = next + inputs.added_count;
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && (next < end || merge.open_count > 0)) {
+        struct input *first = input_first(&merge);
+        if (first == NULL ||
+            (next < end && entry_key_compare(buf_slice(&next->smallest), first->it->key) <= 0))
+            status = input_open(&merge, next++);
+        else
+            status = input_advance(&merge, first);
+    }
+    while (merge.open_count > 0)
+        input_close(&merge, merge.open);
+    free(merge.open);
+    buf_deinit(&merge.last_key);
+    manifest_edit_deinit(&inputs);
+    return status == VARVE_OK ? repair_write_end(job, LEVEL, merge.run_id) : status;
+}

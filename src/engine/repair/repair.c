@@ -1,0 +1,255 @@
+/* A repair decides how far the manifest can be trusted, reads the tables and the log, and writes
+ * all new files to a staging directory (the stage). The store itself changes only when the stage is
+ * complete. */
+#include "engine/repair/repair.h"
+
+#include "base/minmax.h"
+#include "engine/core/lineage.h"
+#include "engine/recovery/verify.h"
+#include "engine/repair/log.h"
+#include "engine/repair/merge.h"
+#include "engine/repair/stage.h"
+#include "engine/repair/tables.h"
+#include "format/wal_writer.h"
+
+#define ID_MAX ((uint64_t)1 << 62) /* leaves room for the ids of new files */
+
+static enum varve_status note(struct repair_job *job, enum file_kind kind, uint64_t id,
+                              const char *text)
+{
+    return repair_report(job, &(struct repair_finding){.kind = kind, .id = id, .text = text});
+}
+
+/* Reads the LIVE file into `content` and decodes it into job->live, which points into `content`. */
+static enum varve_status live_read(struct repair_job *job, struct buf *content)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = filename_path(path, job->files.dir, FILE_LIVE, 0);
+    if (status == VARVE_OK)
+        status = env_read_file(job->files.env, path, LIVE_LIST_BYTES_MAX, content);
+    if (status == VARVE_OK)
+        status = live_list_decode(buf_slice(content), &job->live);
+    if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE || status == VARVE_IO)
+        return note(
+            job, FILE_LIVE, 0,
+            "damaged: if the manifest is lost too, deleted keys may reappear from obsolete files");
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static bool lacks_files(const struct repair_job *job)
+{
+    const struct table_list *tables = &job->state.version->by_id;
+    for (size_t i = 0; i < tables->count; i++)
+        if (!id_list_has(&job->files.scan.tables, tables->tables[i]->meta.file_id))
+            return true;
+    for (uint64_t id = job->state.first_live_segment; id <= job->state.last_segment; id++)
+        if (!id_list_has(&job->files.scan.segments, id))
+            return true;
+    return false;
+}
+
+/* Loads a manifest. If files that it lists are missing, either they are lost or the manifest is
+ * outdated. Returns VARVE_CORRUPT if there is evidence that the manifest is outdated. */
+static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
+{
+    const struct id_list *segments = &job->files.scan.segments;
+    uint64_t torn_offset = UINT64_MAX;
+    bool in_log = false;
+    job->manifest_id = id;
+    job->replay.state = &job->state;
+    enum varve_status status =
+        store_check_manifest(&job->files, id, &job->replay, &torn_offset, job->error);
+    job->next_file_id = job->replay.next_file_id;
+    for (size_t i = 0; status == VARVE_OK && i < segments->count; i++)
+        if (segments->ids[i] > job->state.last_segment + 1)
+            status = store_check_segment(&job->files, &job->state, segments->ids[i], &in_log,
+                                         job->error);
+    job->adopts = torn_offset != UINT64_MAX;
+    if (status != VARVE_OK || !lacks_files(job))
+        return status;
+    if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id ||
+        job->live.first_live_segment > job->state.first_live_segment)
+        return error_set(job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+                         "the manifest is older than the other files");
+    job->adopts = !job->state.clean_shutdown;
+    return VARVE_OK;
+}
+
+/* Discards a damaged or outdated manifest, keeping only the facts that still hold. */
+static enum varve_status manifest_discard(struct repair_job *job, enum file_kind kind, uint64_t id)
+{
+    manifest_state_deinit(&job->state);
+    enum varve_status status = manifest_state_init(&job->state);
+    if (status == VARVE_OK && id_list_has(&job->files.scan.manifests, id))
+        status = repair_traces_read(&job->traces, &job->files, id, &job->state);
+    job->manifest_id = 0;
+    job->adopts = true;
+    if (status != VARVE_OK)
+        return status;
+    return note(job, kind, id,
+                "without a manifest, all tables are merged by revision. A missing table, a "
+                "truncated log, or a missing or outdated LIVE file may go unnoticed, so older "
+                "values or deleted keys may reappear");
+}
+
+static enum varve_status manifest_choose(struct repair_job *job)
+{
+    const struct id_list *manifests = &job->files.scan.manifests;
+    uint64_t id = 0;
+    enum varve_status status = store_check_current(&job->files, &id, job->error);
+    bool is_named = status == VARVE_OK && id_list_has(manifests, id);
+    if (status == VARVE_CORRUPT)
+        status = note(job, FILE_CURRENT, 0, job->files.scan.has_current ? "damaged" : "missing");
+    else if (status == VARVE_OK && !is_named)
+        status = note(job, FILE_MANIFEST, id, "missing");
+    if (status != VARVE_OK)
+        return status;
+    if (manifests->count == 0)
+        return manifest_discard(job, id != 0 ? FILE_MANIFEST : FILE_CURRENT, id);
+    uint64_t newest = manifests->ids[manifests->count - 1];
+    bool is_guess = is_named ? id < newest : manifests->count > 1 || id > newest;
+    id = is_named ? id : newest;
+    status = manifest_load(job, id, is_guess);
+    if (status != VARVE_CORRUPT && status != VARVE_IO)
+        return status;
+    status = note(job, FILE_MANIFEST, id, job->error->text);
+    return status == VARVE_OK ? manifest_discard(job, FILE_MANIFEST, id) : status;
+}
+
+/* Writes an empty segment, the manifest and CURRENT. The new store has a history of its own, and
+ * skips all revisions that the lost parts may have had. */
+static enum varve_status state_write(struct repair_job *job)
+{
+    const struct id_list *segments = &job->files.scan.segments;
+    struct manifest_state *state = &job->state;
+    uint64_t manifest_id = job->next_file_id++, random[2] = {0};
+    uint64_t segment =
+        max_u64(state->last_segment, segments->count > 0 ? segments->ids[segments->count - 1] : 0);
+    struct manifest_writer manifest = {0};
+    struct wal_writer wal = {0};
+    char path[FILENAME_BYTES_MAX];
+
+    repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
+    /* If no file recorded the store time, use the wall clock: at time 0 nothing would expire. */
+    if (job->time_ms == 0)
+        job->time_ms = env_wall_ms(job->env);
+    if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
+        return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
+                         "a file number or revision is too large");
+    enum varve_status status = env_random(job->env, random, sizeof random);
+    struct manifest_state next = {
+        .next_run_id = state->next_run_id,
+        .last_sequence = lineage_after_copy(job->last_sequence, random[0]),
+        .store_time_ms = job->time_ms,
+        .wall_time_ms = state->wall_time_ms + (job->time_ms - state->store_time_ms),
+        .first_live_segment = segment + 1,
+        .last_segment = segment + 1,
+        .history = max_u64(random[1], 1),
+    };
+    if (status == VARVE_OK)
+        status = version_new_empty(&next.version);
+    if (status == VARVE_OK)
+        status = manifest_state_to_edit(&next, job->next_file_id, &job->tables);
+    if (status == VARVE_OK)
+        status = filename_path(path, job->stage, FILE_WAL, next.last_segment);
+    if (status == VARVE_OK)
+        status = wal_writer_open(&wal, job->env, path, next.last_segment, env_wall_ms(job->env),
+                                 WAL_BYTES_LEAST);
+    if (status == VARVE_OK)
+        status = manifest_create(job->env, job->stage, manifest_id, &job->tables, &manifest);
+    manifest_writer_close(&manifest);
+    wal_writer_close(&wal);
+    manifest_state_deinit(&next);
+    return status;
+}
+
+static enum varve_status job_run(struct repair_job *job)
+{
+    struct buf live = {0};
+    enum varve_status status = store_scan_read(job->files.env, job->files.dir, &job->files.scan);
+    if (status == VARVE_OK)
+        status = manifest_state_init(&job->state);
+    if (status == VARVE_OK)
+        status = live_read(job, &live);
+    if (status == VARVE_OK)
+        status = manifest_choose(job);
+    job->first_new_id = job->next_file_id =
+        max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
+    if (status == VARVE_OK)
+        status = repair_tables(job);
+    if (status == VARVE_OK)
+        status = repair_log(job);
+    if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
+        status = error_set(job->error, VARVE_CORRUPT, job->files.dir, STATUS_NO_OFFSET,
+                           "data would be lost, so nothing was changed");
+    if (status == VARVE_OK && job->stage != NULL && job->merges)
+        status = repair_merge(job);
+    if (status == VARVE_OK && job->stage != NULL)
+        status = state_write(job);
+    sstable_writer_free(job->writer);
+    buf_deinit(&job->last_key);
+    manifest_edit_deinit(&job->tables);
+    repair_traces_deinit(&job->traces);
+    manifest_replay_deinit(&job->replay);
+    manifest_state_deinit(&job->state);
+    store_scan_deinit(&job->files.scan);
+    buf_deinit(&live);
+    return status;
+}
+
+/* Writes the new files to the stage and marks the store as under repair. */
+static enum varve_status job_commit(struct repair_job *job, struct repair_stage *stage)
+{
+    job->env = stage->env;
+    job->stage = stage->path;
+    enum varve_status status = repair_stage_clear(stage);
+    if (status == VARVE_OK)
+        status = job_run(job);
+    if (status == VARVE_OK)
+        return repair_stage_commit(stage, buf_slice(&job->report));
+    enum varve_status cleared = repair_stage_clear(stage);
+    (void)cleared; /* on failure, the next repair clears the stage */
+    return status;
+}
+
+enum varve_status store_repair(struct env *env, const char *path,
+                               const struct repair_options *options,
+                               struct repair_result *ret_result, struct varve_error *ret_error)
+{
+    struct store_dir home = {0};
+    struct repair_stage stage = {0};
+    struct varve_verify_report verified = {0};
+    struct varve_error error = {0};
+    bool marked = false;
+
+    enum varve_status status = store_dir_open(&home, env, path, false, &error);
+    struct repair_job job = {
+        .options = options, .files = {.env = home.env, .dir = home.path}, .error = &error};
+    if (status == VARVE_OK)
+        status = repair_stage_is_marked(&home, &marked);
+    *ret_result = (struct repair_result){.was_damaged = marked, .was_resumed = marked};
+    if (status == VARVE_OK && !marked) {
+        status = store_verify(home.env, home.path, NULL, NULL, &verified, &error);
+        ret_result->has_torn_tail = verified.unfinished > 0;
+        ret_result->was_damaged = status == VARVE_CORRUPT || status == VARVE_IO;
+    }
+    if (ret_result->was_damaged && options->mode == REPAIR_DRY_RUN) {
+        status = marked ? VARVE_OK : job_run(&job);
+    } else if (ret_result->was_damaged) {
+        status = repair_stage_open(&stage, &home);
+        if (status == VARVE_OK && !marked)
+            status = job_commit(&job, &stage);
+        if (status == VARVE_OK)
+            status = repair_stage_install(&stage, ret_result->aside, &error);
+    }
+    if (status != VARVE_OK && error.status != status)
+        (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
+    if (status != VARVE_OK && ret_error != NULL)
+        *ret_error = error;
+    ret_result->is_uncertain = job.adopts && job.manifest_id == 0;
+    ret_result->losses = job.losses;
+    buf_deinit(&job.report);
+    repair_stage_close(&stage);
+    store_dir_close(&home);
+    return status;
+}

@@ -1,0 +1,270 @@
+/* A damaged table is read into memory and searched for blocks, so it does not matter which of its
+ * parts are damaged. The keys of the neighboring intact blocks bound each lost range. */
+#include "engine/repair/tables.h"
+
+#include "engine/table/open.h"
+#include "engine/table/verify.h"
+#include "format/sstable_search.h"
+
+struct salvage {
+    struct repair_job *job;
+    struct manifest_table meta; /* borrows its keys, which are empty if they are unknown */
+    bool is_doubt;
+    struct sstable_search search;
+    struct buf last_key; /* internal key of the last entry that was kept */
+};
+
+static bool is_damage(enum varve_status status)
+{
+    return status == VARVE_CORRUPT || status == VARVE_IO;
+}
+
+static struct varve_slice bound_of(struct varve_slice internal_key)
+{
+    return internal_key.size > 0 ? entry_user_key(internal_key) : internal_key;
+}
+
+/* Reports the entries between the last kept entry and the internal key `next` as lost. */
+static enum varve_status loss_report(const struct salvage *salvage, struct varve_slice next,
+                                     const char *text)
+{
+    const struct buf *last = &salvage->last_key;
+    const struct repair_finding loss = {
+        .kind = FILE_TABLE,
+        .id = salvage->meta.file_id,
+        .offset = salvage->search.offset - salvage->search.gap_bytes,
+        .end_offset = salvage->search.offset,
+        .text = text,
+        .is_loss = !salvage->is_doubt,
+        .is_doubt = salvage->is_doubt,
+        .first_revision = salvage->meta.sequence_min,
+        .last_revision = salvage->meta.sequence_max,
+        .first_key = bound_of(buf_slice(last->size > 0 ? last : &salvage->meta.smallest)),
+        .last_key = bound_of(next),
+    };
+    return repair_report(salvage->job, &loss);
+}
+
+static struct manifest_table table_unknown(uint64_t id)
+{
+    return (struct manifest_table){.file_id = id, .sequence_min = 1, .sequence_max = UINT64_MAX};
+}
+
+static enum varve_status doubt_report(struct repair_job *job, struct manifest_table meta,
+                                      const char *text)
+{
+    const struct salvage salvage = {.job = job, .meta = meta, .is_doubt = true};
+    return loss_report(&salvage, buf_slice(&meta.largest), text);
+}
+
+/* True if the entry is within the table's key and sequence ranges, or if those are unknown. An
+ * entry outside them comes from another store and would break the order of the table's run. */
+static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
+{
+    uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
+    return meta->largest.size == 0 ||
+           (sequence >= meta->sequence_min && sequence <= meta->sequence_max &&
+            entry_key_compare(key, buf_slice(&meta->smallest)) >= 0 &&
+            entry_key_compare(key, buf_slice(&meta->largest)) <= 0);
+}
+
+/* Copies the block's entries to the new table. VARVE_END if the block belongs to another table. */
+static enum varve_status block_keep(struct salvage *salvage)
+{
+    struct block_iterator it = {0};
+    enum varve_status status = block_iterator_init(&it, salvage->search.block);
+    if (status == VARVE_OK)
+        block_iterator_seek_first(&it);
+    if (status == VARVE_OK && salvage->search.gap_bytes > 0)
+        status = loss_report(salvage, it.base.key, "damaged blocks");
+    for (; status == VARVE_OK && it.base.valid; block_iterator_next(&it)) {
+        status = entry_belongs(&salvage->meta, it.base.key) ? repair_write(salvage->job, &it.base)
+                                                            : VARVE_END;
+        if (status == VARVE_OK)
+            status = buf_assign(&salvage->last_key, it.base.key);
+    }
+    block_iterator_deinit(&it);
+    return status;
+}
+
+static enum varve_status blocks_keep(struct salvage *salvage)
+{
+    struct varve_slice largest = buf_slice(&salvage->meta.largest);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && (status = sstable_search_next(&salvage->search)) == VARVE_OK)
+        status = block_keep(salvage);
+    if (status == VARVE_END)
+        status = repair_write_end(salvage->job, salvage->meta.level, salvage->meta.run_id);
+    bool is_complete = largest.size > 0
+                           ? varve_slice_compare(buf_slice(&salvage->last_key), largest) == 0
+                           : salvage->search.is_complete;
+    if (status != VARVE_OK || is_complete)
+        return status;
+    return loss_report(salvage, largest,
+                       largest.size > 0
+                           ? "the last blocks are damaged or missing"
+                           : "the end is damaged, or a crash left the table unfinished");
+}
+
+/* Reads the whole file. A failure to open it does not count as damage, but fails the repair. */
+static enum varve_status content_read(struct repair_job *job, const char *path, uint64_t bytes,
+                                      struct buf *ret)
+{
+    struct env_file *file = NULL;
+    uint64_t unreadable_end = 0;
+    enum varve_status status = bytes < SIZE_MAX ? buf_reserve(ret, (size_t)bytes) : VARVE_TOO_LARGE;
+    if (status == VARVE_OK)
+        status = env_open(job->files.env, path, ENV_OPEN_READ, &file);
+    if (status == VARVE_OK) {
+        ret->size = (size_t)bytes;
+        status = env_file_salvage(file, 0, ret->data, ret->size, &unreadable_end);
+        (void)env_file_close(file); /* it was only read */
+    }
+    if (status != VARVE_OK)
+        return error_set(job->error, status, path, STATUS_NO_OFFSET, "cannot be read: %s",
+                         status_reason(status));
+    return VARVE_OK;
+}
+
+static enum varve_status table_salvage(struct salvage *salvage, const char *path, uint64_t bytes,
+                                       const char *why)
+{
+    const struct repair_finding found = {
+        .kind = FILE_TABLE, .id = salvage->meta.file_id, .text = why};
+    struct sstable_footer footer = {0};
+    struct buf content = {0};
+    enum varve_status status = content_read(salvage->job, path, bytes, &content);
+    if (status == VARVE_OK)
+        status = repair_report(salvage->job, &found);
+    salvage->search = (struct sstable_search){.file_id = found.id, .file = buf_slice(&content)};
+    /* A file that the manifest does not list may be a renamed table: trust its footer's id. */
+    bool is_renamed =
+        status == VARVE_OK && salvage->meta.largest.size == 0 && bytes >= SSTABLE_FOOTER_BYTES &&
+        sstable_footer_decode(content.data + bytes - SSTABLE_FOOTER_BYTES, bytes, &footer) ==
+            VARVE_OK;
+    if (is_renamed)
+        salvage->search.file_id = footer.file_id;
+    if (is_renamed && footer.file_id != found.id)
+        status = doubt_report(salvage->job, salvage->meta,
+                              "the table id in the file does not match the file name");
+    if (status == VARVE_OK &&
+        !(is_renamed && live_list_excludes(&salvage->job->live, footer.file_id)))
+        status = blocks_keep(salvage);
+    sstable_search_deinit(&salvage->search);
+    buf_deinit(&salvage->last_key);
+    buf_deinit(&content);
+    return status;
+}
+
+/* Keeps table `id` if it is intact; otherwise salvages what it can and reports the damage. `named`
+ * is the table's record in the manifest, or NULL. */
+static enum varve_status table_repair(struct repair_job *job, uint64_t id,
+                                      const struct manifest_table *named)
+{
+    struct salvage salvage = {.job = job, .meta = named != NULL ? *named : table_unknown(id)};
+    struct varve_error why = {.text = "the table was in quarantine"};
+    char path[FILENAME_BYTES_MAX];
+    struct sstable_reader *reader = NULL;
+    struct env_file_info info = {0};
+    uint64_t blocks = 0;
+
+    repair_saw(job, named != NULL ? named->sequence_max : 0, salvage.meta.time_max_ms);
+    enum varve_status status = filename_path(path, job->files.dir, FILE_TABLE, id);
+    if (status == VARVE_OK)
+        status = env_info(job->files.env, path, &info);
+    if (status == VARVE_NOT_FOUND)
+        return loss_report(&salvage, buf_slice(&salvage.meta.largest), "the file is missing");
+    if (status != VARVE_OK)
+        return status;
+    status = sstable_reader_open(job->files.env, path, id, info.size_bytes, &reader, &why);
+    if (status == VARVE_OK && named == NULL) {
+        salvage.meta = table_describe(sstable_reader_properties(reader), info.size_bytes);
+        repair_saw(job, salvage.meta.sequence_max, salvage.meta.time_max_ms);
+    }
+    bool is_foreign =
+        status == VARVE_OK && !table_matches(sstable_reader_properties(reader), &salvage.meta);
+    if (status == VARVE_OK)
+        status = table_verify(job->files.env, job->files.dir, &salvage.meta, &blocks, &why);
+    if (is_foreign)
+        status = loss_report(&salvage, buf_slice(&salvage.meta.largest),
+                             "the file is a table of another store");
+    else if (status == VARVE_OK && salvage.meta.entry_count > 0)
+        status = manifest_edit_add_table(&job->tables, &salvage.meta);
+    else if (status == VARVE_OK || is_damage(status))
+        status = table_salvage(&salvage, path, info.size_bytes,
+                               info.size_bytes < SSTABLE_FOOTER_BYTES ? "too short for a table"
+                                                                      : why.text);
+    else if (why.status == status)
+        *job->error = why;
+    sstable_reader_free(reader);
+    return status;
+}
+
+/* True if the manifest lists the table or once did, or if the table is older than the manifest. */
+static bool manifest_knows(const struct repair_job *job, uint64_t id)
+{
+    for (size_t i = 0; job->manifest_id != 0 && i < job->replay.tables.added_count; i++)
+        if (job->replay.tables.added[i].file_id == id)
+            return true;
+    return id < job->manifest_id;
+}
+
+/* True if a compaction whose manifest record is lost may have removed the table. Such a compaction
+ * would have left a newer table, or dropped tombstones and written LIVE. */
+static bool may_be_replaced(const struct repair_job *job, const struct table_trace *trace)
+{
+    const struct id_list *files = &job->files.scan.tables;
+    if (job->live.next_file_id == 0 && trace->gaps < job->traces.gaps)
+        return true;
+    for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
+        const struct table_trace *later = repair_traces_find(&job->traces, files->ids[i - 1]);
+        if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
+            (later == NULL || (later->replaces && later->gaps > trace->gaps)))
+            return true;
+    }
+    return false;
+}
+
+/* Without a usable manifest, reports missing tables that an intact record or LIVE lists. */
+static enum varve_status missing_report(struct repair_job *job)
+{
+    const char *text = "the file is missing, but a compaction may have replaced it";
+    const struct id_list *files = &job->files.scan.tables;
+    const struct table_trace *trace = NULL;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && (trace = repair_traces_at(&job->traces, i)); i++) {
+        uint64_t id = trace->file_id;
+        if (trace->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
+            continue;
+        const struct manifest_table *meta = &job->traces.edit.added[trace->table];
+        status = may_be_replaced(job, trace) ? doubt_report(job, *meta, text)
+                                             : table_repair(job, id, meta);
+    }
+    for (size_t at = 0; status == VARVE_OK && at < job->live.tables.size; at += sizeof(uint64_t)) {
+        uint64_t id = fixed64_decode(job->live.tables.data + at);
+        if (id > 0 && id <= INT64_MAX && !id_list_has(files, id) &&
+            repair_traces_find(&job->traces, id) == NULL)
+            status = doubt_report(job, table_unknown(id), text);
+    }
+    return status;
+}
+
+enum varve_status repair_tables(struct repair_job *job)
+{
+    const struct table_list *named = &job->state.version->by_id;
+    const struct id_list *files = &job->files.scan.tables;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < named->count; i++)
+        status = table_repair(job, named->tables[i]->meta.file_id, &named->tables[i]->meta);
+    for (size_t i = 0; status == VARVE_OK && job->adopts && i < files->count; i++) {
+        uint64_t id = files->ids[i];
+        const struct table_trace *trace = repair_traces_find(&job->traces, id);
+        if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||
+            (trace != NULL && trace->is_removed))
+            continue;
+        job->merges = true;
+        status =
+            table_repair(job, id, trace != NULL ? &job->traces.edit.added[trace->table] : NULL);
+    }
+    return status == VARVE_OK && job->manifest_id == 0 ? missing_report(job) : status;
+}

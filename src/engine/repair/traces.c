@@ -1,0 +1,121 @@
+/* File ids are never reused, so a recorded table removal or sealed length stays valid even if later
+ * records are lost. */
+#include "engine/repair/traces.h"
+
+#include <stdlib.h>
+
+#include "format/filename.h"
+
+struct reading {
+    struct repair_traces *traces;
+    struct manifest_state *state;
+};
+
+void repair_traces_deinit(struct repair_traces *traces)
+{
+    manifest_edit_deinit(&traces->edit);
+    buf_deinit(&traces->tables);
+}
+
+static enum varve_status trace_add(struct repair_traces *traces, struct table_trace trace)
+{
+    trace.order = traces->tables.size;
+    trace.gaps = traces->gaps;
+    trace.table = traces->edit.added_count;
+    return buf_append(&traces->tables, &trace, sizeof trace);
+}
+
+static enum varve_status edit_follow(void *context, const struct manifest_edit *edit)
+{
+    const struct reading *reading = context;
+    struct repair_traces *traces = reading->traces;
+    struct manifest_replay replay = {.state = reading->state};
+    struct manifest_edit rest = *edit;
+    rest.added_count = rest.removed_count = 0;
+    enum varve_status status = manifest_replay_edit(&replay, &rest);
+    manifest_replay_deinit(&replay);
+    traces->has_first |= edit->has_first_live_segment;
+    traces->has_last |= edit->has_last_segment;
+    for (size_t i = 0; status == VARVE_OK && i < edit->removed_count; i++)
+        status = trace_add(
+            traces, (struct table_trace){.file_id = edit->removed[i].file_id, .is_removed = true});
+    for (size_t i = 0; status == VARVE_OK && i < edit->added_count; i++) {
+        status = trace_add(traces, (struct table_trace){.file_id = edit->added[i].file_id,
+                                                        .replaces = edit->removed_count > 0});
+        if (status == VARVE_OK)
+            status = manifest_edit_add_table(&traces->edit, &edit->added[i]);
+    }
+    return status;
+}
+
+static void gap_follow(void *context, uint64_t offset, uint64_t size)
+{
+    struct repair_traces *traces = ((struct reading *)context)->traces;
+    (void)offset;
+    (void)size;
+    traces->gaps++;
+    traces->has_first = traces->has_last = false;
+}
+
+static int id_compare(const void *a, const void *b)
+{
+    const struct table_trace *x = a, *y = b;
+    return (x->file_id > y->file_id) - (x->file_id < y->file_id);
+}
+
+static int trace_compare(const void *a, const void *b)
+{
+    const struct table_trace *x = a, *y = b;
+    int by_id = id_compare(a, b);
+    return by_id != 0 ? by_id : (x->order > y->order) - (x->order < y->order);
+}
+
+/* Sorts the traces by file id, and keeps only the last trace of each table. */
+static void tables_sort(struct buf *tables)
+{
+    struct table_trace *all = (struct table_trace *)(void *)tables->data;
+    size_t count = tables->size / sizeof *all, kept = 0;
+    if (count > 0)
+        qsort(all, count, sizeof *all, trace_compare);
+    for (size_t i = 0; i < count; i++)
+        if (i + 1 == count || all[i].file_id != all[i + 1].file_id)
+            all[kept++] = all[i];
+    tables->size = kept * sizeof *all;
+}
+
+enum varve_status repair_traces_read(struct repair_traces *traces, const struct store_files *files,
+                                     uint64_t id, struct manifest_state *state)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct reading reading = {traces, state};
+    const struct id_list *manifests = &files->scan.manifests;
+    enum varve_status status = filename_path(path, files->dir, FILE_MANIFEST, id);
+    if (status == VARVE_OK)
+        status = manifest_read_around_damage(files->env, path, id, edit_follow, gap_follow,
+                                             &reading, NULL);
+    /* If the manifest may be outdated, assume that records are lost at its end. A manifest without
+     * gaps is such a case: it is undamaged, so it can only have been rejected as outdated. */
+    if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
+        id_list_has(&files->scan.segments, state->last_segment + 2))
+        gap_follow(&reading, 0, 0);
+    tables_sort(&traces->tables);
+    traces->last_segment = state->last_segment;
+    if (!traces->has_first || !traces->has_last) {
+        state->last_segment = 0;
+        state->clean_shutdown = false;
+    }
+    return status == VARVE_CORRUPT || status == VARVE_IO ? VARVE_OK : status;
+}
+
+const struct table_trace *repair_traces_at(const struct repair_traces *traces, size_t index)
+{
+    const struct table_trace *all = (const void *)traces->tables.data;
+    return index < traces->tables.size / sizeof *all ? &all[index] : NULL;
+}
+
+const struct table_trace *repair_traces_find(const struct repair_traces *traces, uint64_t file_id)
+{
+    const struct table_trace key = {.file_id = file_id};
+    size_t count = traces->tables.size / sizeof key;
+    return count > 0 ? bsearch(&key, traces->tables.data, count, sizeof key, id_compare) : NULL;
+}

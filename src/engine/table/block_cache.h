@@ -1,0 +1,63 @@
+/*
+ * engine/table/block_cache.h: verified data blocks in memory, in shards. Blocks share one budget
+ * with the index and filter blocks of open tables. Indexes and filters may push the total beyond
+ * the budget, up to `together_bytes` (see block_cache_new). Data blocks then keep an eighth of the
+ * budget. Pinned blocks are never evicted. The cache does not know which tables belong to a store.
+ * Thread safe.
+ */
+#ifndef ENGINE_TABLE_BLOCK_CACHE_H
+#define ENGINE_TABLE_BLOCK_CACHE_H
+
+#include "engine/core/memory_budget.h"
+#include "format/sstable_reader.h"
+
+struct block_cache;
+
+struct block_cache_stats {
+    uint64_t lookups, hits, evictions;
+    uint64_t bytes, charged_bytes;          /* current size of blocks, and of open tables */
+    uint64_t bytes_max;                     /* current limit for the sum of both */
+    uint64_t block_reads, block_read_bytes; /* blocks read from files */
+};
+
+/* Creates a cache. `together_bytes` limits the total size of blocks and open tables, and is at
+ * least `budget_bytes`. Blocks and open tables are charged to `memory`, which must outlive the
+ * cache. The cache shrinks when others need that memory, down to a quarter of `budget_bytes`. */
+MUST_CHECK enum varve_status block_cache_new(size_t budget_bytes, size_t together_bytes,
+                                             struct memory_budget *memory,
+                                             struct block_cache **ret_cache);
+void block_cache_free(struct block_cache *cache); /* no block may be pinned; NULL is allowed */
+
+/* Returns the fetcher through which table readers get blocks. Borrowed until the cache is freed. A
+ * block that does not fit into the budget is still returned, and freed on release. */
+struct block_fetcher *block_cache_fetcher(struct block_cache *cache);
+
+/* Like block_cache_fetcher, but this fetcher fails with VARVE_WOULD_BLOCK instead of waiting for
+ * the disk. A block from either fetcher may be released through the other. */
+struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache);
+
+/* Drops a block that will not be needed again. A pinned one is evicted later as usual. */
+void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offset);
+
+/* Evicts blocks until the cache fits its own budget, and leaves room in the memory budget for
+ * `more_bytes` of other allocations. */
+void block_cache_trim(struct block_cache *cache, size_t more_bytes);
+
+/* True if open tables would exceed their memory limit after `more_bytes` of other allocations. */
+bool block_cache_tables_are_over(const struct block_cache *cache, size_t more_bytes);
+
+/* Returns the memory still available to resident tables (those with index and filter in memory)
+ * after `more_bytes` of other allocations. Negative if they are over their limit. Excludes the
+ * bytes set aside by block_cache_reserve. */
+int64_t block_cache_resident_room(const struct block_cache *cache, size_t more_bytes);
+
+/* Reserves `bytes` for caching the index and filter partitions of non-resident tables, at the
+ * expense of resident tables. A negative number releases the reservation. */
+void block_cache_reserve(struct block_cache *cache, int64_t bytes);
+
+/* Charges memory of open tables to the budget; a negative number gives it back. */
+void block_cache_charge(struct block_cache *cache, int64_t bytes);
+
+void block_cache_stats(struct block_cache *cache, struct block_cache_stats *ret_stats);
+
+#endif

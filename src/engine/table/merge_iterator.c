@@ -1,0 +1,294 @@
+/*
+ * A loser tree (Knuth, The Art of Computer Programming, volume 3, 5.4.1). The children are the
+ * leaves k to 2k-1 of a complete binary tree whose inner nodes are 1 to k-1; the parent of node n
+ * is n / 2. tree[n] contains the child that lost the comparison at n, and tree[0] the winner. When
+ * the winner has moved, only the comparisons on its path to the root are repeated: ceil(log2 k).
+ *
+ * Forward, every child is at its first entry after those already returned, and the smallest wins.
+ * Backward, every child is at its last entry before them, and the greatest wins. A child at its end
+ * loses against all others. A change of direction seeks the current key in all children but the
+ * winner.
+ *
+ * A child may be a memtable that is written to meanwhile. A new entry may then appear between a
+ * seek and the backward step that follows. So after a change to backward, a child steps until it is
+ * before the key.
+ */
+#include "engine/table/merge_iterator.h"
+
+#include <assert.h>
+#include <stdlib.h>
+
+#include "engine/core/key_prefix.h"
+#include "os/heap.h"
+
+/* A child's current key, cached in one array with those of the other children. */
+struct merge_head {
+    uint64_t prefix;
+    struct varve_slice key; /* an internal key */
+    bool valid;
+};
+
+struct merge_iterator {
+    struct entry_iterator base;
+    size_t count;
+    bool backward;
+    struct entry_iterator **children; /* allocated after the heads, like `tree` */
+    size_t *tree;
+    struct merge_head heads[];
+};
+
+static inline int head_compare(const struct merge_head *a, const struct merge_head *b)
+{
+    if (a->prefix != b->prefix)
+        return a->prefix < b->prefix ? -1 : 1;
+    int order = key_compare_behind_prefix(entry_user_key(a->key), entry_user_key(b->key));
+    if (order != 0)
+        return order;
+    uint64_t tag_a = entry_key_tag(a->key), tag_b = entry_key_tag(b->key);
+    return (tag_a < tag_b) - (tag_a > tag_b);
+}
+
+/* True if the entry of child `a` is returned before that of child `b`. */
+static inline bool merge_wins(const struct merge_iterator *it, size_t a, size_t b)
+{
+    const struct merge_head *head_a = &it->heads[a], *head_b = &it->heads[b];
+    if (!head_a->valid || !head_b->valid)
+        return head_a->valid;
+    int order = head_compare(head_a, head_b);
+    return it->backward ? order > 0 : order < 0;
+}
+
+/* Updates the head of a child. If the child failed, fails the merged iterator and returns false. */
+static inline bool merge_take_head(struct merge_iterator *it, size_t child)
+{
+    const struct entry_iterator *from = it->children[child];
+    struct merge_head *head = &it->heads[child];
+    head->valid = from->valid;
+    if (from->valid) {
+        head->key = from->key;
+        head->prefix = key_prefix(entry_user_key(from->key));
+        return true;
+    }
+    if (from->status == VARVE_OK)
+        return true;
+    it->base.valid = false;
+    it->base.status = from->status;
+    return false;
+}
+
+/* Makes the winner's entry the current entry. */
+static inline void merge_show(struct merge_iterator *it, size_t winner)
+{
+    it->tree[0] = winner;
+    it->base.valid = it->heads[winner].valid;
+    if (it->base.valid) {
+        it->base.key = it->children[winner]->key;
+        it->base.value = it->children[winner]->value;
+    }
+}
+
+/* Repeats the comparisons of the winner after it has moved. */
+static void merge_replay(struct merge_iterator *it)
+{
+    size_t winner = it->tree[0];
+    if (!merge_take_head(it, winner))
+        return;
+    for (size_t node = (winner + it->count) / 2; node > 0; node /= 2) {
+        size_t loser = it->tree[node];
+        if (merge_wins(it, loser, winner)) {
+            it->tree[node] = winner;
+            winner = loser;
+        }
+    }
+    merge_show(it, winner);
+}
+
+/* Compares all children below `node` and returns the winner. The recursion is as deep as the tree.
+ */
+static size_t merge_play(struct merge_iterator *it, size_t node)
+{
+    if (node >= it->count)
+        return node - it->count;
+    size_t left = merge_play(it, 2 * node), right = merge_play(it, 2 * node + 1);
+    bool left_wins = merge_wins(it, left, right);
+    it->tree[node] = left_wins ? right : left;
+    return left_wins ? left : right;
+}
+
+/* Repeats all comparisons after all children have moved. */
+static void merge_play_all(struct merge_iterator *it)
+{
+    for (size_t i = 0; i < it->count; i++)
+        if (!merge_take_head(it, i))
+            return;
+    merge_show(it, merge_play(it, 1));
+}
+
+static void merge_begin(struct merge_iterator *it, bool backward)
+{
+    it->base.valid = false;
+    it->base.status = VARVE_OK;
+    it->backward = backward;
+}
+
+static void merge_seek_first(struct entry_iterator *base)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    merge_begin(it, false);
+    for (size_t i = 0; i < it->count; i++)
+        it->children[i]->ops->seek_first(it->children[i]);
+    merge_play_all(it);
+}
+
+static void merge_seek_last(struct entry_iterator *base)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    merge_begin(it, true);
+    for (size_t i = 0; i < it->count; i++)
+        it->children[i]->ops->seek_last(it->children[i]);
+    merge_play_all(it);
+}
+
+static void merge_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    merge_begin(it, false);
+    for (size_t i = 0; i < it->count; i++)
+        it->children[i]->ops->seek(it->children[i], internal_key);
+    merge_play_all(it);
+}
+
+/* Moves to the child's last entry before `key`. */
+static void child_seek_before(struct entry_iterator *child, struct varve_slice key)
+{
+    child->ops->seek(child, key);
+    if (child->valid)
+        child->ops->prev(child);
+    else if (child->status == VARVE_OK)
+        child->ops->seek_last(child);
+    while (child->valid && entry_key_compare(child->key, key) >= 0)
+        child->ops->prev(child);
+}
+
+/* Changes the direction: moves each child except the winner to its nearest entry past the current
+ * key, in the new direction. The winner does not move, so the current key remains valid. */
+static void merge_turn(struct merge_iterator *it, bool backward)
+{
+    struct varve_slice key = it->base.key;
+    for (size_t i = 0; i < it->count; i++) {
+        if (i == it->tree[0])
+            continue;
+        if (backward)
+            child_seek_before(it->children[i], key);
+        else
+            it->children[i]->ops->seek(it->children[i], key);
+    }
+    it->backward = backward;
+}
+
+static void merge_next(struct entry_iterator *base)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    assert(base->valid);
+    struct entry_iterator *winner = it->children[it->tree[0]];
+    if (!it->backward) {
+        winner->ops->next(winner);
+        merge_replay(it);
+        return;
+    }
+    merge_turn(it, false);
+    winner->ops->next(winner);
+    merge_play_all(it);
+}
+
+static void merge_prev(struct entry_iterator *base)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    assert(base->valid);
+    struct entry_iterator *winner = it->children[it->tree[0]];
+    if (it->backward) {
+        winner->ops->prev(winner);
+        merge_replay(it);
+        return;
+    }
+    merge_turn(it, true);
+    winner->ops->prev(winner);
+    merge_play_all(it);
+}
+
+static void merge_free(struct entry_iterator *base)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    for (size_t i = 0; i < it->count; i++)
+        entry_iterator_free(it->children[i]);
+    free(it);
+}
+
+static const struct entry_iterator_ops merge_ops = {
+    .seek_first = merge_seek_first,
+    .seek_last = merge_seek_last,
+    .seek = merge_seek,
+    .next = merge_next,
+    .prev = merge_prev,
+    .free = merge_free,
+};
+
+/* Without children, the iterator is always at its end. */
+static void empty_seek(struct entry_iterator *base)
+{
+    base->valid = false;
+}
+
+static void empty_seek_key(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    base->valid = false;
+}
+
+static void empty_free(struct entry_iterator *base)
+{
+    free(base);
+}
+
+static const struct entry_iterator_ops empty_ops = {
+    .seek_first = empty_seek,
+    .seek_last = empty_seek,
+    .seek = empty_seek_key,
+    .next = empty_seek,
+    .prev = empty_seek,
+    .free = empty_free,
+};
+
+static enum varve_status empty_iterator_new(struct entry_iterator **ret_iterator)
+{
+    struct entry_iterator *it = heap_zalloc(sizeof *it);
+    if (it == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    it->ops = &empty_ops;
+    *ret_iterator = it;
+    return VARVE_OK;
+}
+
+enum varve_status merge_iterator_new(struct entry_iterator **children, size_t count,
+                                     struct entry_iterator **ret_iterator)
+{
+    if (count == 0)
+        return empty_iterator_new(ret_iterator);
+    if (count == 1) {
+        *ret_iterator = children[0];
+        return VARVE_OK;
+    }
+    const size_t bytes_each = sizeof(struct merge_head) + sizeof *children + sizeof(size_t);
+    struct merge_iterator *it = heap_zalloc(sizeof *it + count * bytes_each);
+    if (it == NULL) {
+        for (size_t i = 0; i < count; i++)
+            entry_iterator_free(children[i]);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    it->base.ops = &merge_ops;
+    it->count = count;
+    it->children = (struct entry_iterator **)(void *)&it->heads[count];
+    it->tree = (size_t *)(void *)&it->children[count];
+    memcpy(it->children, children, count * sizeof *children);
+    *ret_iterator = &it->base;
+    return VARVE_OK;
+}

@@ -1,0 +1,32 @@
+/*
+ * engine/table/open.h: opens the file of a table that the manifest names. It caches nothing.
+ */
+#ifndef ENGINE_TABLE_OPEN_H
+#define ENGINE_TABLE_OPEN_H
+
+#include "format/manifest_edit.h"
+#include "format/sstable_reader.h"
+
+/* Opens the table that `meta` describes. Returns the errors of sstable_reader_open, but
+ * VARVE_CORRUPT for a missing file. An intact file that holds a different table is VARVE_CORRUPT
+ * too: a file with the same number and size may come from another store, or from an older copy of
+ * this one. */
+MUST_CHECK enum varve_status table_open(struct env *env, const char *dir,
+                                        const struct manifest_table *meta,
+                                        struct sstable_reader **ret_reader,
+                                        struct varve_error *ret_error);
+/* Like table_open, but may open a partitioned reader if a resident one might need more than
+ * `room_bytes`; see sstable_reader_open_within. */
+MUST_CHECK enum varve_status table_open_within(struct env *env, const char *dir,
+                                               const struct manifest_table *meta, size_t room_bytes,
+                                               struct sstable_reader **ret_reader,
+                                               struct varve_error *ret_error);
+
+/* True if these are the properties of the table that `meta` describes. */
+bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta);
+
+/* Builds a table's manifest record from the properties in its file. Borrows the keys. */
+struct manifest_table table_describe(const struct sstable_properties *properties,
+                                     uint64_t file_bytes);
+
+#endif

@@ -1,0 +1,273 @@
+/*
+ * Iterates over the tables of a run, one after the other. Only the current table is open. The
+ * version knows the key ranges, so a seek opens only the table that it needs. This file knows
+ * nothing of other runs or of snapshots.
+ *
+ * With bounds, the iterator ends when the next entry is out of bounds, and closes the table.
+ * Otherwise a slow reader of a short range would pin, for each run, the first block after the
+ * range, which may contain a large value.
+ */
+#include <assert.h>
+#include <stdlib.h>
+
+#include "engine/table/cache.h"
+#include "os/heap.h"
+
+struct run_iterator {
+    struct entry_iterator base;
+    struct table_cache *cache;
+    const struct run *run;
+    bool fill;
+    struct varve_slice start, end; /* internal keys; empty: no bound */
+    size_t at;                     /* index of the open table */
+    bool may_leave;                /* the open table has entries outside the bounds */
+    uint64_t *skipped;             /* counts skipped damage; if NULL, damage is an error */
+    struct table_handle *handle;
+    struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
+};
+
+static void run_close_table(struct run_iterator *it)
+{
+    entry_iterator_free(it->child);
+    it->child = NULL;
+    if (it->handle != NULL)
+        table_cache_release(it->cache, it->handle);
+    it->handle = NULL;
+}
+
+static bool run_is_before(const struct run_iterator *it, struct varve_slice key)
+{
+    return it->start.size > 0 && entry_key_compare(key, it->start) < 0;
+}
+
+static bool run_is_behind(const struct run_iterator *it, struct varve_slice key)
+{
+    return it->end.size > 0 && entry_key_compare(key, it->end) >= 0;
+}
+
+/* Opens table `at`, unless it is already open. If a damaged table is skipped, `child` is NULL. */
+static enum varve_status run_open_table(struct run_iterator *it, size_t at)
+{
+    if (it->child != NULL && it->at == at)
+        return VARVE_OK;
+    run_close_table(it);
+    it->at = at;
+    enum varve_status status =
+        table_cache_acquire(it->cache, it->run->tables[at], &it->handle, NULL);
+    if (status != VARVE_OK) {
+        table_cache_suspect(it->cache, it->run->tables[at], status);
+        if (it->skipped == NULL || (status != VARVE_CORRUPT && status != VARVE_IO))
+            return status;
+        ++*it->skipped;
+        return VARVE_OK;
+    }
+    it->may_leave = run_is_before(it, table_smallest(it->run->tables[at])) ||
+                    run_is_behind(it, table_largest(it->run->tables[at]));
+    status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
+                                  it->fill, &it->child);
+    if (status == VARVE_OK && it->skipped != NULL)
+        sstable_iterator_skip_damage(it->child, it->skipped);
+    if (status != VARVE_OK)
+        run_close_table(it);
+    return status;
+}
+
+/* True if the current table has no further entry, or was skipped as damaged. */
+static bool run_table_is_over(const struct run_iterator *it)
+{
+    return it->child == NULL || (!it->child->valid && it->child->status == VARVE_OK);
+}
+
+static void run_end(struct run_iterator *it, enum varve_status status)
+{
+    run_close_table(it);
+    it->base.valid = false;
+    it->base.status = status;
+}
+
+/* Makes the child's entry current, or ends the iteration if the entry is out of bounds. */
+static void run_show(struct run_iterator *it)
+{
+    const struct entry_iterator *child = it->child;
+    if (it->may_leave && child->valid &&
+        (run_is_before(it, child->key) || run_is_behind(it, child->key))) {
+        run_end(it, VARVE_OK);
+        return;
+    }
+    if (child->status != VARVE_OK)
+        table_cache_suspect(it->cache, it->run->tables[it->at], child->status);
+    it->base.valid = child->valid;
+    it->base.status = child->status;
+    it->base.key = child->key;
+    it->base.value = child->value;
+}
+
+/* While the child is at its end, moves to the first entry of the next table. */
+static void run_skip_forward(struct run_iterator *it)
+{
+    while (run_table_is_over(it)) {
+        if (it->at + 1 == it->run->table_count ||
+            run_is_behind(it, table_smallest(it->run->tables[it->at + 1]))) {
+            run_end(it, VARVE_OK);
+            return;
+        }
+        enum varve_status status = run_open_table(it, it->at + 1);
+        if (status != VARVE_OK) {
+            run_end(it, status);
+            return;
+        }
+        if (it->child != NULL)
+            it->child->ops->seek_first(it->child);
+    }
+    run_show(it);
+}
+
+/* While the child is exhausted, moves to the last entry of the previous table. */
+static void run_skip_backward(struct run_iterator *it)
+{
+    while (run_table_is_over(it)) {
+        if (it->at == 0 || run_is_before(it, table_largest(it->run->tables[it->at - 1]))) {
+            run_end(it, VARVE_OK);
+            return;
+        }
+        enum varve_status status = run_open_table(it, it->at - 1);
+        if (status != VARVE_OK) {
+            run_end(it, status);
+            return;
+        }
+        if (it->child != NULL)
+            it->child->ops->seek_last(it->child);
+    }
+    run_show(it);
+}
+
+/* Opens table `at` for a seek. Returns false if there is no such table or opening fails. */
+static bool run_begin(struct run_iterator *it, size_t at)
+{
+    enum varve_status status = VARVE_OK;
+    if (at < it->run->table_count) {
+        status = run_open_table(it, at);
+        if (status == VARVE_OK)
+            return true;
+    }
+    run_end(it, status);
+    return false;
+}
+
+static void run_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    if (run_is_before(it, internal_key))
+        internal_key = it->start;
+    size_t at = run_lower_bound(it->run, internal_key);
+    if (at < it->run->table_count && run_is_behind(it, table_smallest(it->run->tables[at])))
+        at = it->run->table_count;
+    if (!run_begin(it, at))
+        return;
+    if (it->child != NULL)
+        it->child->ops->seek(it->child, internal_key);
+    run_skip_forward(it);
+}
+
+static void run_seek_first(struct entry_iterator *base)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    if (it->start.size > 0) {
+        run_seek(base, it->start);
+        return;
+    }
+    if (!run_begin(it, 0))
+        return;
+    if (it->child != NULL)
+        it->child->ops->seek_first(it->child);
+    run_skip_forward(it);
+}
+
+/* The last entry before the end bound is in the table that contains the bound, or in the one
+ * before. */
+static void run_seek_last(struct entry_iterator *base)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    const size_t count = it->run->table_count;
+    size_t at = it->end.size > 0 ? run_lower_bound(it->run, it->end) : count;
+    bool is_within = at < count && !run_is_behind(it, table_smallest(it->run->tables[at]));
+    if (!is_within)
+        at = at > 0 ? at - 1 : count;
+    if (!run_begin(it, at))
+        return;
+    if (it->child != NULL && is_within)
+        it->child->ops->seek(it->child, it->end);
+    else if (it->child != NULL)
+        it->child->ops->seek_last(it->child);
+    if (it->child != NULL && is_within && it->child->valid)
+        it->child->ops->prev(it->child);
+    run_skip_backward(it);
+}
+
+static void run_next(struct entry_iterator *base)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    assert(base->valid);
+    it->child->ops->next(it->child);
+    if (it->child->valid)
+        run_show(it);
+    else
+        run_skip_forward(it);
+}
+
+static void run_prev(struct entry_iterator *base)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    assert(base->valid);
+    it->child->ops->prev(it->child);
+    if (it->child->valid)
+        run_show(it);
+    else
+        run_skip_backward(it);
+}
+
+static void run_free(struct entry_iterator *base)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    run_close_table(it);
+    free(it);
+}
+
+static const struct entry_iterator_ops run_ops = {
+    .seek_first = run_seek_first,
+    .seek_last = run_seek_last,
+    .seek = run_seek,
+    .next = run_next,
+    .prev = run_prev,
+    .free = run_free,
+};
+
+enum varve_status run_iterator_new_within(struct table_cache *cache, const struct run *run,
+                                          bool fill, struct varve_slice start,
+                                          struct varve_slice end,
+                                          struct entry_iterator **ret_iterator)
+{
+    struct run_iterator *it = heap_zalloc(sizeof *it);
+    if (it == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    it->base.ops = &run_ops;
+    it->cache = cache;
+    it->run = run;
+    it->fill = fill;
+    it->start = start;
+    it->end = end;
+    *ret_iterator = &it->base;
+    return VARVE_OK;
+}
+
+enum varve_status run_iterator_new(struct table_cache *cache, const struct run *run, bool fill,
+                                   struct entry_iterator **ret_iterator)
+{
+    const struct varve_slice none = {0};
+    return run_iterator_new_within(cache, run, fill, none, none, ret_iterator);
+}
+
+void run_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
+{
+    ((struct run_iterator *)it)->skipped = skipped;
+}

@@ -1,0 +1,70 @@
+/*
+ * engine/wal/replay.h: reads the batches of a store's log, segment after segment, and says whether
+ * a segment is damaged or ends in a torn tail. Recovery and verification share these rules. Changes
+ * nothing on disk.
+ */
+#ifndef ENGINE_WAL_REPLAY_H
+#define ENGINE_WAL_REPLAY_H
+
+#include "engine/manifest/check.h"
+#include "format/wal_reader.h"
+
+/* Receives a batch and its sequence. The batch is valid until the call returns. */
+typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame *frame,
+                                          struct varve_slice batch, uint64_t sequence);
+
+/* Damage in a segment: the bytes from `offset` to `end_offset` contain no valid frame. */
+struct log_damage {
+    const struct varve_error *what; /* description of the damage */
+    uint64_t segment_id, offset, end_offset;
+    /* Sequences in [first_sequence, next_sequence) are missing. A bound is 0 if it is unknown;
+     * next_sequence is also 0 if no frame follows. */
+    uint64_t first_sequence, next_sequence;
+};
+/* Returns VARVE_OK to continue at the next valid frame. Any other status ends the replay. */
+typedef enum varve_status (*log_damage_fn)(void *context, const struct log_damage *damage);
+
+struct log_replay {
+    struct env *env;
+    const char *dir;
+    const struct manifest_state *state;
+    log_batch_fn each;     /* NULL: batches are only checked */
+    log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
+    bool salvages;         /* open segments with wal_reader_open_damaged */
+    void *context;
+    /* The replay updates the fields below, which must be zero at the start. */
+    uint64_t next_sequence; /* expected sequence of the next frame; 0: unknown */
+    bool has_gap;           /* frames are missing here, so the next one may have a later sequence */
+    uint64_t commit_time_ms; /* the latest commit time of the replayed frames */
+    uint64_t segments, frames;
+};
+
+/* The frames of a segment end at `offset`. If `torn` is not NULL, the bytes from there to
+ * `end_offset` are a torn tail, and `torn` says why they are not part of the log. */
+struct log_end {
+    uint64_t offset, end_offset;
+    const char *torn;
+    uint64_t frames_dropped; /* valid frames in the torn tail */
+};
+
+/* Replays one segment. Call it in ascending order of segment ids. Returns VARVE_CORRUPT on damage
+ * if `damaged` is NULL, and passes on the errors of `each` and `damaged`. */
+MUST_CHECK enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
+                                                struct log_end *ret_end,
+                                                struct varve_error *ret_error);
+
+/* Replays all segments, and reports missing or unexpected ones. `ended` (may be NULL) receives the
+ * end of each segment. */
+MUST_CHECK enum varve_status
+log_replay_all(struct log_replay *replay, const struct store_files *files,
+               void (*ended)(void *context, uint64_t id, const struct log_end *end),
+               struct varve_error *ret_error);
+
+/* The last sequence of the store, as far as it was replayed. */
+static inline uint64_t log_replay_last_sequence(const struct log_replay *replay)
+{
+    uint64_t last = replay->state->last_sequence;
+    return replay->next_sequence > last + 1 ? replay->next_sequence - 1 : last;
+}
+
+#endif

@@ -1,0 +1,426 @@
+/*
+ * Recovery relies on two ordering rules. (1) A new segment's file and directory entry are durable
+ * before its first frame is written. (2) Frames in the new segment are acknowledged as durable only
+ * after the previous segment is sealed. Sealing syncs the previous segment, and then writes one
+ * durable manifest edit that records its length and names the new segment.
+ */
+#include "engine/wal/wal.h"
+
+#include <assert.h>
+
+#include "base/minmax.h"
+#include "engine/core/background.h"
+#include "engine/core/core.h"
+#include "engine/manifest/version_set.h"
+#include "engine/memtable/memtable.h"
+
+#define ZERO_STEP_BYTES_MAX ((uint64_t)1 << 20)
+#define ZERO_STEP_FREE_FRACTION 16u
+
+/* A segment counts as long when it exceeds all three limits below: an age, a quarter of the tables'
+ * size, and a minimum size. See "Size of the log" in DESIGN.md. */
+#define LONG_US ((uint64_t)4000000)
+#define LONG_TABLES_FRACTION 4u
+#define LONG_BYTES_MIN ((uint64_t)4 << 20)
+
+/* If a segment was active for LONG_US or longer, spare segments are kept for recycling only if it
+ * was written at least at this rate. */
+#define RECYCLE_BYTES_PER_US 4u
+
+void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,
+                  struct background *background)
+{
+    *wal = (struct wal_set){.core = core, .versions = versions, .background = background};
+    mutex_init(&wal->lock);
+    mutex_init(&wal->full.lock);
+    mutex_init(&wal->next.lock);
+    wal_spares_init(&wal->spares, core);
+    wal_pins_init(&wal->pins);
+}
+
+void wal_set_deinit(struct wal_set *wal)
+{
+    wal_writer_close(&wal->writer);
+    wal_writer_close(&wal->full.writer);
+    wal_writer_close(&wal->next.writer);
+    wal_pins_deinit(&wal->pins);
+    wal_spares_deinit(&wal->spares);
+    mutex_deinit(&wal->next.lock);
+    mutex_deinit(&wal->full.lock);
+    mutex_deinit(&wal->lock);
+}
+
+/* The step shrinks when free space is short: flushes need the space, while preallocation only saves
+ * time. */
+uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes)
+{
+    uint64_t step = wal->core->options.memtable_bytes / 4;
+    if (step > ZERO_STEP_BYTES_MAX)
+        step = ZERO_STEP_BYTES_MAX;
+    if (step > free_bytes / ZERO_STEP_FREE_FRACTION)
+        step = free_bytes / ZERO_STEP_FREE_FRACTION / WAL_BYTES_LEAST * WAL_BYTES_LEAST;
+    return step < WAL_BYTES_LEAST || core_state(wal->core) != VARVE_STATE_OK ? WAL_BYTES_LEAST
+                                                                             : step;
+}
+
+static uint64_t zero_step_bytes(struct wal_set *wal)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    enum varve_status status = env_space(wal->core->env, wal->core->dir, &free_bytes, &total_bytes);
+    return wal_zero_step_bytes(wal, status == VARVE_OK ? free_bytes : UINT64_MAX);
+}
+
+/* Renames a spare segment to `path`. False if there is none, or if that failed. */
+static bool spare_rename(struct wal_set *wal, const char *path)
+{
+    char spare_path[FILENAME_BYTES_MAX];
+    uint64_t spare = wal_spares_take(&wal->spares);
+    if (spare == 0 || filename_path(spare_path, wal->core->dir, FILE_WAL, spare) != VARVE_OK)
+        return false;
+    enum varve_status status = env_rename(wal->core->env, spare_path, path);
+    if (status != VARVE_OK)
+        log_write(&wal->core->log, VARVE_LOG_WARNING, "cannot reuse %s: %s", spare_path,
+                  status_reason(status));
+    return status == VARVE_OK;
+}
+
+enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
+                                     struct wal_writer *ret_writer)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct wal_writer writer = {0};
+
+    enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
+    if (status != VARVE_OK)
+        return status;
+    if (spare_rename(wal, path))
+        COUNT(wal->core->counters.wal_segments_recycled, 1);
+    status = wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
+                             zero_step_bytes(wal));
+    if (status == VARVE_OK)
+        status = env_sync_dir(wal->core->env, wal->core->dir);
+    if (status != VARVE_OK) {
+        wal_writer_close(&writer);
+        core_remove_file(wal->core, FILE_WAL, id);
+        return status;
+    }
+    *ret_writer = writer;
+    return VARVE_OK;
+}
+
+/* Maps the status of a rotation or seal to the status of the writes that wait for it. Their frame
+ * has not been started, so they definitely failed, even if a manifest edit's outcome is unknown. */
+static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status status,
+                                         const char *what)
+{
+    if (status == VARVE_OUTCOME_UNKNOWN)
+        status = core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : VARVE_NO_SPACE;
+    if (status == VARVE_IO) {
+        core_read_only(wal->core, status, what);
+        status = VARVE_READ_ONLY;
+    }
+    return status;
+}
+
+enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
+{
+    const uint64_t began_us = env_mono_us(core->env);
+    enum varve_status status = wal_writer_sync(writer);
+    if (status != VARVE_OK) {
+        core_read_only(core, status, "syncing the log");
+        return status;
+    }
+    COUNT(core->counters.wal_syncs, 1);
+    histogram_record(&core->latencies[VARVE_LATENCY_SYNC], env_mono_us(core->env) - began_us);
+    return VARVE_OK;
+}
+
+static enum varve_status full_sync_locked(struct wal_set *wal)
+{
+    struct wal_writer *writer = &wal->full.writer;
+    if (writer->synced_offset == writer->offset)
+        return VARVE_OK;
+    if (wal_sync_segment(wal->core, writer) != VARVE_OK)
+        return status_raise(VARVE_READ_ONLY);
+    return VARVE_OK;
+}
+
+static enum varve_status full_seal_locked(struct wal_set *wal)
+{
+    const struct wal_writer *writer = &wal->full.writer;
+    struct manifest_edit edit = {0};
+
+    if (core_state(wal->core) == VARVE_STATE_READ_ONLY)
+        return status_raise(VARVE_READ_ONLY);
+    enum varve_status status = full_sync_locked(wal);
+    if (status == VARVE_OK)
+        status = version_set_repair(wal->versions);
+    edit.has_last_segment = edit.has_last_sequence = true;
+    edit.last_segment = writer->segment_id + 1;
+    edit.last_sequence = wal->full.last_sequence;
+    if (status == VARVE_OK && writer->segment_id != wal->sealed_id)
+        status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
+    if (status == VARVE_OK)
+        status = version_set_install(wal->versions, &edit, NULL);
+    manifest_edit_deinit(&edit);
+    return failure_resolve(wal, status, "sealing a log segment");
+}
+
+static enum varve_status tails_save_locked(struct wal_set *wal)
+{
+    while (wal->full.tail_count > 0) {
+        enum varve_status status =
+            lost_tail_save(wal->core, &wal->full.tails[wal->full.tail_count - 1]);
+        if (status != VARVE_OK)
+            return failure_resolve(wal, status, "saving the log's truncated tail");
+        wal->full.tail_count--;
+    }
+    return VARVE_OK;
+}
+
+enum varve_status wal_seal(struct wal_set *wal)
+{
+    struct wal_writer sealed = {0};
+    mutex_lock(&wal->full.lock);
+    enum varve_status status = tails_save_locked(wal);
+    if (status == VARVE_OK && wal->full.writer.file != NULL)
+        status = full_seal_locked(wal);
+    if (status == VARVE_OK) {
+        sealed = wal->full.writer;
+        wal->full.writer = (struct wal_writer){0};
+        atomic_store_explicit(&wal->core->figures.full_bytes, 0, memory_order_relaxed);
+    }
+    mutex_unlock(&wal->full.lock);
+    wal_writer_close(&sealed);
+    return status;
+}
+
+enum varve_status wal_seal_locked(struct wal_set *wal)
+{
+    assert(mutex_is_held(&wal->lock));
+    enum varve_status status = wal_seal(wal);
+    if (status == VARVE_OK)
+        wal->must_seal = false;
+    return status;
+}
+
+enum varve_status wal_sync_active(struct wal_set *wal)
+{
+    mutex_lock(&wal->lock);
+    struct wal_writer *writer = &wal->writer;
+    enum varve_status status = VARVE_OK;
+    if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed)
+        status = status_raise(VARVE_READ_ONLY);
+    else if (writer->synced_offset < writer->offset)
+        status = wal_sync_segment(wal->core, writer);
+    mutex_unlock(&wal->lock);
+    return status;
+}
+
+static enum varve_status active_finish_locked(struct wal_set *wal)
+{
+    struct wal_writer *writer = &wal->writer;
+    struct manifest_edit edit = {0};
+    enum varve_status status = VARVE_OK;
+    if (writer->synced_offset < writer->offset)
+        status = writer->sync_failed ? VARVE_READ_ONLY : wal_writer_sync(writer);
+    if (status != VARVE_OK || wal->must_rotate)
+        return status;
+    edit.has_clean_shutdown = edit.clean_shutdown = edit.has_last_sequence = true;
+    edit.last_sequence = wal->last_sequence;
+    status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
+    if (status == VARVE_OK)
+        status = version_set_install(wal->versions, &edit, NULL);
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+enum varve_status wal_finish(struct wal_set *wal)
+{
+    mutex_lock(&wal->lock);
+    enum varve_status status =
+        core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : wal_seal(wal);
+    if (status == VARVE_OK)
+        status = active_finish_locked(wal);
+    mutex_unlock(&wal->lock);
+    return status;
+}
+
+bool wal_is_long(const struct wal_set *wal, uint64_t now_us)
+{
+    const struct figures *figures = &wal->core->figures;
+    uint64_t bytes = atomic_load_explicit(&figures->active_bytes, memory_order_relaxed);
+    return bytes >= LONG_BYTES_MIN && atomic_load(&figures->waiting_memtables) == 0 &&
+           now_us >= atomic_load(&wal->begun_us) + LONG_US &&
+           bytes >= atomic_load(&figures->tables_bytes) / LONG_TABLES_FRACTION;
+}
+
+static void next_figures_update_locked(struct wal_set *wal)
+{
+    atomic_store_explicit(&wal->core->figures.next_allocated_bytes, wal->next.writer.written_until,
+                          memory_order_relaxed);
+}
+
+bool wal_can_trim(const struct wal_set *wal)
+{
+    const struct figures *figures = &wal->core->figures;
+    const uint64_t used = atomic_load(&figures->active_bytes);
+    const uint64_t step = min_u64((WAL_GROWTH_FACTOR - 1) * used, ZERO_STEP_BYTES_MAX);
+    return atomic_load(&wal->spares.bytes) > 0 ||
+           atomic_load(&figures->next_allocated_bytes) > WAL_BYTES_LEAST ||
+           atomic_load(&figures->active_allocated_bytes) > used + step + WAL_BYTES_LEAST;
+}
+
+void wal_trim(struct wal_set *wal)
+{
+    (void)wal_spares_drop(&wal->spares);
+    mutex_lock(&wal->lock);
+    wal_writer_trim(&wal->writer);
+    atomic_store_explicit(&wal->core->figures.active_allocated_bytes, wal->writer.written_until,
+                          memory_order_relaxed);
+    mutex_unlock(&wal->lock);
+    mutex_lock(&wal->next.lock);
+    wal_writer_trim(&wal->next.writer);
+    next_figures_update_locked(wal);
+    mutex_unlock(&wal->next.lock);
+}
+
+void wal_maintain(struct wal_set *wal)
+{
+    enum varve_status status = wal_seal(wal);
+    if (!atomic_load(&wal->spares.wanted))
+        (void)wal_spares_drop(&wal->spares);
+    mutex_lock(&wal->next.lock);
+    if (status == VARVE_OK && wal->next.id != 0 && wal->next.writer.file == NULL)
+        status = wal_create_segment(wal, wal->next.id, &wal->next.writer);
+    next_figures_update_locked(wal);
+    mutex_unlock(&wal->next.lock);
+    if (status == VARVE_IO)
+        core_read_only(wal->core, status, "creating the next log segment");
+    else if (status != VARVE_OK)
+        log_write(&wal->core->log, VARVE_LOG_DEBUG,
+                  "cannot seal or create a log segment; the next write tries again: %s",
+                  status_reason(status));
+}
+
+/* Returns the segment that was created in advance, or creates it now. */
+static enum varve_status next_take(struct wal_set *wal, uint64_t id, struct wal_writer *ret_writer)
+{
+    enum varve_status status = VARVE_OK;
+    mutex_lock(&wal->next.lock);
+    assert(wal->next.writer.file == NULL || wal->next.writer.segment_id == id);
+    if (wal->next.writer.file == NULL)
+        status = wal_create_segment(wal, id, &wal->next.writer);
+    if (status == VARVE_OK) {
+        *ret_writer = wal->next.writer;
+        wal->next.writer = (struct wal_writer){0};
+        wal->next.id = id + 1;
+    }
+    next_figures_update_locked(wal);
+    mutex_unlock(&wal->next.lock);
+    return status;
+}
+
+/* Undoes next_take after a failed rotation. If the following segment has been created meanwhile,
+ * its file is overwritten later. */
+static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
+{
+    mutex_lock(&wal->next.lock);
+    wal_writer_close(&wal->next.writer);
+    wal->next.writer = *writer;
+    wal->next.id = writer->segment_id;
+    next_figures_update_locked(wal);
+    mutex_unlock(&wal->next.lock);
+}
+
+/* Publishes `memtable`, and moves the active segment to `full`, in one step. So a flush that finds
+ * the previous memtable also finds that its segment has to be sealed. */
+static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable *memtable)
+{
+    mutex_lock(&wal->full.lock);
+    enum varve_status status = version_set_activate(wal->versions, memtable);
+    if (status == VARVE_OK) {
+        wal->full.writer = wal->writer;
+        wal->full.last_sequence = wal->last_sequence;
+        atomic_store_explicit(&wal->core->figures.full_bytes, wal->writer.offset,
+                              memory_order_relaxed);
+    }
+    mutex_unlock(&wal->full.lock);
+    return status;
+}
+
+/* The next frames go to `writer` and their entries to `memtable`. */
+static void active_set_locked(struct wal_set *wal, const struct wal_writer *writer,
+                              struct memtable *memtable)
+{
+    uint64_t now_us = env_mono_us(wal->core->env), passed_us = now_us - wal->begun_us;
+    bool fast = passed_us < LONG_US || wal->writer.offset >= passed_us * RECYCLE_BYTES_PER_US;
+    atomic_store(&wal->spares.wanted, fast && wal->core->options.wal_segments_spare > 0);
+    wal->begun_us = now_us;
+    wal->must_seal = wal->writer.damaged;
+    wal->must_rotate = false;
+    wal->must_flush = false;
+    wal->writer = *writer;
+    wal->memtable = memtable;
+    wal->marked_offset = writer->synced_offset;
+    atomic_store(&wal->core->figures.active_segment, writer->segment_id);
+    atomic_store_explicit(&wal->core->figures.active_bytes, writer->offset, memory_order_relaxed);
+    atomic_store_explicit(&wal->core->figures.active_allocated_bytes, writer->written_until,
+                          memory_order_relaxed);
+}
+
+enum varve_status wal_rotate_locked(struct wal_set *wal)
+{
+    assert(mutex_is_held(&wal->lock));
+    struct wal_writer writer = {0};
+    struct memtable *memtable = NULL;
+    uint64_t id = wal->writer.segment_id + 1;
+
+    enum varve_status status = wal_seal(wal);
+    if (status != VARVE_OK)
+        return status;
+    status = memtable_new(wal->pool, id, memtable_expected(wal->memtable), &memtable);
+    if (status == VARVE_OK)
+        status = next_take(wal, id, &writer);
+    if (status == VARVE_OK) {
+        status = full_begin_locked(wal, memtable);
+        if (status != VARVE_OK)
+            next_put_back(wal, &writer);
+    }
+    if (status == VARVE_OK) {
+        active_set_locked(wal, &writer, memtable);
+        background_schedule_log(wal->background);
+        background_schedule_flush(wal->background);
+    }
+    memtable_unref(memtable);
+    return failure_resolve(wal, status, "starting a new log segment");
+}
+
+void wal_retire(struct wal_set *wal, uint64_t id)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+
+    if (wal_pins_defer(&wal->pins, id))
+        return;
+    enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
+    if (status == VARVE_OK)
+        status = env_info(wal->core->env, path, &info);
+    if (status == VARVE_OK && info.link_count == 1 &&
+        wal_spares_keep(&wal->spares, id, info.size_bytes))
+        return;
+    if (status == VARVE_OK)
+        status = env_remove(wal->core->env, path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(&wal->core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
+                  status_reason(status));
+}
+
+void wal_unpin(struct wal_set *wal, struct wal_pin *pin)
+{
+    bool done = false;
+    uint64_t id = 0;
+    while (!done)
+        if (wal_pins_shrink(&wal->pins, pin, &done, &id))
+            wal_retire(wal, id);
+}

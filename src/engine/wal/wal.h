@@ -1,0 +1,115 @@
+/*
+ * engine/wal/wal.h: the segments of the log: the active one, rotation to the next, sealing the
+ * previous one, and recycling. It does not know the write queue. See "WAL rotation" in DESIGN.md.
+ */
+#ifndef ENGINE_WAL_WAL_H
+#define ENGINE_WAL_WAL_H
+
+#include "engine/wal/lost_tail.h"
+#include "engine/wal/pin.h"
+#include "engine/wal/spares.h"
+#include "format/wal_writer.h"
+#include "os/sync.h"
+
+struct background;
+struct core;
+struct memtable;
+struct memtable_pool;
+struct version_set;
+
+struct wal_set {
+    struct core *core;
+    struct version_set *versions;
+    struct background *background;
+    struct memtable_pool *pool;
+    struct mutex lock; /* guards the fields below, memtable inserts and publishing writes */
+    struct wal_writer writer;
+    struct memtable *memtable; /* the active one; referenced by the read state */
+    _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */
+    uint64_t last_sequence;    /* of the last frame */
+    uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
+    bool must_rotate;          /* the active segment is damaged, or cannot grow */
+    bool must_flush;           /* flush now, while the table still fits on the disk */
+    bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
+    struct {
+        struct mutex lock;        /* held while sealing the segment */
+        struct wal_writer writer; /* the previous segment; its file is NULL once sealed */
+        uint64_t last_sequence;   /* of its last frame */
+        /* WAL tails that recovery truncated but had no space to save. They are saved before a
+         * segment is sealed or created. */
+        struct lost_tail tails[2];
+        size_t tail_count;
+    } full;
+    uint64_t sealed_id; /* id of an already sealed segment that recovery made active; 0: none */
+    struct {
+        struct mutex lock;        /* held while the segment is created */
+        struct wal_writer writer; /* created in advance; its file is NULL until then */
+        uint64_t id;              /* the segment that is needed next; 0: not known yet */
+    } next;
+    struct wal_spares spares;
+    struct wal_pins pins; /* segments that are being copied */
+};
+void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,
+                  struct background *background);
+void wal_set_deinit(struct wal_set *wal);
+
+/* Creates segment `id`, from a spare one if there is one. The file and its name are durable on
+ * return. After a failure there is no file. */
+MUST_CHECK enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
+                                                struct wal_writer *ret_writer);
+
+/* The number of bytes by which a segment is preallocated at a time, given the free space. */
+uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
+
+/* True if the active segment is large and old enough to justify a flush before the memtable is
+ * full. False while another memtable awaits its flush, because rotating could stall writes. */
+bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
+
+/* WAL rotation: starts the next segment and a new memtable. The previous segment moves to `full`
+ * and still has to be sealed; see "WAL rotation" in DESIGN.md. On failure nothing has changed.
+ * VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_BUSY (too many memtables
+ * wait). */
+MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
+
+/* Seals the previous segment (`full`), if there is one. If another thread is doing that, waits for
+ * it. On OK, every frame before the active segment is durable; hold wal.lock for as long as you
+ * rely on that. On failure the segment stays unsealed; the errors are those of
+ * wal_rotate_locked. */
+MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
+/* Like wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
+ * frame. */
+MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
+
+/* Syncs a segment and records the sync in the statistics. Call it with the lock that guards
+ * `writer`. A failure makes the store read-only. */
+MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
+
+/* Syncs the active segment. To make all visible entries survive a power failure, call wal_seal
+ * afterwards. Do not hold wal.lock. Fails with VARVE_READ_ONLY, or with the sync's error, which
+ * makes the store read-only. */
+MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
+
+/* Syncs and seals the whole log, and marks the store as cleanly shut down. If `must_rotate` is
+ * still set (for example, there was no space for the next segment), the active segment is only
+ * synced, and the shutdown is not marked as clean. Fails with VARVE_READ_ONLY, or with the error of
+ * a sync, of wal_seal or of version_set_install. */
+MUST_CHECK enum varve_status wal_finish(struct wal_set *wal);
+
+/* For the background job after a rotation: seals the previous segment and creates the next one. If
+ * a step fails, the next write that depends on it retries it and reports any error. */
+void wal_maintain(struct wal_set *wal);
+
+/* Frees spare segments and preallocated WAL space. */
+void wal_trim(struct wal_set *wal);
+/* True if trimming is worthwhile: the WAL holds more unused disk space than the next writes would
+ * preallocate anyway. */
+bool wal_can_trim(const struct wal_set *wal);
+
+/* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */
+void wal_retire(struct wal_set *wal, uint64_t id);
+
+/* Removes a pin (wal/pin.h), and retires segments that only this pin kept. Call it without
+ * locks. */
+void wal_unpin(struct wal_set *wal, struct wal_pin *pin);
+
+#endif

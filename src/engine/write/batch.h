@@ -1,0 +1,55 @@
+/*
+ * engine/write/batch.h: the content of a public batch, and how it is sealed for a commit
+ * (batch_seal.c). It does not depend on a store.
+ */
+#ifndef ENGINE_WRITE_BATCH_H
+#define ENGINE_WRITE_BATCH_H
+
+#include <varve/batch.h>
+
+#include "base/buf.h"
+
+struct varve_batch {
+    /* The encoded batch (batch_codec.h); empty after varve_batch_clear. batch_seal writes the
+     * operation count into its header. */
+    struct buf bytes;
+    size_t count;            /* operations added */
+    size_t value_bytes_max;  /* the largest value's size */
+    size_t user_bytes;       /* total size of the keys and values added */
+    bool distinct;           /* the batch is known to have no duplicate keys */
+    bool puts;               /* a put was added */
+    bool has_given_expiries; /* expiries after `given_offset` need conversion to store time */
+    size_t given_offset;
+    struct {
+        struct buf bytes;  /* revisions and keys, in the order of the conditions */
+        struct buf checks; /* array of struct condition (conditions.h) */
+        size_t count;
+        uint64_t sequence;        /* the visible sequence when the keys were last read */
+        unsigned reads;           /* number of times the keys were read */
+        varve_check_fn may_go_on; /* NULL: the write is never cancelled */
+        void *context;
+    } conditions;
+    struct buf scratch; /* temporary space for batch_seal, kept for reuse */
+};
+
+/* What the log and the memtable need to know of a sealed batch. */
+struct batch_sealed {
+    struct varve_slice bytes; /* borrowed until the batch changes */
+    uint32_t op_count;
+    bool puts;          /* a put was added to the batch */
+    size_t entry_bytes; /* space that its keys and values need in the memtable */
+};
+
+/* Converts expiries to store time, which is ahead of the wall clock by `lead_s`. Each is converted
+ * only once, so they remain correct if the batch is written again or extended. */
+void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_s);
+
+/* Drops all but the last operation on each key, and completes the header. The batch must contain
+ * operations, and its expiries must be in store time. On VARVE_NO_MEMORY the batch is unchanged. */
+MUST_CHECK enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret_sealed);
+
+/* Frees the batch's buffers but not the struct, for a batch that does not come from
+ * varve_batch_new. Leaves the struct zeroed, which is a valid empty batch. */
+void batch_deinit(struct varve_batch *batch);
+
+#endif

@@ -1,0 +1,219 @@
+/*
+ * A frame that was not written completely damages its segment. Then the segment is sealed after the
+ * last complete frame, so that the outcome is known, and the log continues in the next one.
+ */
+#include "engine/write/commit_write.h"
+
+#include <assert.h>
+
+#include "engine/core/core.h"
+#include "engine/memtable/memtable.h"
+#include "engine/wal/reserve.h"
+#include "engine/wal/wal.h"
+#include "engine/write/conditions.h"
+#include "engine/write/room.h"
+#include "format/batch_codec.h"
+
+static struct commit_write *write_of(struct commit_env *env)
+{
+    return (struct commit_write *)(void *)((char *)env - offsetof(struct commit_write, env));
+}
+
+/* Adds to a counter that changes only under wal.lock, and so needs no atomic addition. */
+static void leader_count(_Atomic uint64_t *counter, uint64_t n)
+{
+    atomic_store_explicit(counter, atomic_load_explicit(counter, memory_order_relaxed) + n,
+                          memory_order_relaxed);
+}
+
+static enum varve_status keys_observe(struct commit_env *env, struct varve_batch *batch,
+                                      bool must_not_wait)
+{
+    return conditions_observe(write_of(env)->lookups, batch, must_not_wait);
+}
+
+static enum varve_status room_find(struct commit_env *env, const struct write_size *size)
+{
+    return write_room_find_locked(write_of(env)->room, size);
+}
+
+static enum varve_status frame_failed(struct commit_write *write, enum varve_status cause)
+{
+    struct core *core = write->env.core;
+    struct wal_set *wal = write->wal;
+    if (cause == VARVE_NO_SPACE) {
+        core_no_space(core, CORE_NO_SPACE_LOG, "appending to the log");
+        if (!wal->writer.damaged)
+            return VARVE_NO_SPACE;
+        wal->must_rotate = true;
+        (void)reserve_free_space(write->room->reserve); /* sealing needs space */
+        enum varve_status status = wal_rotate_locked(wal);
+        if (status == VARVE_OK)
+            status = wal_seal_locked(wal);
+        return status == VARVE_OK ? VARVE_NO_SPACE : status_raise(VARVE_OUTCOME_UNKNOWN);
+    }
+    if (cause == VARVE_NO_MEMORY && !wal->writer.damaged)
+        return cause;
+    core_read_only(core, cause, "appending to the log");
+    return status_raise(wal->writer.damaged ? VARVE_OUTCOME_UNKNOWN : VARVE_READ_ONLY);
+}
+
+static enum varve_status frame_append(struct commit_write *write, const struct commit_group *group)
+{
+    struct core *core = write->env.core;
+    struct wal_set *wal = write->wal;
+    struct wal_writer *writer = &wal->writer;
+    uint64_t offset = writer->offset;
+    enum varve_status status =
+        wal_writer_begin(writer, wal->last_sequence + 1, core_store_time_ms(core));
+
+    for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
+         r = r->next)
+        if (pending_of(r)->verdict == COMMIT_ACCEPTED)
+            status = wal_writer_add(writer, pending_of(r)->sealed.bytes);
+    if (status == VARVE_OK)
+        status = wal_writer_commit(writer);
+    if (status != VARVE_OK)
+        return frame_failed(write, status);
+    wal->marked_offset = writer->synced_offset;
+    atomic_store_explicit(&core->figures.active_bytes, writer->offset, memory_order_relaxed);
+    atomic_store_explicit(&core->figures.active_allocated_bytes, writer->written_until,
+                          memory_order_relaxed);
+    leader_count(&core->counters.wal_bytes, writer->offset - offset);
+    leader_count(&core->counters.wal_groups, 1);
+    return VARVE_OK;
+}
+
+static enum varve_status frame_sync(struct commit_write *write)
+{
+    if (wal_sync_segment(write->env.core, &write->wal->writer) != VARVE_OK)
+        return status_raise(VARVE_OUTCOME_UNKNOWN);
+    return VARVE_OK;
+}
+
+static enum varve_status group_write(struct commit_env *env, const struct commit_group *group)
+{
+    struct commit_write *write = write_of(env);
+    const struct write_size *size = &group->size;
+    write_room_slow_down_locked(write->room, size);
+    enum varve_status status =
+        memtable_reserve(write->wal->memtable, size->entries, size->entry_bytes);
+    if (status == VARVE_OK)
+        status = frame_append(write, group);
+    if (status == VARVE_OK && size->sync)
+        status = frame_sync(write);
+    return status;
+}
+
+static void batch_insert(struct memtable *memtable, struct counters *counters,
+                         struct varve_slice bytes, uint64_t sequence)
+{
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+    uint64_t puts = 0, deletes = 0, user_bytes = 0;
+
+    enum varve_status status = batch_reader_init(&reader, bytes);
+    assert(status == VARVE_OK);
+    while ((status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+        memtable_add(memtable, sequence, &op);
+        if (op.kind == ENTRY_DELETE)
+            deletes++;
+        else
+            puts++;
+        user_bytes += op.key.size + op.value.size;
+    }
+    assert(status == VARVE_END);
+    leader_count(&counters->puts, puts);
+    leader_count(&counters->deletes, deletes);
+    leader_count(&counters->user_write_bytes, user_bytes);
+}
+
+/* The smallest size class i with count <= 1 << i, capped at the last class. */
+static size_t group_size_class(size_t count)
+{
+    size_t i = 0;
+    while (i < VARVE_GROUP_SIZES - 1 && count > (size_t)1 << i)
+        i++;
+    return i;
+}
+
+static void group_publish(struct commit_env *env, const struct commit_group *group)
+{
+    struct wal_set *wal = write_of(env)->wal;
+    struct counters *counters = &env->core->counters;
+    uint64_t sequence = wal->last_sequence;
+    for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
+        if (pending_of(r)->verdict != COMMIT_ACCEPTED)
+            continue;
+        r->revision = ++sequence;
+        batch_insert(wal->memtable, counters, pending_of(r)->sealed.bytes, sequence);
+    }
+    leader_count(&counters->batches, group->size.count);
+    leader_count(&counters->wal_group_sizes[group_size_class(group->size.count)], 1);
+    wal->last_sequence = sequence;
+    atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
+}
+
+/* True if the WAL's synced offset is beyond the one recorded in its last frame. */
+static bool sync_marker_is_due(const struct wal_set *wal)
+{
+    return wal->marked_offset < wal->writer.synced_offset;
+}
+
+/* Appends a sync marker: an empty frame that records the synced offset. On failure the marker is
+ * skipped, and the store's state changes as after any failed append. */
+static void sync_marker_append(struct commit_write *write)
+{
+    struct core *core = write->env.core;
+    struct wal_set *wal = write->wal;
+    struct wal_writer *writer = &wal->writer;
+    uint64_t synced_offset = writer->synced_offset;
+
+    if (wal->must_rotate || wal->must_seal || core_state(core) == VARVE_STATE_READ_ONLY)
+        return;
+    enum varve_status status =
+        wal_writer_begin(writer, wal->last_sequence + 1, core_store_time_ms(core));
+    if (status == VARVE_OK)
+        status = wal_writer_commit(writer);
+    if (status != VARVE_OK) {
+        status = frame_failed(write, status);
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot write the sync marker to the log: %s",
+                  varve_status_text(status));
+    }
+    wal->marked_offset = synced_offset;
+}
+
+/* Deletes count as idle work, because a quiet store flushes them after a while (housekeeping.c). */
+static bool has_idle_work(struct commit_env *env)
+{
+    const struct wal_set *wal = write_of(env)->wal;
+    return sync_marker_is_due(wal) || memtable_deletes(wal->memtable) > 0;
+}
+
+static void do_idle_work(struct commit_env *env)
+{
+    struct commit_write *write = write_of(env);
+    if (sync_marker_is_due(write->wal))
+        sync_marker_append(write);
+    write_room_rotate_deletes_locked(write->room);
+}
+
+void commit_write_init(struct commit_write *write, const struct lookup_env *lookups,
+                       struct write_room *room)
+{
+    *write = (struct commit_write){
+        .env = {.core = room->core,
+                .stall = room->stall,
+                .read_state = room->read_state,
+                .lock = &room->wal->lock,
+                .observe = keys_observe,
+                .find_room = room_find,
+                .write = group_write,
+                .publish = group_publish,
+                .has_idle_work = has_idle_work,
+                .do_idle_work = do_idle_work},
+        .lookups = lookups,
+        .wal = room->wal,
+        .room = room,
+    };
+}

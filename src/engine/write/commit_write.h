@@ -1,0 +1,23 @@
+/*
+ * engine/write/commit_write.h: writes commit groups to the log and the memtable of a store, and
+ * publishes them. It does not depend on the write queue.
+ */
+#ifndef ENGINE_WRITE_COMMIT_WRITE_H
+#define ENGINE_WRITE_COMMIT_WRITE_H
+
+#include "engine/write/commit_group.h"
+
+struct lookup_env;
+struct wal_set;
+struct write_room;
+
+struct commit_write {
+    struct commit_env env;
+    const struct lookup_env *lookups;
+    struct wal_set *wal;
+    struct write_room *room;
+};
+void commit_write_init(struct commit_write *write, const struct lookup_env *lookups,
+                       struct write_room *room);
+
+#endif

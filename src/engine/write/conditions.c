@@ -1,0 +1,211 @@
+/*
+ * conditions_observe reads the state of each key as of `sequence`. A memtable contains all writes
+ * of a contiguous range of sequences. So if the oldest memtable in the read state begins at or
+ * before sequence + 1, every later write of the key is in a memtable, and the newest write gives
+ * the key's state. If there is no such write, the key has not changed.
+ */
+#include "engine/write/conditions.h"
+
+#include <assert.h>
+
+/* A thread that must not block reads no further condition keys once their values exceed this size,
+ * because decompressing more takes too long. */
+#define NON_BLOCKING_BYTES_MAX (1u << 20)
+
+static struct condition *condition_at(const struct varve_batch *batch, size_t index)
+{
+    return (struct condition *)(void *)batch->conditions.checks.data + index;
+}
+
+static struct varve_slice condition_key(const struct varve_batch *batch,
+                                        const struct condition *condition)
+{
+    return varve_slice_of(batch->conditions.bytes.data + condition->offset +
+                              condition->revision_count * sizeof(uint64_t),
+                          condition->key_bytes);
+}
+
+enum varve_status varve_batch_check(struct varve_batch *batch, const struct varve_check *check)
+{
+    if (check->key.size == 0 || check->revision_count == 0)
+        return status_raise(VARVE_INVALID);
+    if (check->key.size > VARVE_KEY_BYTES_MAX || check->revision_count > UINT32_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    const struct condition condition = {
+        .offset = batch->conditions.bytes.size,
+        .revision_count = (uint32_t)check->revision_count,
+        .key_bytes = (uint32_t)check->key.size,
+        .negated = check->kind == VARVE_CHECK_IS_NOT,
+    };
+    struct buf *bytes = &batch->conditions.bytes;
+    enum varve_status status =
+        buf_append(bytes, check->revisions, check->revision_count * sizeof(uint64_t));
+    if (status == VARVE_OK)
+        status = buf_append_slice(bytes, check->key);
+    if (status == VARVE_OK)
+        status = buf_append(&batch->conditions.checks, &condition, sizeof condition);
+    if (status != VARVE_OK) {
+        bytes->size = condition.offset;
+        return status;
+    }
+    batch->conditions.count++;
+    return VARVE_OK;
+}
+
+void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on, void *context)
+{
+    batch->conditions.may_go_on = may_go_on;
+    batch->conditions.context = context;
+}
+
+size_t varve_batch_check_count(const struct varve_batch *batch)
+{
+    return batch->conditions.count;
+}
+
+bool varve_batch_check_held(const struct varve_batch *batch, size_t index, uint64_t *ret_revision)
+{
+    assert(index < batch->conditions.count);
+    const struct condition *condition = condition_at(batch, index);
+    *ret_revision = condition->current;
+    return condition->held;
+}
+
+static uint64_t state_revision(struct key_state state, uint64_t now_ms)
+{
+    bool expired = state.expires_at != 0 && state.expires_at <= now_ms / 1000;
+    return expired ? 0 : state.revision;
+}
+
+/* Validates one condition against a key's `state`, and records the result. */
+static bool condition_validate(const struct varve_batch *batch, struct condition *condition,
+                               struct key_state state, uint64_t now_ms)
+{
+    const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
+    bool listed = false;
+
+    condition->current = state_revision(state, now_ms);
+    for (uint32_t i = 0; i < condition->revision_count && !listed; i++)
+        listed = fixed64_decode(revisions + i * sizeof(uint64_t)) == condition->current;
+    condition->held = listed != condition->negated;
+    return condition->held;
+}
+
+/* Decides whether another key may be read. `bytes` is the size of the values read so far. */
+static enum varve_status may_read_on(const struct varve_batch *batch, size_t bytes,
+                                     bool must_not_wait)
+{
+    if (must_not_wait && bytes > NON_BLOCKING_BYTES_MAX)
+        return VARVE_WOULD_BLOCK;
+    if (batch->conditions.may_go_on != NULL &&
+        !batch->conditions.may_go_on(batch->conditions.context, bytes))
+        return VARVE_CLOSED;
+    return VARVE_OK;
+}
+
+/* Reads the state of each condition's key. If there are several conditions, `seen` caches the
+ * states, so that each key is read once. */
+static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
+                                     struct read_state *read_state, bool must_not_wait,
+                                     struct key_index *seen)
+{
+    size_t bytes = 0;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
+        struct condition *condition = condition_at(batch, i);
+        struct varve_slice key = condition_key(batch, condition);
+        const struct key_state *state = key_index_find(seen, key);
+        if (state != NULL) {
+            condition->observed = *state;
+            continue;
+        }
+        status = may_read_on(batch, bytes, must_not_wait);
+        if (status == VARVE_OK)
+            status = lookup_key_state(env, read_state, batch->conditions.sequence, key,
+                                      must_not_wait, &condition->observed, &bytes);
+        if (status == VARVE_OK && seen->slot_count > 0)
+            key_index_set(seen, key, condition->observed);
+    }
+    return status;
+}
+
+enum varve_status conditions_observe(const struct lookup_env *env, struct varve_batch *batch,
+                                     bool must_not_wait)
+{
+    struct key_index seen = {0};
+    enum varve_status status = VARVE_OK;
+    if (batch->conditions.count > 1)
+        status = key_index_reserve(&seen, batch->conditions.count);
+    struct read_state *read_state =
+        read_state_slot_acquire(env->read_state, &batch->conditions.sequence);
+    if (status == VARVE_OK)
+        status = observe_all(env, batch, read_state, must_not_wait, &seen);
+    read_state_unref(read_state);
+    key_index_deinit(&seen);
+    batch->conditions.reads++;
+    return status;
+}
+
+bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
+{
+    bool hold = true;
+    for (size_t i = 0; i < batch->conditions.count; i++) {
+        struct condition *condition = condition_at(batch, i);
+        hold = condition_validate(batch, condition, condition->observed, now_ms) && hold;
+    }
+    return hold;
+}
+
+bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
+                            uint64_t last_sequence)
+{
+    uint64_t oldest = last_sequence + 1, first = 0, last = 0;
+    for (size_t i = 0; i < read_state->waiting_count; i++) {
+        memtable_sequences(read_state->waiting[i], &first, &last);
+        if (first != 0 && first < oldest)
+            oldest = first;
+    }
+    memtable_sequences(read_state->active, &first, &last);
+    if (first != 0 && first < oldest)
+        oldest = first;
+    return batch->conditions.sequence + 1 >= oldest;
+}
+
+static enum varve_status key_state_now(const struct varve_batch *batch,
+                                       const struct condition *condition,
+                                       const struct read_state *read_state,
+                                       const struct key_index *pending, struct key_state *ret_state)
+{
+    struct varve_slice key = condition_key(batch, condition);
+    const struct key_state *written = key_index_find(pending, key);
+    if (written != NULL) {
+        *ret_state = *written;
+        return VARVE_OK;
+    }
+    struct key_state newest = {0};
+    enum varve_status status =
+        lookup_memtables_state(read_state, key, batch->conditions.sequence, &newest);
+    if (status == VARVE_OK)
+        *ret_state = newest;
+    else if (status == VARVE_NOT_FOUND)
+        *ret_state = condition->observed;
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+enum varve_status conditions_validate(struct varve_batch *batch,
+                                      const struct read_state *read_state,
+                                      const struct key_index *pending, uint64_t now_ms,
+                                      bool *ret_hold)
+{
+    bool hold = true;
+    for (size_t i = 0; i < batch->conditions.count; i++) {
+        struct condition *condition = condition_at(batch, i);
+        struct key_state state = {0};
+        enum varve_status status = key_state_now(batch, condition, read_state, pending, &state);
+        if (status != VARVE_OK)
+            return status;
+        hold = condition_validate(batch, condition, state, now_ms) && hold;
+    }
+    *ret_hold = hold;
+    return VARVE_OK;
+}

@@ -1,0 +1,50 @@
+/*
+ * engine/write/conditions.h: the conditions of a batch, validated atomically with its commit. It
+ * touches neither the write queue nor the log.
+ *
+ * Reading keys under wal.lock could block all writers on the disk. So a batch's keys are read
+ * before it is queued, without a lock. Under the lock only later writes are checked, which are in
+ * the memtables (optimistic concurrency control: Kung and Robinson, 1981).
+ */
+#ifndef ENGINE_WRITE_CONDITIONS_H
+#define ENGINE_WRITE_CONDITIONS_H
+
+#include "engine/manifest/read_state.h"
+#include "engine/read/lookup.h"
+#include "engine/write/batch.h"
+#include "engine/write/key_index.h"
+
+struct condition {
+    /* Where the condition's data begins in the batch's conditions.bytes: revisions, then key. */
+    size_t offset;
+    uint32_t revision_count;
+    uint32_t key_bytes;
+    bool negated;
+    bool held;
+    struct key_state observed; /* the key's state as of conditions.sequence */
+    uint64_t current;          /* the key's revision at validation */
+};
+
+/* Reads the keys of all conditions from one read state. Fails with VARVE_IO, VARVE_CORRUPT,
+ * VARVE_NO_MEMORY, VARVE_NO_FILES or VARVE_CLOSED (see varve_batch_set_check_fn). With
+ * `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the disk or there is too much data to
+ * decompress. */
+MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
+                                                struct varve_batch *batch, bool must_not_wait);
+
+/* Validates the conditions at time `now_ms`, using only the states that conditions_observe read. */
+bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
+
+/* True if the memtables of `read_state` contain every write since the batch's keys were read. */
+bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
+                            uint64_t last_sequence);
+
+/* Validates a batch for which conditions_are_covered is true. A key's state comes from `pending`
+ * (the writes of earlier batches in the commit group), else from the memtables, else from
+ * conditions_observe. The caller holds the lock under which the batch will be committed. */
+MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch,
+                                                 const struct read_state *read_state,
+                                                 const struct key_index *pending, uint64_t now_ms,
+                                                 bool *ret_hold);
+
+#endif

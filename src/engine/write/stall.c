@@ -1,0 +1,202 @@
+/*
+ * Write stalls come and go with each flush and compaction. The log should report longer episodes,
+ * not each single stall. So an episode begins when the debt exceeds a threshold, or when a writer
+ * waits, and it ends after a period without any debt.
+ */
+#include "engine/write/stall.h"
+
+#include "engine/core/background.h"
+#include "engine/core/core.h"
+
+/* An episode begins when the write slowdown reaches this percentage of its maximum. */
+#define REPORTED_PERCENT 10u
+/* An episode ends when nothing has stalled writes for this long. */
+#define QUIET_US ((uint64_t)5000000)
+
+void stall_init(struct stall *stall, struct core *core, struct background *background)
+{
+    *stall = (struct stall){.core = core, .background = background};
+    mutex_init(&stall->mu.lock);
+}
+
+void stall_deinit(struct stall *stall)
+{
+    mutex_deinit(&stall->mu.lock);
+}
+
+/* stall_writes_failure reports a refused write for this long, or until a write succeeds. This
+ * applies to refusals that neither the store's state nor a stall explains. */
+#define REFUSAL_US ((uint64_t)10000000)
+
+enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)
+{
+    if (atomic_load(&stall->core->figures.level0_runs) >= stall->core->options.level0_stop)
+        return VARVE_STALL_BY_LEVEL0;
+    return stall_cause_of_rotation(stall, must_rotate);
+}
+
+enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate)
+{
+    bool crowded = atomic_load(&stall->core->figures.waiting_memtables) + 1 >=
+                   stall->core->options.memtables_max;
+    return must_rotate && crowded ? VARVE_STALL_BY_MEMTABLES : VARVE_STALL_BY_NOTHING;
+}
+
+enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause)
+{
+    return background_failure(stall->background, cause == VARVE_STALL_BY_LEVEL0);
+}
+
+/* Logs that writes are refused, unless the previous refusal was less than REFUSAL_US ago. Logs
+ * nothing for VARVE_OK, which the caller passes if the cause was already logged elsewhere. */
+static void refusal_log(struct stall *stall, enum varve_status status, uint64_t now_us)
+{
+    uint64_t last_us = atomic_load_explicit(&stall->refused_us, memory_order_relaxed);
+    if (status != VARVE_OK && (last_us == 0 || now_us - last_us >= REFUSAL_US))
+        log_write(&stall->core->log, VARVE_LOG_ERROR, "writes are refused: %s",
+                  status_reason(status));
+}
+
+void stall_account_group(struct stall *stall, enum varve_status status)
+{
+    if (status != VARVE_OK) {
+        uint64_t now_us = env_mono_us(stall->core->env);
+        enum varve_stall_cause cause = stall_cause_now(stall, atomic_load(&stall->must_rotate));
+        if (core_state(stall->core) != VARVE_STATE_OK || cause != VARVE_STALL_BY_NOTHING)
+            status = VARVE_OK; /* the store's state or the stall already reports this failure */
+        refusal_log(stall, status, now_us);
+        atomic_store_explicit(&stall->refused_us, now_us, memory_order_relaxed);
+    }
+    if (atomic_load_explicit(&stall->refusal, memory_order_relaxed) != (int)status)
+        atomic_store_explicit(&stall->refusal, status, memory_order_release);
+}
+
+enum varve_status stall_writes_failure(struct stall *stall)
+{
+    enum varve_stall_cause cause = stall_cause_now(stall, atomic_load(&stall->must_rotate));
+    enum varve_status status = VARVE_OK;
+    if (core_state(stall->core) == VARVE_STATE_READ_ONLY)
+        return VARVE_READ_ONLY;
+    if (cause != VARVE_STALL_BY_NOTHING)
+        status = stall_failure(stall, cause);
+    if (status != VARVE_OK)
+        return status;
+    status = (enum varve_status)atomic_load(&stall->refusal);
+    bool recent = env_mono_us(stall->core->env) < atomic_load(&stall->refused_us) + REFUSAL_US;
+    return recent ? status : VARVE_OK;
+}
+
+uint64_t stall_writes_wait_ms(struct stall *stall)
+{
+    uint64_t since_us = atomic_load(&stall->busy_since_us), now_us = env_mono_us(stall->core->env);
+    uint64_t queued_us = atomic_load(&stall->queued_since_us);
+    if (queued_us != 0 && (since_us == 0 || queued_us < since_us))
+        since_us = queued_us;
+    return since_us != 0 && now_us > since_us ? (now_us - since_us) / 1000 : 0;
+}
+
+static const char *cause_text(enum varve_stall_cause cause)
+{
+    switch (cause) {
+    case VARVE_STALL_BY_LEVEL0:
+        return "level 0 has too many runs";
+    case VARVE_STALL_BY_MEMTABLES:
+        return "memtables are waiting to be flushed";
+    case VARVE_STALL_BY_TIERS:
+        return "the tiers above the last level are too large";
+    case VARVE_STALL_BY_MEMORY:
+        return "memory is low";
+    case VARVE_STALL_BY_NOTHING:
+        break;
+    }
+    return "nothing";
+}
+
+static uint64_t stalled_us(struct counters *counters)
+{
+    return atomic_load_explicit(&counters->stall_us, memory_order_relaxed) +
+           atomic_load_explicit(&counters->slowdown_us, memory_order_relaxed);
+}
+
+/* Logs that writes are stalled, unless that was logged already. */
+static void stall_report(struct stall *stall, const char *how, enum varve_stall_cause cause)
+{
+    mutex_lock(&stall->mu.lock);
+    bool first = !stall->mu.reported;
+    stall->mu.quiet_us = 0;
+    if (first) {
+        stall->mu.reported = true;
+        stall->mu.reported_us = env_mono_us(stall->core->env);
+        stall->mu.stalled_us = stalled_us(&stall->core->counters);
+    }
+    mutex_unlock(&stall->mu.lock);
+    if (first)
+        log_write(&stall->core->log, VARVE_LOG_WARNING, "writes are %s: %s", how,
+                  cause_text(cause));
+}
+
+/* Records that nothing stalls writes. */
+static void stall_pause(struct stall *stall)
+{
+    mutex_lock(&stall->mu.lock);
+    if (stall->mu.reported && stall->mu.quiet_us == 0)
+        stall->mu.quiet_us = env_mono_us(stall->core->env);
+    mutex_unlock(&stall->mu.lock);
+}
+
+static bool is_stopped(struct stall *stall)
+{
+    return atomic_load_explicit(&stall->stop_cause, memory_order_relaxed) != VARVE_STALL_BY_NOTHING;
+}
+
+void stall_set_debt(struct stall *stall, struct compaction_debt debt)
+{
+    bool tiers = debt.tiers_percent > debt.level0_percent;
+    unsigned percent = tiers ? debt.tiers_percent : debt.level0_percent;
+    enum varve_stall_cause cause = tiers         ? VARVE_STALL_BY_TIERS
+                                   : percent > 0 ? VARVE_STALL_BY_LEVEL0
+                                                 : VARVE_STALL_BY_NOTHING;
+    atomic_store(&stall->debt_cause, cause);
+    atomic_store(&stall->debt_percent, percent);
+    if (percent >= REPORTED_PERCENT)
+        stall_report(stall, "slowed down", cause);
+    else if (percent == 0 && !is_stopped(stall))
+        stall_pause(stall);
+}
+
+void stall_stop(struct stall *stall, enum varve_stall_cause cause)
+{
+    mutex_lock(&stall->mu.lock);
+    stall->mu.stopped++;
+    atomic_store(&stall->stop_cause, cause);
+    mutex_unlock(&stall->mu.lock);
+    stall_report(stall, "waiting", cause);
+}
+
+void stall_continue(struct stall *stall)
+{
+    mutex_lock(&stall->mu.lock);
+    if (--stall->mu.stopped == 0)
+        atomic_store(&stall->stop_cause, VARVE_STALL_BY_NOTHING);
+    mutex_unlock(&stall->mu.lock);
+    if (atomic_load(&stall->debt_percent) == 0)
+        stall_pause(stall);
+}
+
+bool stall_check_end(struct stall *stall)
+{
+    mutex_lock(&stall->mu.lock);
+    bool ends = stall->mu.reported && stall->mu.quiet_us != 0;
+    bool over = ends && env_mono_us(stall->core->env) >= stall->mu.quiet_us + QUIET_US;
+    uint64_t lasted_ms = (stall->mu.quiet_us - stall->mu.reported_us) / 1000;
+    uint64_t waited_ms = (stalled_us(&stall->core->counters) - stall->mu.stalled_us) / 1000;
+    if (over)
+        stall->mu.reported = false;
+    mutex_unlock(&stall->mu.lock);
+    if (over)
+        log_write(
+            &stall->core->log, VARVE_LOG_WARNING,
+            "writes are no longer stalled: in a period of %llu ms, they waited %llu ms in total",
+            (unsigned long long)lasted_ms, (unsigned long long)waited_ms);
+    return ends && !over;
+}

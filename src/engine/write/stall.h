@@ -1,0 +1,74 @@
+/*
+ * engine/write/stall.h: tracks why writers are slowed down or stopped. Logs when a write stall
+ * begins and ends. The waiting itself is in write/room.h.
+ */
+#ifndef ENGINE_WRITE_STALL_H
+#define ENGINE_WRITE_STALL_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+
+#include <varve/db.h>
+
+#include "engine/plan/plan.h"
+#include "os/sync.h"
+
+struct background;
+struct core;
+
+struct stall {
+    struct core *core;
+    struct background *background;
+    /* The atomic fields are read without the lock. */
+    _Atomic unsigned debt_percent;
+    _Atomic int debt_cause;         /* enum varve_stall_cause */
+    _Atomic int stop_cause;         /* why the commit leader waits now, or VARVE_STALL_BY_NOTHING */
+    _Atomic bool must_rotate;       /* the last group that stalled needed a new memtable */
+    _Atomic uint64_t busy_since_us; /* start of the commit group in progress; 0: there is none */
+    _Atomic uint64_t queued_since_us; /* since when queued writes have been waiting; 0: none */
+    _Atomic int refusal;              /* enum varve_status of the last group, if it was refused */
+    _Atomic uint64_t refused_us;      /* time of the last refusal */
+    struct {
+        struct mutex lock;
+        unsigned stopped;     /* threads between stall_stop and stall_continue */
+        bool reported;        /* the beginning of the stall was logged */
+        uint64_t reported_us; /* when it was logged */
+        uint64_t quiet_us;    /* since when writes have run freely; 0: still stalled */
+        uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
+    } mu;
+};
+void stall_init(struct stall *stall, struct core *core, struct background *background);
+void stall_deinit(struct stall *stall);
+
+/* Sets the compaction debt of a new version. This function and the following may be called on any
+ * thread, with any locks held except leaf locks. */
+void stall_set_debt(struct stall *stall, struct compaction_debt debt);
+
+/* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
+ * by the commit leader and for status reports. `must_rotate`: the write needs a new memtable. */
+enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate);
+/* Like stall_cause_now, for a memtable rotation without a write. Such a rotation does not wait for
+ * level 0. */
+enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate);
+/* Returns the background error that keeps the stall from ending, or OK. If there is such an error,
+ * the write fails with it instead of waiting. */
+enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
+
+/* Records the result of a commit group. */
+void stall_account_group(struct stall *stall, enum varve_status status);
+
+/* stall_writes_failure returns why writes are refused now, or OK. stall_writes_wait_ms returns how
+ * long the current commit group has run or queued writes have waited, whichever is longer. */
+enum varve_status stall_writes_failure(struct stall *stall);
+uint64_t stall_writes_wait_ms(struct stall *stall);
+
+/* A thread calls stall_stop when it begins to wait in a write stall, and stall_continue
+ * afterwards. */
+void stall_stop(struct stall *stall, enum varve_stall_cause cause);
+void stall_continue(struct stall *stall);
+
+/* Logs the end of a stall after writes have run freely for a while. Call it regularly. Returns true
+ * if writes run freely again, but not yet for long enough to log that. */
+bool stall_check_end(struct stall *stall);
+
+#endif

@@ -1,0 +1,284 @@
+/* varve health, stats, flush, compact, backup and version: commands for the whole store. */
+#include <jansson.h>
+#include <stdatomic.h>
+#include <string.h>
+
+#include <varve/db.h>
+
+#include "os/sync.h"
+#include "os/thread_pool.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "programs/cli/stats.h"
+
+#define NAME_BYTES 256u
+#define WATCH_US 100000u
+#define QUARANTINE_POLLS 300u /* maximum number of polls, one every WATCH_US */
+
+static enum varve_status print_json(struct varve_slice json)
+{
+    enum varve_status status = output_json(json);
+    return status == VARVE_OK ? output_text("\n") : status;
+}
+
+static enum cli_exit health(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice text = {0};
+    const char *state = "", *reason = NULL;
+    enum varve_status status = cli->store->ops->read(cli->store, VARVE_CLIENT_HEALTH, &text);
+    if (status != VARVE_OK && status != VARVE_BUSY)
+        return cli_fail_store(cli, status, NULL);
+    enum cli_exit result = status == VARVE_OK ? CLI_OK : CLI_REFUSED;
+    if (GIVEN(cli, json))
+        return print_json(text) == VARVE_OK ? result : CLI_OTHER;
+    json_t *document = json_loadb((const char *)text.data, text.size, 0, NULL);
+    if (document == NULL ||
+        json_unpack(document, "{s:s, s?s}", "status", &state, "reason", &reason) != 0)
+        result = cli_fail_store(cli, status, NULL);
+    else if (output_format("%s%s%s\n", state, reason != NULL ? ": " : "",
+                           reason != NULL ? reason : "") != VARVE_OK)
+        result = CLI_OTHER;
+    json_decref(document);
+    return result;
+}
+
+const struct command command_health = {
+    .name = "health",
+    .operands = "",
+    .summary = "print whether the store is ready, or why not",
+    .needs = NEEDS_STORE,
+    .run = health,
+};
+
+/* Prints every scalar in the JSON `value` with its path, such as disk.free_bytes. */
+static enum varve_status print_flat(const char *name, json_t *value)
+{
+    const char *member = NULL;
+    json_t *inner = NULL;
+    size_t i = 0;
+    enum varve_status status = VARVE_OK;
+    char path[NAME_BYTES];
+    json_object_foreach(value, member, inner)
+    {
+        snprintf(path, sizeof path, "%s%s%s", name, name[0] != '\0' ? "." : "", member);
+        if (status == VARVE_OK)
+            status = print_flat(path, inner);
+    }
+    json_array_foreach(value, i, inner)
+    {
+        snprintf(path, sizeof path, "%s.%zu", name, i);
+        if (status == VARVE_OK)
+            status = print_flat(path, inner);
+    }
+    if (status != VARVE_OK || json_is_object(value) || json_is_array(value))
+        return status;
+    if (json_is_string(value))
+        return output_format("%-40s %s\n", name, json_string_value(value));
+    if (json_is_real(value))
+        return output_format("%-40s %g\n", name, json_real_value(value));
+    return json_is_integer(value)
+               ? output_format("%-40s %lld\n", name, (long long)json_integer_value(value))
+               : output_format("%-40s %s\n", name, json_is_true(value) ? "true" : "false");
+}
+
+static enum cli_exit stats(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice text = {0};
+    enum varve_status status = cli->store->ops->read(cli->store, VARVE_CLIENT_STATS, &text);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    if (GIVEN(cli, json))
+        return print_json(text) == VARVE_OK ? CLI_OK : CLI_OTHER;
+    json_t *document = json_loadb((const char *)text.data, text.size, 0, NULL);
+    status = document != NULL ? print_flat("", document) : VARVE_CORRUPT;
+    json_decref(document);
+    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "%s", varve_status_text(status));
+}
+
+const struct command command_stats = {
+    .name = "stats",
+    .operands = "",
+    .summary = "print all statistics",
+    .needs = NEEDS_STORE,
+    .run = stats,
+};
+
+static enum cli_exit flush(struct cli *cli, int count, char **operands)
+{
+    enum varve_status status = cli->store->ops->flush(cli->store);
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+}
+
+const struct command command_flush = {
+    .name = "flush",
+    .operands = "",
+    .summary = "flush the memtable to a table file",
+    .needs = NEEDS_STORE,
+    .run = flush,
+};
+
+static enum cli_exit compact(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_range range = {0};
+    enum cli_exit result = cli_read_range(cli, 0, operands, &range);
+    if (result != CLI_OK)
+        return result;
+    enum varve_status status = cli->store->ops->compact(cli->store, range.start, range.end);
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+}
+
+const struct command command_compact = {
+    .name = "compact",
+    .operands = "",
+    .summary = "compact the store or a range, and wait until that is done",
+    .options = WITH(start) | WITH(end),
+    .needs = NEEDS_STORE,
+    .run = compact,
+};
+
+struct backup {
+    struct thread_job job;
+    struct store *store;
+    const char *name;
+    bool salvages;
+    struct varve_client_backup info;
+    enum varve_status status;
+    atomic_bool is_done;
+};
+
+static void run_backup(struct thread_job *job)
+{
+    struct backup *backup = (struct backup *)(void *)job;
+    backup->status =
+        backup->store->ops->backup(backup->store, backup->name, backup->salvages, &backup->info);
+    atomic_store(&backup->is_done, true);
+}
+
+/* Shows the progress of the backup, through a second connection. */
+static void watch_backup(struct backup *backup, struct store *store)
+{
+    struct progress progress;
+    double before = -1;
+    progress_begin(&progress, "bytes copied and checked", false, 0);
+    while (!atomic_load(&backup->is_done)) {
+        struct varve_slice text = {0};
+        sleep_us(WATCH_US);
+        if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+            continue; /* the backup itself will report the error */
+        json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
+        double bytes = stats_number(stats, "disk.backup_bytes");
+        json_decref(stats);
+        before = before < 0 ? bytes : before;
+        progress_set(&progress, (uint64_t)(bytes - before));
+    }
+    progress_end(&progress);
+}
+
+static enum varve_status make_backup(struct backup *backup)
+{
+    const struct thread_pool_options options = {.name = "backup", .high_priority_workers = 1};
+    struct thread_pool *pool = NULL;
+    struct store *watched = NULL;
+    if (!progress_is_wanted(false) || thread_pool_new(&options, &pool) != VARVE_OK) {
+        run_backup(&backup->job);
+        return backup->status;
+    }
+    enum varve_status status = backup->store->ops->share(backup->store, &watched);
+    thread_pool_submit(pool, &backup->job);
+    if (status == VARVE_OK)
+        watch_backup(backup, watched);
+    thread_pool_free(pool); /* waits for the backup */
+    if (watched != NULL)
+        (void)watched->ops->close(watched); /* closes only this connection; the store stays open */
+    return backup->status;
+}
+
+/* Returns the number of tables in quarantine, or -1 if the statistics cannot be read. */
+static double count_damaged(struct store *store)
+{
+    struct varve_slice text = {0};
+    if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+        return -1;
+    json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
+    double count = stats_number(stats, "disk.tables_damaged");
+    json_decref(stats);
+    return count;
+}
+
+static bool wait_for_quarantine(struct store *store, double before)
+{
+    for (unsigned i = 0; before >= 0 && i < QUARANTINE_POLLS; i++) {
+        double count = count_damaged(store);
+        if (count != before)
+            return count > before;
+        sleep_us(WATCH_US);
+    }
+    return false;
+}
+
+/* A backup that finds new damage fails, and the store then quarantines the table. So the backup is
+ * retried while the number of quarantined tables grows. Polling uses a second connection, so that
+ * it does not overwrite the backup's error details. */
+static enum varve_status salvage(struct backup *backup)
+{
+    struct store *watched = NULL;
+    enum varve_status status = backup->store->ops->share(backup->store, &watched);
+    if (status != VARVE_OK)
+        return status;
+    double before = 0;
+    do {
+        before = count_damaged(watched);
+        atomic_store(&backup->is_done, false);
+        status = make_backup(backup);
+    } while (status == VARVE_CORRUPT && wait_for_quarantine(watched, before));
+    (void)watched->ops->close(watched); /* closes only this connection */
+    return status;
+}
+
+static enum cli_exit backup(struct cli *cli, int count, char **operands)
+{
+    struct backup made = {.job = {.run = run_backup},
+                          .store = cli->store,
+                          .name = operands[0],
+                          .salvages = GIVEN(cli, salvage)};
+    enum varve_status status = made.salvages ? salvage(&made) : make_backup(&made);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    const struct varve_client_backup info = made.info;
+    if (info.tables_damaged > 0)
+        (void)cli_fail(CLI_OK, "damaged tables in the backup: %llu",
+                       (unsigned long long)info.tables_damaged);
+    unsigned long long revision = info.revision, files = info.files, bytes = info.bytes;
+    status = GIVEN(cli, json)
+                 ? output_format("{\"revision\":%llu,\"files\":%llu,\"bytes\":%llu}\n", revision,
+                                 files, bytes)
+                 : output_format("revision %llu, %llu files, %llu bytes\n", revision, files, bytes);
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
+const struct command command_backup = {
+    .name = "backup",
+    .operands = "NAME",
+    .summary = "create a backup in the server's backup_dir; for a local store, NAME is a path",
+    .options = WITH(salvage),
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = backup,
+};
+
+static enum cli_exit version(struct cli *cli, int count, char **operands)
+{
+    return output_format("varve %s (format %u)\n", varve_version(), varve_format_version()) ==
+                   VARVE_OK
+               ? CLI_OK
+               : CLI_OTHER;
+}
+
+const struct command command_version = {
+    .name = "version",
+    .operands = "",
+    .summary = "print the version of this program",
+    .needs = NEEDS_NOTHING,
+    .run = version,
+};

@@ -1,0 +1,211 @@
+/* Runs a command with its options and its store, and converts failures of the store to exit
+ * codes. */
+#include "programs/cli/command.h"
+
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/escape.h"
+#include "programs/cli/lock_holder.h"
+#include "programs/cli/output.h"
+#include "programs/common/print_line.h"
+#include "json/base64.h"
+
+#define HINT_BYTES 160u
+
+const struct command *const commands[] = {
+    &command_get,   &command_put,    &command_del,    &command_ls,         &command_count,
+    &command_batch, &command_export, &command_import, &command_health,     &command_stats,
+    &command_top,   &command_backup, &command_flush,  &command_compact,    &command_bench,
+    &command_shell, &command_serve,  &command_help,   &command_completion, &command_version,
+    NULL,
+};
+
+const struct command *command_find(const char *name)
+{
+    for (size_t i = 0; commands[i] != NULL; i++)
+        if (strcmp(commands[i]->name, name) == 0)
+            return commands[i];
+    return NULL;
+}
+
+enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
+{
+    char text[PRINT_LINE_BYTES];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    print_line(stderr, "varve: %s", text);
+    return result;
+}
+
+enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
+{
+    static const char *const of_tool[] = {"restore", "drill", "verify", "check", "repair"};
+    for (size_t i = 0; i < sizeof of_tool / sizeof of_tool[0]; i++)
+        if (strcmp(name, of_tool[i]) == 0)
+            return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
+    return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
+                    cli->in_shell ? " here;" : "; varve");
+}
+
+static enum cli_exit exit_of(enum varve_status status, int http_status)
+{
+    switch (status) {
+    case VARVE_OK:
+        return CLI_OK;
+    case VARVE_NOT_FOUND:
+        return CLI_ABSENT;
+    case VARVE_CLOSED:
+        return CLI_UNREACHABLE;
+    case VARVE_CONFLICT:
+        return CLI_CONDITION;
+    case VARVE_OUTCOME_UNKNOWN:
+        return CLI_UNKNOWN;
+    case VARVE_BUSY:
+    case VARVE_INVALID:
+    case VARVE_TOO_LARGE:
+    case VARVE_EXISTS:
+    case VARVE_NO_SPACE:
+    case VARVE_READ_ONLY:
+        return CLI_REFUSED;
+    default:
+        return http_status == 403 ? CLI_REFUSED : CLI_OTHER;
+    }
+}
+
+/* Reports a failure about a key. The key is escaped, because it may contain any byte, even NUL. */
+static enum cli_exit fail_key(enum cli_exit result, struct varve_slice key, const char *text)
+{
+    char name[ESCAPE_SHORT_BYTES];
+    fprintf(stderr, "varve: %s: ", escape_short(key, name));
+    print_line(stderr, "%s", text);
+    return result;
+}
+
+enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
+                             const struct varve_slice *key)
+{
+    const struct varve_client_failure *failure = cli->store->ops->failure(cli->store);
+    if (output_has_failed()) /* an output error is the cause; output_end reports it */
+        return CLI_OTHER;
+    enum cli_exit result = exit_of(status, failure->http_status);
+    const char *hint = failure->http_status == 401 ? " (use --token-file to send a token)" : "";
+    char text[PRINT_LINE_BYTES];
+    if (key != NULL && status == VARVE_CONFLICT && failure->revision != 0)
+        snprintf(text, sizeof text, "%s; its revision is %llu", failure->text,
+                 (unsigned long long)failure->revision);
+    else
+        snprintf(text, sizeof text, "%s%s", failure->text, hint);
+    return key != NULL ? fail_key(result, *key, text) : cli_fail(result, "%s", text);
+}
+
+/* Returns the option's value if given, else the environment variable. Returns `otherwise` if that
+ * value is missing or empty. */
+static const char *setting(const struct cli_value *value, const char *variable,
+                           const char *otherwise)
+{
+    const char *text = value->given ? value->text : getenv(variable);
+    return text != NULL && text[0] != '\0' ? text : otherwise;
+}
+
+/* Opens the store that the options name, unless it is already open. */
+static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
+{
+    struct varve_client_options options;
+    struct varve_options engine;
+    struct varve_error error = {0};
+    if (cli->store != NULL)
+        return CLI_OK;
+    varve_client_options_init(&options);
+    varve_options_init(&engine);
+    options.url = setting(&cli->options[OPTION_url], "VARVE_URL", options.url);
+    options.token_file = setting(&cli->options[OPTION_token_file], "VARVE_CLIENT_TOKEN_FILE", NULL);
+    options.ca_file = setting(&cli->options[OPTION_cacert], "VARVE_CACERT", NULL);
+    if (GIVEN(cli, timeout))
+        options.timeout_ms =
+            NUMBER_OF(cli, timeout) < UINT32_MAX ? (uint32_t)NUMBER_OF(cli, timeout) : UINT32_MAX;
+    bool is_server = strstr(options.url, "://") != NULL;
+    bool may_be_host = strchr(options.url, ':') != NULL; /* never mkdir "host:port" */
+    engine.create_if_missing = needs == NEEDS_WRITER && !may_be_host;
+    enum varve_status status =
+        is_server ? store_open_server(&options, &cli->store, &error)
+                  : store_open_directory(options.url, &engine, &cli->store, &error);
+    if (status == VARVE_OK)
+        return CLI_OK;
+    char hint[HINT_BYTES] = "";
+    if (!is_server && status == VARVE_LOCKED)
+        holder_describe(options.url, hint, sizeof hint);
+    else if (!is_server && status == VARVE_NOT_FOUND && may_be_host)
+        snprintf(hint, sizeof hint, " (a server's address must begin with http:// or https://)");
+    return cli_fail(is_server                                             ? CLI_USAGE
+                    : status == VARVE_NOT_FOUND || status == VARVE_LOCKED ? CLI_UNREACHABLE
+                                                                          : CLI_OTHER,
+                    "%s%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text, hint);
+}
+
+enum cli_exit cli_close(struct cli *cli)
+{
+    if (cli->store == NULL)
+        return CLI_OK;
+    enum varve_status status = cli->store->ops->close(cli->store);
+    cli->store = NULL;
+    return status == VARVE_OK
+               ? CLI_OK
+               : cli_fail(CLI_UNKNOWN, "closing the store failed: %s", varve_status_text(status));
+}
+
+enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
+{
+    if (command->takes_all)
+        return command->run(cli, count, arguments);
+    int first =
+        cli_parse(cli, command->name, WITH_GLOBAL | command->options, false, count, arguments);
+    if (first < 0)
+        return CLI_USAGE;
+    if (GIVEN(cli, help))
+        return command_help.run(cli, 1, arguments);
+    if (count - first < command->operands_min || count - first > command->operands_max)
+        return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,
+                        command->operands[0] != '\0' ? " " : "", command->operands);
+    enum cli_exit result = command->needs != NEEDS_NOTHING ? cli_open(cli, command->needs) : CLI_OK;
+    return result == CLI_OK ? command->run(cli, count - first, arguments + first) : result;
+}
+
+enum cli_exit cli_read_key(const struct cli *cli, char *text, struct varve_slice *ret_key)
+{
+    struct buf bytes = {0};
+    *ret_key = varve_slice_str(text);
+    if (!GIVEN(cli, key64))
+        return CLI_OK;
+    enum varve_status status = base64url_decode(*ret_key, &bytes);
+    if (status == VARVE_OK) {
+        for (size_t i = 0; i < bytes.size; i++)
+            text[i] = (char)bytes.data[i];
+        *ret_key = varve_slice_of(text, bytes.size);
+    }
+    buf_deinit(&bytes);
+    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_USAGE, "%s: not base64url", text);
+}
+
+enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
+                             struct varve_client_range *ret_range)
+{
+    enum cli_exit result = CLI_OK;
+    if (count > 0 && (GIVEN(cli, start) || GIVEN(cli, end)))
+        return cli_fail(CLI_USAGE, "use a prefix, or --start and --end, but not both");
+    if (count > 0)
+        result = cli_read_key(cli, operands[0], &ret_range->prefix);
+    if (result == CLI_OK && GIVEN(cli, start))
+        result = cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start);
+    if (result == CLI_OK && GIVEN(cli, end))
+        result = cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end);
+    return result;
+}
+
+enum varve_client_sync cli_sync(const struct cli *cli)
+{
+    return GIVEN(cli, no_sync) ? VARVE_CLIENT_SYNC_OFF : VARVE_CLIENT_SYNC_DEFAULT;
+}

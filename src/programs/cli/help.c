@@ -1,0 +1,138 @@
+/* varve help and varve completion use the tables of commands and options. */
+#include <string.h>
+
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+
+static void print_command(const struct command *command)
+{
+    printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
+           command->operands, command->summary);
+    if (command->options != 0)
+        printf("\n");
+    cli_print_options(stdout, command->options);
+}
+
+static enum cli_exit help(struct cli *cli, int count, char **operands)
+{
+    const struct command *command = count > 0 ? command_find(operands[0]) : NULL;
+    if (count > 0 && command == NULL)
+        return cli_fail_command(cli, operands[0]);
+    if (command != NULL) {
+        print_command(command);
+        return CLI_OK;
+    }
+    printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
+    for (size_t i = 0; commands[i] != NULL; i++)
+        printf("  %-11s%-22s %s\n", commands[i]->name, commands[i]->operands, commands[i]->summary);
+    printf("\n");
+    cli_print_options(stdout, WITH_GLOBAL | WITH(version));
+    printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
+           "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
+           "--cacert. Without a URL varve uses http://127.0.0.1:7070.\n"
+           "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
+           "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
+    return CLI_OK;
+}
+
+const struct command command_help = {
+    .name = "help",
+    .operands = "[COMMAND]",
+    .summary = "print this help, or the options of a command",
+    .operands_max = 1,
+    .needs = NEEDS_NOTHING,
+    .run = help,
+};
+
+static void print_names(void)
+{
+    for (size_t i = 0; commands[i] != NULL; i++)
+        printf("%s%s", i > 0 ? " " : "", commands[i]->name);
+}
+
+/* The script completes keys by running varve ls in the shell's current environment. */
+static void print_bash(void)
+{
+    printf("_varve() {\n"
+           "    local word=${COMP_WORDS[COMP_CWORD]}\n"
+           "    COMPREPLY=()\n"
+           "    if [ \"$COMP_CWORD\" -eq 1 ]; then\n"
+           "        mapfile -t COMPREPLY < <(compgen -W '");
+    print_names();
+    printf("' -- \"$word\")\n"
+           "        return\n"
+           "    fi\n"
+           "    case ${COMP_WORDS[1]} in\n"
+           "    get | put | del | ls | count | export)\n"
+           "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- \"$word\" 2>/dev/null |\n"
+           "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
+           "        ;;\n"
+           "    help)\n"
+           "        mapfile -t COMPREPLY < <(compgen -W '");
+    print_names();
+    printf("' -- \"$word\")\n"
+           "        ;;\n"
+           "    esac\n"
+           "}\n"
+           "complete -o default -o nosort -F _varve varve\n");
+}
+
+static void print_zsh(void)
+{
+    printf("#compdef varve\n"
+           "_varve() {\n"
+           "    if ((CURRENT == 2)); then\n"
+           "        compadd ");
+    print_names();
+    printf(
+        "\n"
+        "    else\n"
+        "        case ${words[2]} in\n"
+        "        get | put | del | ls | count | export)\n"
+        "            compadd -- \"${(@f)$(varve ls --limit 50 -- \"$PREFIX\" 2>/dev/null)}\" ;;\n"
+        "        *) _files ;;\n"
+        "        esac\n"
+        "    fi\n"
+        "}\n"
+        "# Loaded from fpath, this file is the first completion itself.\n"
+        "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
+        "fi\n");
+}
+
+static void print_fish(void)
+{
+    for (size_t i = 0; commands[i] != NULL; i++) {
+        printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '", commands[i]->name);
+        for (const char *at = commands[i]->summary; *at != '\0'; at++)
+            printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
+        printf("'\n");
+    }
+    printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export' -f "
+           "-a '(varve ls --limit 50 -- (commandline -ct) 2>/dev/null)'\n");
+}
+
+static enum cli_exit completion(struct cli *cli, int count, char **operands)
+{
+    static const struct {
+        const char *shell;
+        void (*print)(void);
+    } shells[] = {{"bash", print_bash}, {"zsh", print_zsh}, {"fish", print_fish}};
+    (void)cli, (void)count;
+    for (size_t i = 0; i < sizeof shells / sizeof shells[0]; i++)
+        if (strcmp(operands[0], shells[i].shell) == 0) {
+            shells[i].print();
+            return CLI_OK;
+        }
+    return cli_fail(CLI_USAGE, "there is no completion for %s, only for bash, zsh and fish",
+                    operands[0]);
+}
+
+const struct command command_completion = {
+    .name = "completion",
+    .operands = "bash|zsh|fish",
+    .summary = "print a completion script; to load it: . <(varve completion bash)",
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_NOTHING,
+    .run = completion,
+};

@@ -1,0 +1,114 @@
+/* An open store locks its directory with flock. /proc/locks names the process that holds the lock,
+ * /proc/PID/fd lists its sockets, and /proc/net/tcp gives their addresses. */
+#include "programs/cli/lock_holder.h"
+
+#include <arpa/inet.h>
+#include <dirent.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define LISTENS 0x0au /* TCP_LISTEN */
+#define ADDRESS_BYTES (INET6_ADDRSTRLEN + 8)
+
+/* Returns the PID of the process that holds the directory's lock, or 0 if it is unknown. */
+static long find_process(const struct stat *directory)
+{
+    char line[256];
+    long found = 0;
+    FILE *locks = fopen("/proc/locks", "re");
+    while (locks != NULL && found == 0 && fgets(line, sizeof line, locks) != NULL) {
+        long pid = 0;
+        unsigned long inode = 0;
+        if (sscanf(line, "%*s FLOCK %*s WRITE %ld %*x:%*x:%lu", &pid, &inode) == 2 && pid > 0 &&
+            inode == directory->st_ino)
+            found = pid;
+    }
+    if (locks != NULL)
+        (void)fclose(locks);
+    return found;
+}
+
+static int has_socket(long pid, unsigned long inode)
+{
+    char path[320], wanted[64], target[64];
+    int found = 0;
+    snprintf(path, sizeof path, "/proc/%ld/fd", pid);
+    snprintf(wanted, sizeof wanted, "socket:[%lu]", inode);
+    DIR *files = opendir(path);
+    for (struct dirent *file; files != NULL && !found && (file = readdir(files)) != NULL;) {
+        snprintf(path, sizeof path, "/proc/%ld/fd/%s", pid, file->d_name);
+        ssize_t size = readlink(path, target, sizeof target - 1);
+        target[size > 0 ? size : 0] = '\0';
+        found = strcmp(target, wanted) == 0;
+    }
+    if (files != NULL)
+        closedir(files);
+    return found;
+}
+
+/* Formats an address from /proc/net/tcp or tcp6 as "host:port". `digits` has eight hexadecimal
+ * digits for each 32-bit word of the address, and the words are in the machine's byte order. */
+static void format_address(const char *digits, unsigned port, char *ret_text, size_t size)
+{
+    uint32_t words[4] = {0};
+    char address[INET6_ADDRSTRLEN] = "";
+    int count = 0;
+    for (; count < 4 && sscanf(digits + 8 * count, "%8x", &words[count]) == 1; count++)
+        if (digits[8 * (count + 1)] == '\0')
+            break;
+    inet_ntop(count == 0 ? AF_INET : AF_INET6, words, address, sizeof address);
+    snprintf(ret_text, size, count == 0 ? "%s:%u" : "[%s]:%u", address, port);
+}
+
+/* Detects duplicate addresses: each event loop has its own socket for the same address. */
+static bool has_address(const char *text, const char *address)
+{
+    size_t size = strlen(address);
+    for (const char *at = text; (at = strstr(at, address)) != NULL; at++)
+        if (at[size] == ' ' || at[size] == '\0')
+            return true;
+    return false;
+}
+
+/* Appends as many listening addresses as fit, because /proc does not show which one serves HTTP and
+ * which is resp_listen. */
+static void append_addresses(long pid, const char *table, char *text, size_t size)
+{
+    char path[64], line[512], digits[40], address[ADDRESS_BYTES];
+    snprintf(path, sizeof path, "/proc/%ld/net/%s", pid, table);
+    FILE *sockets = fopen(path, "re");
+    while (sockets != NULL && fgets(line, sizeof line, sockets) != NULL) {
+        unsigned port = 0, state = 0;
+        unsigned long inode = 0;
+        if (sscanf(line, "%*s %32[0-9A-F]:%x %*s %x %*s %*s %*s %*s %*s %lu", digits, &port, &state,
+                   &inode) == 4 &&
+            state == LISTENS && has_socket(pid, inode)) {
+            format_address(digits, port, address, sizeof address);
+            size_t used = strlen(text);
+            if (!has_address(text, address) && used + strlen(" and ") + strlen(address) < size)
+                snprintf(text + used, size - used, "%s%s", used > 0 ? " and " : "", address);
+        }
+    }
+    if (sockets != NULL)
+        (void)fclose(sockets);
+}
+
+void holder_describe(const char *directory, char *ret_text, size_t size)
+{
+    struct stat info;
+    char addresses[2 * ADDRESS_BYTES] = "";
+    long pid = stat(directory, &info) == 0 ? find_process(&info) : 0;
+    ret_text[0] = '\0';
+    if (pid == 0)
+        return;
+    append_addresses(pid, "tcp", addresses, sizeof addresses);
+    append_addresses(pid, "tcp6", addresses, sizeof addresses);
+    if (addresses[0] != '\0')
+        snprintf(ret_text, size, " (process %ld, which listens on %s)", pid, addresses);
+    else
+        snprintf(ret_text, size, " (process %ld)", pid);
+}

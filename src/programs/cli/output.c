@@ -1,0 +1,187 @@
+/* Text is escaped in pieces, so that large values need no large buffer. */
+#include "programs/cli/output.h"
+
+#include <errno.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/escape.h"
+#include "base/utf8.h"
+#include "os/env.h"
+
+#define PIECE_BYTES 4096u
+#define DRAW_MS 100u
+#define BAR_WIDTH 30
+
+static int write_error; /* errno of the first failed write to standard output; 0: none */
+
+bool output_is_terminal(void)
+{
+    static int known = -1;
+    if (known < 0)
+        known = isatty(STDOUT_FILENO);
+    return known == 1;
+}
+
+bool output_has_failed(void)
+{
+    return write_error != 0;
+}
+
+static enum varve_status write_bytes(struct varve_slice bytes)
+{
+    if (bytes.size == 0 || fwrite(bytes.data, 1, bytes.size, stdout) == bytes.size)
+        return VARVE_OK;
+    if (write_error == 0)
+        write_error = errno;
+    return VARVE_IO;
+}
+
+/* Escapes and writes the text in pieces that end at UTF-8 character boundaries. */
+static enum varve_status write_escaped(struct varve_slice text)
+{
+    char line[4 * PIECE_BYTES];
+    while (text.size > 0) {
+        size_t size = text.size < PIECE_BYTES ? text.size : PIECE_BYTES;
+        while (size < text.size && size > PIECE_BYTES - 4 && (text.data[size] & 0xc0) == 0x80)
+            size--;
+        size_t written =
+            escape_write(line, sizeof line, varve_slice_of(text.data, size), ESCAPE_TEXT);
+        enum varve_status status = write_bytes(varve_slice_of(line, written));
+        if (status != VARVE_OK)
+            return status;
+        text = varve_slice_of(text.data + size, text.size - size);
+    }
+    return VARVE_OK;
+}
+
+enum varve_status output_value(struct varve_slice value, bool raw)
+{
+    if (raw || !output_is_terminal())
+        return write_bytes(value);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && value.size > 0) { /* line by line */
+        const uint8_t *feed = memchr(value.data, '\n', value.size);
+        size_t size = feed != NULL ? (size_t)(feed - value.data) : value.size;
+        status = write_escaped(varve_slice_of(value.data, size));
+        if (status == VARVE_OK)
+            status = output_text("\n"); /* also after the last line, because a prompt may follow */
+        size += feed != NULL;
+        value = varve_slice_of(value.data + size, value.size - size);
+    }
+    return status;
+}
+
+enum varve_status output_key(struct varve_slice key)
+{
+    return output_is_terminal() ? write_escaped(key) : write_bytes(key);
+}
+
+enum varve_status output_json(struct varve_slice json)
+{
+    if (!output_is_terminal())
+        return write_bytes(json);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && json.size > 0) {
+        char escaped[16];
+        size_t size = json.data[0] == '\n' ? 1 : escape_plain_size(json);
+        if (size > 0) {
+            status = write_bytes(varve_slice_of(json.data, size));
+        } else {
+            size = utf8_char_size(json);
+            size += size == 0;
+            size_t written =
+                escape_write(escaped, sizeof escaped, varve_slice_of(json.data, size), ESCAPE_JSON);
+            status = write_bytes(varve_slice_of(escaped, written));
+        }
+        json = varve_slice_of(json.data + size, json.size - size);
+    }
+    return status;
+}
+
+enum varve_status output_text(const char *text)
+{
+    return write_bytes(varve_slice_str(text));
+}
+
+enum varve_status output_format(const char *format, ...)
+{
+    char *text = NULL;
+    va_list args;
+    va_start(args, format);
+    int size = vasprintf(&text, format, args);
+    va_end(args);
+    if (size < 0)
+        return status_raise(VARVE_NO_MEMORY);
+    bool has_feed = size > 0 && text[size - 1] == '\n';
+    enum varve_status status = output_key(varve_slice_of(text, (size_t)size - has_feed));
+    free(text);
+    return status == VARVE_OK && has_feed ? output_text("\n") : status;
+}
+
+enum cli_exit output_end(enum cli_exit result)
+{
+    if (fflush(stdout) != 0 && write_error == 0)
+        write_error = errno;
+    if (write_error == 0)
+        return result;
+    int error = write_error;
+    write_error = 0;
+    clearerr(stdout);
+    return error == EPIPE ? CLI_PIPE_CLOSED
+                          : cli_fail(CLI_OTHER, "cannot write the output: %s", strerror(error));
+}
+
+bool progress_is_wanted(bool has_output)
+{
+    return isatty(STDERR_FILENO) == 1 && !(has_output && output_is_terminal());
+}
+
+void progress_begin(struct progress *progress, const char *what, bool has_output, uint64_t total)
+{
+    *progress = (struct progress){
+        .what = what,
+        .total = total,
+        .begun_ms = env_mono_us(env_posix()) / 1000,
+        .is_shown = progress_is_wanted(has_output),
+    };
+}
+
+static void draw(struct progress *progress, uint64_t now_ms)
+{
+    char bar[BAR_WIDTH + 1] = "";
+    uint64_t ms = now_ms - progress->begun_ms + 1;
+    uint64_t share = progress->total != 0 ? progress->done * 100 / progress->total : 0;
+    if (share > 100)
+        share = 100;
+    memset(bar, '.', BAR_WIDTH);
+    memset(bar, '#', share * BAR_WIDTH / 100);
+    if (progress->total != 0)
+        fprintf(stderr, "\r[%s] %3llu %%  ", bar, (unsigned long long)share);
+    else
+        fprintf(stderr, "\r");
+    fprintf(stderr, "%llu %s, %llu per second  ", (unsigned long long)progress->done,
+            progress->what, (unsigned long long)(progress->done * 1000 / ms));
+    fflush(stderr);
+    progress->drawn_ms = now_ms;
+}
+
+void progress_set(struct progress *progress, uint64_t done)
+{
+    progress->done = done;
+    if (!progress->is_shown)
+        return;
+    uint64_t now_ms = env_mono_us(env_posix()) / 1000;
+    if (now_ms - progress->drawn_ms >= DRAW_MS)
+        draw(progress, now_ms);
+}
+
+void progress_end(struct progress *progress)
+{
+    if (!progress->is_shown)
+        return;
+    draw(progress, env_mono_us(env_posix()) / 1000);
+    fputc('\n', stderr);
+}

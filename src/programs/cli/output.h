@@ -1,0 +1,45 @@
+/*
+ * programs/cli/output.h: prints to standard output: exact bytes to files and pipes, but never
+ * control characters to a terminal.
+ */
+#ifndef PROGRAMS_CLI_OUTPUT_H
+#define PROGRAMS_CLI_OUTPUT_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "programs/cli/command.h"
+
+/* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
+ * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see
+ * output_end. */
+MUST_CHECK enum varve_status output_value(struct varve_slice value, bool raw);
+MUST_CHECK enum varve_status output_key(struct varve_slice key);
+/* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */
+MUST_CHECK enum varve_status output_json(struct varve_slice json);
+MUST_CHECK enum varve_status output_text(const char *text);
+MUST_CHECK enum varve_status output_format(const char *format, ...) PRINTF_LIKE(1, 2);
+
+bool output_is_terminal(void);
+bool output_has_failed(void);
+
+/* Flushes standard output. Returns `result` if all output was written. Otherwise returns
+ * CLI_PIPE_CLOSED if the reader has closed the pipe, or prints the error and returns CLI_OTHER. */
+enum cli_exit output_end(enum cli_exit result);
+
+/* A progress line on stderr. It is shown only if stderr is a terminal, and not if the command also
+ * prints its output (`has_output`) to a terminal. */
+struct progress {
+    const char *what;     /* such as "keys" */
+    uint64_t done, total; /* total 0: unknown */
+    uint64_t begun_ms, drawn_ms;
+    bool is_shown;
+};
+bool progress_is_wanted(bool has_output);
+void progress_begin(struct progress *progress, const char *what, bool has_output, uint64_t total);
+void progress_set(struct progress *progress, uint64_t done);
+void progress_end(struct progress *progress);
+
+#endif

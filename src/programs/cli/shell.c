@@ -1,0 +1,312 @@
+/*
+ * varve shell: reads commands, one per line, and runs them on one open store. Words can be quoted
+ * as in a shell. The upper-case commands PUT, SET, GET, DELETE, STATS, COMPACT and QUIT respond
+ * like the small stores of textbooks: with OK, the value, or (nil).
+ */
+#include <errno.h>
+#include <histedit.h>
+#include <locale.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/buf.h"
+#include "base/escape.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "programs/common/print_line.h"
+
+#define HISTORY_LINES 1000
+#define COMPLETE_KEYS 40u
+
+struct shell {
+    struct cli *cli;
+    Tokenizer *tokens;
+    enum cli_exit result; /* exit code of the last command */
+    bool has_ended;
+};
+
+static const struct {
+    const char *word, *command;
+    bool says_ok;
+} capitals[] = {
+    {"PUT", "put", true},         {"SET", "put", true},     {"GET", "get", false},
+    {"DELETE", "del", true},      {"DEL", "del", true},     {"STATS", "stats", false},
+    {"COMPACT", "compact", true}, {"FLUSH", "flush", true},
+};
+
+static bool is_end(const char *word)
+{
+    return strcasecmp(word, "quit") == 0 || strcasecmp(word, "exit") == 0;
+}
+
+/* Runs a command on a copy of the shell's options, so that options given to one command do not
+ * affect later ones. The command inherits only the connection options. */
+static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
+                                 char **words, bool is_capital)
+{
+    struct cli own = *shell->cli;
+    own.says_nil = is_capital;
+    for (size_t i = 0; i < OPTION_COUNT; i++)
+        if ((WITH_GLOBAL & 1u << i) == 0 || i == OPTION_json || i == OPTION_key64)
+            own.options[i] = (struct cli_value){0};
+    return cli_run(&own, command, count, words);
+}
+
+static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char **words)
+{
+    char name[16];
+    snprintf(name, sizeof name, "%s", capitals[i].command);
+    words[0] = name;
+    enum cli_exit result = run_command(shell, command_find(name), count, words, true);
+    if (capitals[i].says_ok && result == CLI_OK)
+        printf("OK\n");
+    return result;
+}
+
+static void run_words(struct shell *shell, int count, char **words)
+{
+    for (size_t i = 0; i < sizeof capitals / sizeof capitals[0]; i++)
+        if (strcmp(words[0], capitals[i].word) == 0) {
+            shell->result = run_capital(shell, i, count, words);
+            return;
+        }
+    const struct command *command = command_find(words[0]);
+    if (is_end(words[0])) {
+        shell->has_ended = true;
+        shell->result = CLI_OK;
+    } else if (command == NULL || command == &command_shell || command == &command_serve) {
+        shell->result = cli_fail_command(shell->cli, words[0]);
+    } else {
+        shell->result = run_command(shell, command, count, words, false);
+    }
+}
+
+/* Returns whether the line has an unquoted word like {"on":true}, from which the tokenizer would
+ * remove the double quotes. */
+static bool has_unquoted_json(const char *line)
+{
+    char quote = '\0';
+    bool in_json = false;
+    for (const char *at = line; *at != '\0'; at++) {
+        if (*at == '\\' && quote != '\'' && at[1] != '\0')
+            at++;
+        else if (*at == quote)
+            quote = '\0';
+        else if (quote != '\0')
+            continue;
+        else if (*at == '"' && in_json)
+            return true;
+        else if (*at == '"' || *at == '\'')
+            quote = *at;
+        else if (strchr("{[ \t", *at) != NULL)
+            in_json = *at == '{' || *at == '[';
+    }
+    return false;
+}
+
+static void run_line(struct shell *shell, const char *line)
+{
+    int count = 0;
+    const char **words = NULL;
+    if (has_unquoted_json(line)) {
+        shell->result = cli_fail(CLI_USAGE, "JSON needs single quotes around it: '{\"on\":true}'");
+        return;
+    }
+    tok_reset(shell->tokens);
+    if (tok_str(shell->tokens, line, &count, &words) != 0) {
+        shell->result = cli_fail(CLI_USAGE, "a quote is not closed");
+        return;
+    }
+    char **own = calloc((size_t)count + 1, sizeof *own); /* a copy: the parser reorders words */
+    if (own == NULL) {
+        shell->result = cli_fail(CLI_OTHER, "out of memory");
+        return;
+    }
+    for (int i = 0; i < count; i++)
+        own[i] = (char *)(uintptr_t)words[i]; /* valid until the next line */
+    if (count > 0)
+        run_words(shell, count, own);
+    free(own);
+    if (output_end(CLI_OK) != CLI_OK) {
+        shell->result = CLI_PIPE_CLOSED;
+        shell->has_ended = true;
+    }
+}
+
+static char *prompt(EditLine *editor)
+{
+    static char text[] = "varve> ";
+    (void)editor;
+    return text;
+}
+
+struct matches {
+    struct buf common; /* common prefix of all matches */
+    struct buf list;
+    size_t count;
+};
+
+static enum varve_status add_match(void *context, const struct varve_client_item *item)
+{
+    struct matches *matches = context;
+    size_t same = 0;
+    while (same < matches->common.size && same < item->key.size &&
+           matches->common.data[same] == item->key.data[same])
+        same++;
+    enum varve_status status = VARVE_OK;
+    if (matches->count++ == 0)
+        status = buf_assign(&matches->common, item->key);
+    else
+        matches->common.size = same;
+    if (status == VARVE_OK)
+        status = buf_append_slice(&matches->list, item->key);
+    return status == VARVE_OK ? buf_append_byte(&matches->list, '\n') : status;
+}
+
+static void match_commands(struct matches *matches, struct varve_slice word)
+{
+    for (size_t i = 0; commands[i] != NULL; i++)
+        if (strncmp(commands[i]->name, (const char *)word.data, word.size) == 0) {
+            const struct varve_client_item item = {.key = varve_slice_str(commands[i]->name)};
+            (void)add_match(matches, &item); /* if there is no memory, the match is omitted */
+        }
+}
+
+/* Lists the first COMPLETE_KEYS keys that begin with `word`. Keys are sorted, so the first and the
+ * last match determine the common prefix of all. After a failed read, nothing is completed. */
+static void match_keys(struct matches *matches, struct store *store, struct varve_slice word)
+{
+    struct varve_client_range range = {
+        .prefix = word, .limit = COMPLETE_KEYS, .keys_only = true, .paged = true};
+    enum varve_status status = store->ops->range(store, &range, add_match, matches, NULL);
+    if (status == VARVE_OK && matches->count == COMPLETE_KEYS) {
+        size_t listed = matches->list.size;
+        range.reverse = true;
+        range.limit = 1;
+        status = store->ops->range(store, &range, add_match, matches, NULL);
+        matches->list.size = listed;
+    }
+    if (status != VARVE_OK)
+        buf_clear(&matches->common);
+}
+
+/* Returns how many bytes at the front of `text` are visible characters that need no quotes. */
+static size_t plain_word_size(struct varve_slice text)
+{
+    size_t size = 0, step = 1;
+    while (step > 0 && size < text.size && strchr(" \"'\\", text.data[size]) == NULL) {
+        step = escape_plain_size(varve_slice_of(text.data + size, text.size - size));
+        size += step;
+    }
+    return size;
+}
+
+/* Completes the first word as a command and all others as keys. */
+static unsigned char complete(EditLine *editor, int key)
+{
+    struct shell *shell = NULL;
+    struct matches matches = {0};
+    const LineInfo *line = el_line(editor);
+    const char *word = line->cursor;
+    (void)key;
+    el_get(editor, EL_CLIENTDATA, &shell);
+    while (word > line->buffer && word[-1] != ' ')
+        word--;
+    struct varve_slice begun = varve_slice_of(word, (size_t)(line->cursor - word));
+    if (word == line->buffer)
+        match_commands(&matches, begun);
+    else
+        match_keys(&matches, shell->cli->store, begun);
+    matches.common.size = plain_word_size(buf_slice(&matches.common));
+    unsigned char result = CC_ERROR;
+    if (matches.common.size > begun.size && buf_append_byte(&matches.common, '\0') == VARVE_OK) {
+        el_insertstr(editor, (const char *)matches.common.data + begun.size);
+        result = CC_REFRESH;
+    } else if (matches.count > 1) {
+        printf("\n");
+        result = output_value(buf_slice(&matches.list), false) == VARVE_OK && fflush(stdout) == 0
+                     ? CC_REDISPLAY
+                     : CC_ERROR;
+    }
+    buf_deinit(&matches.common);
+    buf_deinit(&matches.list);
+    return result;
+}
+
+static void read_terminal(struct shell *shell)
+{
+    char path[4096] = "";
+    const char *home = getenv("HOME"), *line = NULL;
+    int size = 0;
+    HistEvent event;
+    /* Select a UTF-8 locale, because libedit drops bytes that are invalid in the locale. The input
+     * is taken to be UTF-8, like the output. */
+    if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
+        setlocale(LC_CTYPE, "");
+    History *history_lines = history_init();
+    EditLine *editor = el_init("varve", stdin, stdout, stderr);
+    if (history_lines == NULL || editor == NULL) {
+        shell->result = cli_fail(CLI_OTHER, "cannot use the terminal");
+        return;
+    }
+    if (home != NULL)
+        snprintf(path, sizeof path, "%s/.varve_history", home);
+    history(history_lines, &event, H_SETSIZE, HISTORY_LINES);
+    history(history_lines, &event, H_SETUNIQUE, 1);
+    if (path[0] != '\0')
+        history(history_lines, &event, H_LOAD, path);
+    el_set(editor, EL_EDITOR, "emacs");
+    el_set(editor, EL_PROMPT, prompt);
+    el_set(editor, EL_HIST, history, history_lines);
+    el_set(editor, EL_CLIENTDATA, shell);
+    el_set(editor, EL_ADDFN, "complete", "Completes the word", complete);
+    el_set(editor, EL_BIND, "^I", "complete", NULL);
+    el_set(editor, EL_SIGNAL, 1);
+    el_source(editor, NULL);
+    while (!shell->has_ended && (line = el_gets(editor, &size)) != NULL && size > 0) {
+        if (line[0] != '\n')
+            history(history_lines, &event, H_ENTER, line);
+        run_line(shell, line);
+    }
+    if (!shell->has_ended)
+        printf("\n");
+    mode_t before = umask(077);
+    if (path[0] != '\0' && history(history_lines, &event, H_SAVE, path) == -1)
+        (void)cli_fail(CLI_OTHER, "%s: cannot save the history", path);
+    umask(before);
+    history_end(history_lines);
+    el_end(editor);
+}
+
+static void read_lines(struct shell *shell)
+{
+    char *line = NULL;
+    size_t capacity = 0;
+    while (!shell->has_ended && getline(&line, &capacity, stdin) > 0)
+        run_line(shell, line);
+    free(line);
+}
+
+static enum cli_exit run_shell(struct cli *cli, int count, char **operands)
+{
+    struct shell shell = {.cli = cli, .tokens = tok_init(NULL)};
+    if (shell.tokens == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    cli->in_shell = true;
+    if (isatty(STDIN_FILENO) == 1 && output_is_terminal())
+        read_terminal(&shell);
+    else
+        read_lines(&shell);
+    tok_end(shell.tokens);
+    return shell.result;
+}
+
+const struct command command_shell = {
+    .name = "shell",
+    .operands = "",
+    .summary = "read commands interactively, with history and completion",
+    .needs = NEEDS_WRITER,
+    .run = run_shell,
+};

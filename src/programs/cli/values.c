@@ -1,0 +1,275 @@
+/* varve get, put and del: single keys, and all keys with a prefix. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/buf.h"
+#include "base/escape.h"
+#include "programs/cli/command.h"
+#include "programs/cli/item_text.h"
+#include "programs/cli/output.h"
+#include "programs/common/key_range.h"
+
+#define READ_BYTES ((size_t)1 << 16)
+#define DELETE_KEYS 1000u /* maximum for one batch */
+#define SHOWN_KEYS 5u
+
+static enum varve_status take_first(void *context, const struct varve_client_item *item)
+{
+    return item_text_write(context, item);
+}
+
+/* Prints the item as a line of an export, for --json. */
+static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
+{
+    struct key_bound end;
+    struct buf line = {0};
+    key_bound_after(&end, key);
+    const struct varve_client_range range = {
+        .start = key, .end = key_bound_slice(&end), .limit = 1, .paged = true};
+    enum varve_status status = cli->store->ops->range(cli->store, &range, take_first, &line, NULL);
+    enum cli_exit result = status != VARVE_OK ? cli_fail_store(cli, status, &key)
+                           : line.size == 0   ? cli_fail(CLI_ABSENT, "there is no such key")
+                                              : CLI_OK;
+    if (result == CLI_OK && output_json(buf_slice(&line)) != VARVE_OK)
+        result = CLI_OTHER;
+    buf_deinit(&line);
+    return result;
+}
+
+static enum cli_exit get(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice key = {0}, value = {0};
+    enum cli_exit result = cli_read_key(cli, operands[0], &key);
+    if (result != CLI_OK || GIVEN(cli, json))
+        return result != CLI_OK ? result : get_json(cli, key);
+    enum varve_status status = cli->store->ops->get(cli->store, key, &value, NULL);
+    if (status == VARVE_NOT_FOUND && cli->says_nil)
+        return output_text("(nil)\n") == VARVE_OK ? CLI_ABSENT : CLI_OTHER;
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    status = output_value(value, GIVEN(cli, raw));
+    if (status == VARVE_OK && cli->in_shell && !output_is_terminal())
+        status = output_text("\n");
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
+const struct command command_get = {
+    .name = "get",
+    .operands = "KEY",
+    .summary = "print a value: its exact bytes, escaped on a terminal",
+    .options = WITH(raw),
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = get,
+};
+
+/* Reads the whole file, or standard input if `path` is NULL. */
+static enum cli_exit read_value(const char *path, struct buf *value)
+{
+    int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : STDIN_FILENO;
+    ssize_t size = fd < 0 ? -1 : 1;
+    if (fd == STDIN_FILENO && isatty(fd) == 1)
+        fprintf(stderr, "varve: the value is read from the terminal; Ctrl-D ends it\n");
+    while (size > 0 || (size < 0 && fd >= 0 && errno == EINTR)) {
+        if (buf_reserve(value, READ_BYTES) != VARVE_OK)
+            break;
+        size = read(fd, value->data + value->size, value->capacity - value->size);
+        value->size += size > 0 ? (size_t)size : 0;
+    }
+    enum cli_exit result = CLI_OK;
+    if (size != 0)
+        result = cli_fail(size < 0 ? CLI_USAGE : CLI_OTHER, "%s: %s",
+                          path != NULL ? path : "standard input",
+                          size < 0 ? strerror(errno) : "out of memory");
+    if (path != NULL && fd >= 0)
+        close(fd);
+    return result;
+}
+
+static enum cli_exit put(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_write how = {
+        .ttl_s = (NUMBER_OF(cli, ttl) + 999) / 1000,
+        .if_absent = GIVEN(cli, if_absent),
+        .if_revision = NUMBER_OF(cli, if_revision),
+        .sync = cli_sync(cli),
+    };
+    struct varve_slice key = {0};
+    struct buf bytes = {0};
+    uint64_t revision = 0;
+    if (count == 2 && GIVEN(cli, file))
+        return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
+    if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
+        /* Standard input carries the shell's commands, so it cannot supply the value. */
+        return cli_fail(CLI_USAGE, "the value is missing");
+    if (GIVEN(cli, if_revision) && how.if_revision == 0)
+        how.if_absent = true;
+    enum cli_exit result = cli_read_key(cli, operands[0], &key);
+    if (result == CLI_OK && count == 1)
+        result = read_value(TEXT_OF(cli, file), &bytes);
+    if (result == CLI_OK) {
+        struct varve_slice value = count == 2 ? varve_slice_str(operands[1]) : buf_slice(&bytes);
+        enum varve_status status = cli->store->ops->put(cli->store, key, value, &how, &revision);
+        if (status != VARVE_OK)
+            result = cli_fail_store(cli, status, &key);
+        else if (GIVEN(cli, json))
+            result =
+                output_format("{\"revision\":%llu}\n", (unsigned long long)revision) == VARVE_OK
+                    ? CLI_OK
+                    : CLI_OTHER;
+    }
+    buf_deinit(&bytes);
+    return result;
+}
+
+const struct command command_put = {
+    .name = "put",
+    .operands = "KEY [VALUE]",
+    .summary = "write a value; without VALUE, the bytes of --file or of standard input",
+    .options = WITH(file) | WITH(ttl) | WITH(if_absent) | WITH(if_revision) | WITH(no_sync),
+    .operands_min = 1,
+    .operands_max = 2,
+    .needs = NEEDS_WRITER,
+    .run = put,
+};
+
+/* Keys that are deleted in the next batch. */
+struct doomed {
+    struct buf bytes;
+    size_t sizes[DELETE_KEYS];
+    size_t count;
+};
+
+static enum varve_status take_key(void *context, const struct varve_client_item *item)
+{
+    struct doomed *doomed = context;
+    enum varve_status status = buf_append_slice(&doomed->bytes, item->key);
+    if (status == VARVE_OK)
+        doomed->sizes[doomed->count++] = item->key.size;
+    return status;
+}
+
+static void make_ops(const struct doomed *doomed, struct varve_client_op ops[DELETE_KEYS])
+{
+    const uint8_t *at = doomed->bytes.data;
+    for (size_t i = 0; i < doomed->count; at += doomed->sizes[i++])
+        ops[i] = (struct varve_client_op){.kind = VARVE_CLIENT_DELETE,
+                                          .key = varve_slice_of(at, doomed->sizes[i])};
+}
+
+/* Asks for confirmation on the terminal. Everything except yes means no, including the end of the
+ * input. */
+static enum cli_exit ask(const struct doomed *doomed, struct varve_slice prefix, uint64_t count)
+{
+    char answer[16] = "", text[ESCAPE_SHORT_BYTES];
+    static struct varve_client_op ops[DELETE_KEYS];
+    make_ops(doomed, ops);
+    fprintf(stderr, "%llu keys begin with \"%s\":\n", (unsigned long long)count,
+            escape_short(prefix, text));
+    for (size_t i = 0; i < doomed->count && i < SHOWN_KEYS; i++)
+        fprintf(stderr, "  %s\n", escape_short(ops[i].key, text));
+    if (count > SHOWN_KEYS)
+        fprintf(stderr, "  ...\n");
+    if (isatty(STDIN_FILENO) != 1)
+        return cli_fail(CLI_USAGE, "nothing was deleted: add --yes to delete them");
+    fprintf(stderr, "Delete them? [y/N] ");
+    if (fgets(answer, sizeof answer, stdin) == NULL)
+        fputc('\n', stderr);
+    if (strcasecmp(answer, "y\n") == 0 || strcasecmp(answer, "yes\n") == 0)
+        return CLI_OK;
+    return cli_fail(CLI_USAGE, "nothing was deleted");
+}
+
+/* Deletes the keys in `doomed`, and moves the start of the range past them. */
+static enum varve_status delete_keys(struct cli *cli, const struct doomed *doomed,
+                                     struct key_bound *start)
+{
+    static struct varve_client_op ops[DELETE_KEYS];
+    make_ops(doomed, ops);
+    key_bound_after(start, ops[doomed->count - 1].key);
+    return cli->store->ops->batch(cli->store, ops, doomed->count, cli_sync(cli), NULL);
+}
+
+static enum cli_exit delete_prefix(struct cli *cli)
+{
+    struct doomed doomed = {0};
+    struct varve_slice prefix = {0};
+    struct key_bound start, end;
+    uint64_t deleted = 0, count = 0;
+    bool asked = GIVEN(cli, yes);
+    enum cli_exit result = cli_read_key(cli, TEXT_OF(cli, prefix), &prefix);
+    enum varve_status status = VARVE_OK;
+    key_bound_after_prefix(&end, prefix);
+    if (prefix.size > sizeof start.data)
+        return cli_fail(CLI_USAGE, "no key is longer than %zu bytes", sizeof start.data);
+    memcpy(start.data, prefix.data, prefix.size);
+    start.size = prefix.size;
+    while (result == CLI_OK && status == VARVE_OK) {
+        const struct varve_client_range range = {
+            .start = key_bound_slice(&start),
+            .end = key_bound_slice(&end),
+            .keys_only = true,
+            .paged = true,
+            .limit = DELETE_KEYS,
+        };
+        doomed.count = 0;
+        buf_clear(&doomed.bytes);
+        status = cli->store->ops->range(cli->store, &range, take_key, &doomed, NULL);
+        if (status == VARVE_OK && doomed.count == 0)
+            break;
+        if (status == VARVE_OK && !asked) {
+            status = cli->store->ops->count(cli->store, &range, &count);
+            result = status == VARVE_OK ? ask(&doomed, prefix, count) : CLI_OK;
+            asked = true;
+        }
+        if (result == CLI_OK && status == VARVE_OK)
+            status = delete_keys(cli, &doomed, &start);
+        deleted += result == CLI_OK && status == VARVE_OK ? doomed.count : 0;
+        if (start.size == 0)
+            break; /* no key can follow, and an empty start would mean the first key of the store */
+    }
+    buf_deinit(&doomed.bytes);
+    if (result == CLI_OK && status != VARVE_OK)
+        result = cli_fail_store(cli, status, NULL);
+    if (deleted > 0 || result == CLI_OK)
+        fprintf(stderr, "%llu keys deleted\n", (unsigned long long)deleted);
+    return result;
+}
+
+static enum cli_exit del(struct cli *cli, int count, char **operands)
+{
+    const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
+                                           .sync = cli_sync(cli)};
+    if (GIVEN(cli, prefix) == (count > 0))
+        return cli_fail(CLI_USAGE, "expected keys, or --prefix");
+    if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
+        return cli_fail(CLI_USAGE,
+                        "--if-revision needs exactly one key and a revision of at least 1");
+    if (GIVEN(cli, prefix))
+        return delete_prefix(cli);
+    enum cli_exit result = CLI_OK;
+    for (int i = 0; result == CLI_OK && i < count; i++) {
+        struct varve_slice key = {0};
+        result = cli_read_key(cli, operands[i], &key);
+        if (result != CLI_OK)
+            break;
+        enum varve_status status = cli->store->ops->remove(cli->store, key, &how, NULL);
+        if (status != VARVE_OK)
+            result = cli_fail_store(cli, status, &key);
+    }
+    return result;
+}
+
+const struct command command_del = {
+    .name = "del",
+    .operands = "[KEY...]",
+    .summary = "delete keys, or all keys with a prefix",
+    .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(yes),
+    .operands_max = OPERANDS_MANY,
+    .needs = NEEDS_STORE,
+    .run = del,
+};

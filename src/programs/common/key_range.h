@@ -1,0 +1,47 @@
+/*
+ * programs/common/key_range.h: calculates the bounds of ranges from keys.
+ */
+#ifndef PROGRAMS_COMMON_KEY_RANGE_H
+#define PROGRAMS_COMMON_KEY_RANGE_H
+
+#include <string.h>
+
+#include <varve/options.h>
+#include <varve/slice.h>
+
+struct key_bound {
+    uint8_t data[VARVE_KEY_BYTES_MAX];
+    size_t size; /* 0: no bound */
+};
+
+static inline struct varve_slice key_bound_slice(const struct key_bound *bound)
+{
+    return varve_slice_of(bound->data, bound->size);
+}
+
+/* Sets the bound to the first key after all keys with this prefix; no bound if there is none. */
+static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_slice prefix)
+{
+    size_t size = prefix.size < sizeof bound->data ? prefix.size : sizeof bound->data;
+    while (size > 0 && prefix.data[size - 1] == 0xff)
+        size--;
+    if (size > 0) {
+        memmove(bound->data, prefix.data, size);
+        bound->data[size - 1]++;
+    }
+    bound->size = size;
+}
+
+/* Sets the bound to the first key after `key`; no bound if there is none. */
+static inline void key_bound_after(struct key_bound *bound, struct varve_slice key)
+{
+    if (key.size >= sizeof bound->data) { /* `key` has the maximum length and cannot be extended */
+        key_bound_after_prefix(bound, key);
+        return;
+    }
+    memmove(bound->data, key.data, key.size);
+    bound->data[key.size] = 0;
+    bound->size = key.size + 1;
+}
+
+#endif

@@ -1,0 +1,454 @@
+/*
+ * A store that the engine opens in this process. A batch's gets run before its commit, not
+ * atomically with it. Their results may be stale if another thread writes the same keys.
+ */
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <varve/batch.h>
+#include <varve/db.h>
+#include <varve/iterator.h>
+
+#include "base/buf.h"
+#include "programs/common/key_range.h"
+#include "programs/common/store.h"
+#include "json/json_writer.h"
+
+#define REVISION_OF_BATCH UINT64_MAX /* placeholder until the commit assigns a revision */
+
+struct shared {
+    struct varve_db *db;
+    atomic_uint users;
+};
+
+struct directory {
+    struct store store;
+    struct shared *shared;
+    struct varve_db *db; /* same as shared->db */
+    struct varve_batch *batch;
+    struct varve_value *pinned; /* values that the last get or batch returned */
+    size_t pinned_count;
+    struct buf document;
+    struct varve_client_failure failure;
+};
+
+static struct directory *of(const struct store *store)
+{
+    return (struct directory *)(uintptr_t)store;
+}
+
+static enum varve_status fail(struct directory *dir, enum varve_status status, const char *text)
+{
+    dir->failure = (struct varve_client_failure){.status = status};
+    snprintf(dir->failure.text, sizeof dir->failure.text, "%s",
+             text != NULL && text[0] != '\0' ? text
+             : status == VARVE_CORRUPT       ? "damaged data: run varve-tool verify to locate it"
+                                             : status_reason(status));
+    return status;
+}
+
+static enum varve_status check(struct directory *dir, enum varve_status status)
+{
+    return status == VARVE_OK ? VARVE_OK : fail(dir, status, NULL);
+}
+
+static enum varve_sync sync_of(enum varve_client_sync sync)
+{
+    return sync == VARVE_CLIENT_SYNC_DEFAULT ? VARVE_SYNC_DEFAULT
+           : sync == VARVE_CLIENT_SYNC_ON    ? VARVE_SYNC_ON
+                                             : VARVE_SYNC_OFF;
+}
+
+/* Releases the values that were returned before, and allocates memory for `count` new ones. */
+static enum varve_status pin_begin(struct directory *dir, size_t count)
+{
+    for (size_t i = 0; i < dir->pinned_count; i++)
+        varve_value_release(&dir->pinned[i]);
+    free(dir->pinned);
+    dir->pinned_count = 0;
+    dir->pinned = count > 0 ? calloc(count, sizeof *dir->pinned) : NULL;
+    return count == 0 || dir->pinned != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+}
+
+static enum varve_status pin(struct directory *dir, struct varve_slice key,
+                             const struct varve_value **ret_value)
+{
+    struct varve_value *value = &dir->pinned[dir->pinned_count];
+    enum varve_status status = varve_get(dir->db, key, NULL, value);
+    if (status == VARVE_OK)
+        dir->pinned_count++;
+    *ret_value = value;
+    return status;
+}
+
+static enum varve_status directory_get(struct store *store, struct varve_slice key,
+                                       struct varve_slice *ret_value, uint64_t *ret_revision)
+{
+    struct directory *dir = of(store);
+    const struct varve_value *value = NULL;
+    enum varve_status status = pin_begin(dir, 1);
+    if (status == VARVE_OK)
+        status = pin(dir, key, &value);
+    if (status != VARVE_OK)
+        return fail(dir, status, status == VARVE_NOT_FOUND ? "there is no such key" : NULL);
+    *ret_value = value->data;
+    if (ret_revision != NULL)
+        *ret_revision = value->revision;
+    return VARVE_OK;
+}
+
+static enum varve_status add_check(struct directory *dir, struct varve_slice key, uint64_t revision)
+{
+    const struct varve_check condition = {
+        .key = key, .kind = VARVE_CHECK_IS, .revisions = &revision, .revision_count = 1};
+    return varve_batch_check(dir->batch, &condition);
+}
+
+static enum varve_status add_put(struct directory *dir, const struct varve_client_op *op)
+{
+    uint64_t expires_at = op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s) : op->expires_at;
+    return expires_at != 0 ? varve_batch_put_expiring(dir->batch, op->key, op->value, expires_at)
+                           : varve_batch_put(dir->batch, op->key, op->value);
+}
+
+/* Sets the results of a get, including the effects of earlier operations of the batch. */
+static enum varve_status run_get(struct directory *dir, struct varve_client_op *ops, size_t at)
+{
+    struct varve_client_op *op = &ops[at];
+    const struct varve_value *value = NULL;
+    for (size_t i = at; i-- > 0;) {
+        bool writes = ops[i].kind == VARVE_CLIENT_PUT || ops[i].kind == VARVE_CLIENT_DELETE;
+        if (!writes || varve_slice_compare(ops[i].key, op->key) != 0)
+            continue;
+        bool is_put = ops[i].kind == VARVE_CLIENT_PUT;
+        op->value = is_put ? ops[i].value : (struct varve_slice){0};
+        op->revision = is_put ? REVISION_OF_BATCH : 0;
+        op->expires_at =
+            is_put && ops[i].ttl_s != 0
+                ? varve_expiry_unix_s(dir->db, varve_expiry_after(dir->db, ops[i].ttl_s))
+                : ops[i].expires_at;
+        return VARVE_OK;
+    }
+    enum varve_status status = pin(dir, op->key, &value);
+    op->value = status == VARVE_OK ? value->data : (struct varve_slice){0};
+    op->revision = status == VARVE_OK ? value->revision : 0;
+    op->expires_at = status == VARVE_OK ? value->expires_at : 0;
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static enum varve_status run_op(struct directory *dir, struct varve_client_op *ops, size_t at)
+{
+    switch (ops[at].kind) {
+    case VARVE_CLIENT_PUT:
+        return add_put(dir, &ops[at]);
+    case VARVE_CLIENT_DELETE:
+        return varve_batch_delete(dir->batch, ops[at].key);
+    case VARVE_CLIENT_GET:
+        return run_get(dir, ops, at);
+    case VARVE_CLIENT_CHECK:
+        return add_check(dir, ops[at].key, ops[at].revision);
+    }
+    return status_raise(VARVE_INVALID);
+}
+
+/* Records the failure of a batch and returns `status`. On a conflict, each failed check in `ops`
+ * receives the current revision of its key. */
+static enum varve_status fail_write(struct directory *dir, struct varve_client_op *ops,
+                                    size_t count, enum varve_status status)
+{
+    uint64_t revision = 0;
+    (void)fail(dir, status, status == VARVE_CONFLICT ? "a condition does not hold" : NULL);
+    for (size_t i = 0, check = 0; status == VARVE_CONFLICT && i < count; i++)
+        if (ops[i].kind == VARVE_CLIENT_CHECK &&
+            !varve_batch_check_held(dir->batch, check++, &revision))
+            dir->failure.revision = ops[i].revision = revision;
+    return status;
+}
+
+static enum varve_status directory_batch(struct store *store, struct varve_client_op *ops,
+                                         size_t count, enum varve_client_sync sync,
+                                         uint64_t *ret_revision)
+{
+    struct directory *dir = of(store);
+    uint64_t revision = 0;
+    varve_batch_clear(dir->batch);
+    enum varve_status status = pin_begin(dir, count);
+    for (size_t i = 0; status == VARVE_OK && i < count; i++)
+        status = run_op(dir, ops, i);
+    if (status == VARVE_OK)
+        status = varve_write(dir->db, dir->batch, sync_of(sync), &revision);
+    if (status != VARVE_OK)
+        return fail_write(dir, ops, count, status);
+    for (size_t i = 0; i < count; i++)
+        if (ops[i].kind == VARVE_CLIENT_GET && ops[i].revision == REVISION_OF_BATCH)
+            ops[i].revision = revision;
+    if (ret_revision != NULL)
+        *ret_revision = revision;
+    return VARVE_OK;
+}
+
+/* Writes a batch with one operation and its condition. */
+static enum varve_status write_one(struct store *store, struct varve_client_op op,
+                                   const struct varve_client_write *how, uint64_t *ret_revision)
+{
+    struct varve_client_op ops[2] = {{.kind = VARVE_CLIENT_CHECK, .key = op.key}, op};
+    bool has_check = how != NULL && (how->if_absent || how->if_revision != 0);
+    ops[0].revision = has_check ? how->if_revision : 0;
+    ops[1].ttl_s = how != NULL ? how->ttl_s : 0;
+    return directory_batch(store, has_check ? ops : ops + 1, has_check ? 2 : 1,
+                           how != NULL ? how->sync : VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
+}
+
+static enum varve_status directory_put(struct store *store, struct varve_slice key,
+                                       struct varve_slice value,
+                                       const struct varve_client_write *how, uint64_t *ret_revision)
+{
+    return write_one(store,
+                     (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value},
+                     how, ret_revision);
+}
+
+static enum varve_status directory_remove(struct store *store, struct varve_slice key,
+                                          const struct varve_client_write *how,
+                                          uint64_t *ret_revision)
+{
+    return write_one(store, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
+                     ret_revision);
+}
+
+static enum varve_status directory_range(struct store *store,
+                                         const struct varve_client_range *range,
+                                         varve_client_item_fn each, void *context,
+                                         uint64_t *ret_revision)
+{
+    struct directory *dir = of(store);
+    struct key_bound end;
+    struct varve_iterator_options options = {
+        .start = range->start, .end = range->end, .skip_damaged = range->ret_damaged != NULL};
+    struct varve_iterator *it = NULL;
+    if (range->prefix.size > 0) {
+        options.start = range->prefix;
+        key_bound_after_prefix(&end, range->prefix);
+        options.end = key_bound_slice(&end);
+    }
+    enum varve_status status = varve_iterator_new(dir->db, &options, &it);
+    if (status != VARVE_OK)
+        return fail(dir, status, NULL);
+    if (ret_revision != NULL)
+        *ret_revision = varve_iterator_view_revision(it);
+    status = range->reverse ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    for (uint64_t count = 0; status == VARVE_OK && (range->limit == 0 || count < range->limit);
+         count++) {
+        const struct varve_client_item item = {
+            .key = varve_iterator_key(it),
+            .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
+            .revision = varve_iterator_revision(it),
+            .expires_at = varve_iterator_expires_at(it),
+        };
+        enum varve_status taken = each(context, &item);
+        if (taken != VARVE_OK) {
+            varve_iterator_free(it);
+            return fail(dir, taken, NULL);
+        }
+        status = range->reverse ? varve_iterator_prev(it) : varve_iterator_next(it);
+    }
+    if (range->ret_damaged != NULL)
+        *range->ret_damaged = varve_iterator_skipped(it);
+    varve_iterator_free(it);
+    return status == VARVE_END ? VARVE_OK : check(dir, status);
+}
+
+static enum varve_status count_item(void *context, const struct varve_client_item *item)
+{
+    uint64_t *count = context;
+    (void)item;
+    (*count)++;
+    return VARVE_OK;
+}
+
+static enum varve_status
+directory_count(struct store *store, const struct varve_client_range *range, uint64_t *ret_count)
+{
+    struct varve_client_range all = {
+        .prefix = range->prefix, .start = range->start, .end = range->end, .keys_only = true};
+    *ret_count = 0;
+    return directory_range(store, &all, count_item, ret_count, NULL);
+}
+
+static void write_stats(struct json_writer *writer, struct varve_db *db)
+{
+    struct varve_stats stats;
+    varve_stats_read(db, &stats);
+    const struct {
+        const char *name;
+        uint64_t value;
+    } figures[] = {
+        {"revision", stats.revision},
+        {"tables", stats.tables},
+        {"table_bytes", stats.table_bytes},
+        {"tables_damaged", stats.tables_damaged},
+        {"live_bytes_estimate", stats.live_bytes_estimate},
+        {"memtable_entries", stats.memtable_entries},
+        {"memtable_bytes", stats.memtable_bytes},
+        {"wal_live_bytes", stats.wal_live_bytes},
+        {"wal_spare_bytes", stats.wal_spare_bytes},
+        {"recovery_us", stats.recovery_us},
+    };
+    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
+        json_member_uint(writer, figures[i].name, figures[i].value);
+    json_write_name(writer, "disk"); /* the same name as in a server's statistics */
+    json_write_object_begin(writer);
+    json_member_uint(writer, "tables_damaged", stats.tables_damaged);
+    json_member_uint(writer, "backup_bytes", stats.copied_bytes);
+    json_write_object_end(writer);
+}
+
+static enum varve_status directory_read(struct store *store, enum varve_client_document which,
+                                        struct varve_slice *ret_json)
+{
+    struct directory *dir = of(store);
+    struct varve_stats stats;
+    struct json_writer writer;
+    varve_stats_read(dir->db, &stats);
+    bool is_ready = stats.state == VARVE_STATE_OK;
+    buf_clear(&dir->document);
+    json_writer_init(&writer, &dir->document);
+    json_write_object_begin(&writer);
+    if (which == VARVE_CLIENT_STATS) {
+        write_stats(&writer, dir->db);
+    } else if (which == VARVE_CLIENT_VERSION) {
+        json_member_text(&writer, "version", varve_version());
+        json_member_uint(&writer, "format_version", varve_format_version());
+    } else {
+        json_member_text(&writer, "status",
+                         stats.state == VARVE_STATE_READ_ONLY  ? "read_only"
+                         : stats.state == VARVE_STATE_NO_SPACE ? "no_space"
+                         : stats.tables_damaged > 0            ? "damaged"
+                                                               : "ok");
+        if (!is_ready)
+            json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats.state_reason));
+    }
+    json_write_object_end(&writer);
+    enum varve_status status = json_writer_status(&writer);
+    if (status != VARVE_OK)
+        return fail(dir, status, NULL);
+    *ret_json = buf_slice(&dir->document);
+    return which != VARVE_CLIENT_HEALTH || is_ready ? VARVE_OK
+                                                    : fail(dir, VARVE_BUSY, stats.state_reason);
+}
+
+static enum varve_status directory_flush(struct store *store)
+{
+    return check(of(store), varve_flush(of(store)->db, true));
+}
+
+static enum varve_status directory_compact(struct store *store, struct varve_slice start,
+                                           struct varve_slice end)
+{
+    struct directory *dir = of(store);
+    return check(dir, start.size + end.size == 0 ? varve_compact(dir->db, true)
+                                                 : varve_compact_range(dir->db, start, end, true));
+}
+
+static enum varve_status directory_backup(struct store *store, const char *name, bool salvages,
+                                          struct varve_client_backup *ret_backup)
+{
+    struct directory *dir = of(store);
+    struct varve_backup_info info = {0};
+    struct varve_error error = {0};
+    enum varve_status status =
+        (salvages ? varve_backup_salvage : varve_backup_create)(dir->db, name, &info, &error);
+    if (status != VARVE_OK)
+        return fail(dir, status, error.text);
+    *ret_backup = (struct varve_client_backup){.revision = info.revision,
+                                               .files = info.files,
+                                               .bytes = info.bytes,
+                                               .tables_damaged = info.tables_damaged};
+    return VARVE_OK;
+}
+
+static const struct varve_client_failure *directory_failure(const struct store *store)
+{
+    return &of(store)->failure;
+}
+
+/* Frees this handle, and closes the store if no other handle shares it. */
+static enum varve_status directory_close(struct store *store)
+{
+    struct directory *dir = of(store);
+    enum varve_status status = VARVE_OK;
+    (void)pin_begin(dir, 0);
+    varve_batch_free(dir->batch);
+    buf_deinit(&dir->document);
+    if (dir->shared != NULL && atomic_fetch_sub(&dir->shared->users, 1) == 1) {
+        status = varve_close(dir->db);
+        free(dir->shared);
+    }
+    free(dir);
+    return status;
+}
+
+static enum varve_status directory_share(struct store *store, struct store **ret_store);
+
+static const struct store_ops directory_ops = {
+    .share = directory_share,
+    .get = directory_get,
+    .put = directory_put,
+    .remove = directory_remove,
+    .batch = directory_batch,
+    .range = directory_range,
+    .count = directory_count,
+    .read = directory_read,
+    .flush = directory_flush,
+    .compact = directory_compact,
+    .backup = directory_backup,
+    .failure = directory_failure,
+    .close = directory_close,
+};
+
+static struct directory *make(void)
+{
+    struct directory *dir = calloc(1, sizeof *dir);
+    if (dir == NULL || varve_batch_new(&dir->batch) != VARVE_OK) {
+        free(dir);
+        return NULL;
+    }
+    dir->store.ops = &directory_ops;
+    return dir;
+}
+
+static enum varve_status directory_share(struct store *store, struct store **ret_store)
+{
+    struct directory *dir = make();
+    if (dir == NULL)
+        return fail(of(store), status_raise(VARVE_NO_MEMORY), NULL);
+    dir->shared = of(store)->shared;
+    dir->db = dir->shared->db;
+    atomic_fetch_add(&dir->shared->users, 1);
+    *ret_store = &dir->store;
+    return VARVE_OK;
+}
+
+enum varve_status store_open_directory(const char *path, const struct varve_options *options,
+                                       struct store **ret_store, struct varve_error *ret_error)
+{
+    struct directory *dir = make();
+    struct shared *shared = calloc(1, sizeof *shared);
+    enum varve_status status =
+        dir != NULL && shared != NULL
+            ? varve_open(path, options, &shared->db, ret_error)
+            : error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    if (status != VARVE_OK) {
+        free(shared);
+        if (dir != NULL)
+            (void)directory_close(&dir->store); /* frees `dir`, which has no store yet */
+        return status;
+    }
+    dir->shared = shared;
+    dir->db = shared->db;
+    atomic_init(&shared->users, 1);
+    *ret_store = &dir->store;
+    return VARVE_OK;
+}

@@ -1,0 +1,386 @@
+/*
+ * Simple members are parsed in place. Nearly all bodies that programs send contain only simple
+ * strings and numbers, and building a tree would cost three times as much as everything else that a
+ * PUT does here. jansson parses all other values, and explains what is wrong with invalid JSON. It
+ * is recursive and allocates memory for every value, so the nesting depth and the number of values
+ * are checked before it is called. tests/bench/codecs.sh compares the two parsers.
+ */
+#include "service/body/json_reader.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/slice.h"
+#include "service/body/json_text.h"
+#include "service/config/limits.h"
+#include "json/base64.h"
+
+#define NUMBER_DIGITS_MAX 18u /* more digits could overflow */
+#define POINTER_BYTES sizeof(((struct problem_error *)0)->pointer)
+
+enum varve_status json_reader_check_shape(struct json_reader *reader, struct varve_slice text)
+{
+    if (!json_text_count(text, 0, &reader->value_count))
+        return problem_set(reader->problem, PROBLEM_INVALID_JSON,
+                           "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
+    if (reader->value_count > LIMIT_JSON_VALUES)
+        return problem_set_limit(reader->problem, reader->too_many, LIMIT_JSON_VALUES,
+                                 reader->value_count, "the body has more than %u JSON values",
+                                 LIMIT_JSON_VALUES);
+    return VARVE_OK;
+}
+
+void json_reader_complain(struct json_reader *reader, const char *parent, const char *member,
+                          const char *format, ...)
+{
+    char pointer[POINTER_BYTES];
+    size_t at = (size_t)snprintf(pointer, sizeof pointer, "%s%s", parent, member ? "/" : "");
+    for (; member != NULL && *member != '\0' && at + 2 < sizeof pointer; member++) {
+        bool escaped = *member == '~' || *member == '/'; /* RFC 6901 */
+        if (escaped)
+            pointer[at++] = '~';
+        pointer[at++] = (char)(!escaped ? *member : *member == '~' ? '0' : '1');
+    }
+    pointer[at] = '\0';
+
+    char detail[sizeof reader->problem->errors->detail];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(detail, sizeof detail, format, args);
+    va_end(args);
+    if (reader->status == VARVE_OK)
+        reader->status = problem_set(reader->problem, PROBLEM_INVALID_BODY, "%s: %s",
+                                     pointer[0] != '\0' ? pointer : "the body", detail);
+    reader->full = !problem_add_error(reader->problem, pointer, "%s", detail);
+}
+
+void json_reader_fail(struct json_reader *reader, enum varve_status status)
+{
+    reader->status = problem_set_status(reader->problem, status);
+    reader->full = true;
+}
+
+static void complain_too_large(struct json_reader *reader, const char *parent, size_t actual)
+{
+    reader->status = problem_set_limit(
+        reader->problem, PROBLEM_VALUE_TOO_LARGE, reader->value_bytes_max, actual,
+        "%s/value: the value is larger than %zu bytes", parent, reader->value_bytes_max);
+    reader->full = true;
+}
+
+/* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
+static void find_place(const struct json_reader *reader, const uint8_t *at, size_t *ret_line,
+                       size_t *ret_column)
+{
+    const uint8_t *line = reader->body.data;
+    *ret_line = 1;
+    for (const uint8_t *c = line; c < at; c++) {
+        if (*c == '\n') {
+            line = c + 1;
+            ++*ret_line;
+        }
+    }
+    *ret_column = (size_t)(at - line) + 1;
+}
+
+enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *at,
+                                     const char *detail)
+{
+    size_t line = 0, column = 0;
+    find_place(reader, at, &line, &column);
+    reader->full = true;
+    reader->status = problem_set(reader->problem, PROBLEM_INVALID_JSON, "line %zu, column %zu: %s",
+                                 line, column, detail);
+    if (reader->pointer != NULL)
+        (void)problem_add_error(reader->problem, reader->pointer, "%s", detail);
+    return reader->status;
+}
+
+enum varve_status json_reader_parse(struct json_reader *reader, struct varve_slice text,
+                                    json_t **ret_value)
+{
+    json_error_t error = {0};
+    json_t *value = json_loadb((const char *)text.data, text.size, JSON_TEXT_FLAGS, &error);
+    if (value == NULL && json_error_code(&error) == json_error_out_of_memory) {
+        json_reader_fail(reader, status_raise(VARVE_NO_MEMORY));
+        return reader->status;
+    }
+    if (value == NULL) {
+        size_t at = error.position > 0 ? (size_t)error.position - 1 : 0;
+        return json_reader_refuse(reader, text.data + (at < text.size ? at : text.size),
+                                  error.text);
+    }
+    *ret_value = value;
+    return VARVE_OK;
+}
+
+struct varve_slice json_string_slice(const json_t *string)
+{
+    return varve_slice_of(json_string_value(string), json_string_length(string));
+}
+
+bool json_string_is(const json_t *value, const char *text)
+{
+    return json_is_string(value) && slice_is(json_string_slice(value), text);
+}
+
+bool json_string_has_nul(struct varve_slice text)
+{
+    return text.size > 0 && memchr(text.data, 0, text.size) != NULL;
+}
+
+bool json_member_is(const struct json_member *member, const char *text)
+{
+    return member->kind == JSON_MEMBER_STRING && slice_is(member->text, text);
+}
+
+struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
+                                      bool is_operation)
+{
+#define MEMBER(name) #name, sizeof #name - 1, offsetof(struct json_members, name)
+    static const struct {
+        const char *name;
+        size_t size;
+        size_t offset;
+        bool in_put; /* also a member of a PUT body */
+    } known[] = {
+        {MEMBER(value), true},     {MEMBER(op), false},         {MEMBER(key), false},
+        {MEMBER(key64), false},    {MEMBER(ttl), true},         {MEMBER(encoding), true},
+        {MEMBER(revision), false}, {MEMBER(expires_at), false},
+    };
+#undef MEMBER
+    for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
+        if (name.size == known[i].size && (is_operation || known[i].in_put) &&
+            memcmp(name.data, known[i].name, name.size) == 0)
+            return (struct json_member *)(void *)((char *)members + known[i].offset);
+    }
+    return NULL;
+}
+
+/* Returns whether the text is ASCII without escapes or bytes below 0x20. The loop has no branches,
+ * so that compilers vectorise it. */
+static bool is_plain(struct varve_slice text)
+{
+    uint8_t other = 0;
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t c = text.data[i];
+        other |= (uint8_t)((c < 0x20) | (c >= 0x80) | (c == '\\'));
+    }
+    return other == 0;
+}
+
+/* Parses an ASCII string without escapes, or an integer with few digits. */
+static bool read_plain(struct varve_slice text, struct json_member *ret_member)
+{
+    if (text.data[0] == '"') {
+        ret_member->kind = JSON_MEMBER_STRING;
+        ret_member->text = varve_slice_of(text.data + 1, text.size - 2);
+        return is_plain(ret_member->text);
+    }
+    int64_t number = 0;
+    if (text.size > NUMBER_DIGITS_MAX || (text.data[0] == '0' && text.size > 1))
+        return false;
+    for (size_t i = 0; i < text.size; i++) {
+        if (text.data[i] < '0' || text.data[i] > '9')
+            return false;
+        number = number * 10 + (text.data[i] - '0');
+    }
+    ret_member->kind = JSON_MEMBER_INTEGER;
+    ret_member->number = number;
+    return true;
+}
+
+static json_t *load(struct varve_slice text)
+{
+    const char *data = (const char *)text.data;
+    json_t *value = json_loadb(data, text.size, JSON_TEXT_FLAGS & ~JSON_DECODE_INT_AS_REAL, NULL);
+    return value != NULL ? value : json_loadb(data, text.size, JSON_TEXT_FLAGS, NULL);
+}
+
+/* Parses any value; jansson parses those that are not simple. Returns false if the value is invalid
+ * or if there is no memory. */
+static bool read_member(struct varve_slice text, struct json_member *member)
+{
+    member->json = text;
+    if (read_plain(text, member))
+        return true;
+    *member = (struct json_member){.kind = JSON_MEMBER_OTHER, .json = text};
+    if (json_string_has_nul(text)) /* jansson would not report a NUL byte */
+        return false;
+    member->owned = load(text);
+    if (json_is_string(member->owned)) {
+        member->kind = JSON_MEMBER_STRING;
+        member->text = json_string_slice(member->owned);
+    } else if (json_is_integer(member->owned)) {
+        member->kind = JSON_MEMBER_INTEGER;
+        member->number = json_integer_value(member->owned);
+    }
+    return member->owned != NULL;
+}
+
+static void complain_unknown(struct json_reader *reader, const char *parent,
+                             struct varve_slice name)
+{
+    char text[POINTER_BYTES];
+    size_t size = name.size < sizeof text ? name.size : sizeof text - 1;
+    memcpy(text, name.data, size);
+    text[size] = '\0';
+    json_reader_complain(reader, parent, text, "the member \"%.64s\" is unknown%s", text,
+                         parent[0] == '\0' ? "; the data belongs in \"value\"" : "");
+}
+
+/* Parses a member whose name was not recognised, either because it is unknown or because it has
+ * escapes. */
+static bool take_other(struct json_reader *reader, struct json_cursor *cursor,
+                       struct varve_slice name_text, const char *parent, bool is_operation,
+                       struct json_members *members)
+{
+    struct varve_slice text = {0};
+    struct json_member name = {0}, unknown = {0};
+    bool is_taken = read_member(name_text, &name) && !json_string_has_nul(name.text) &&
+                    json_take_value(cursor, &text);
+    struct json_member *member =
+        is_taken ? json_members_find(members, name.text, is_operation) : NULL;
+    if (member != NULL)
+        is_taken = !json_member_is_given(member) && read_member(text, member);
+    else if (is_taken && (is_taken = read_member(text, &unknown)))
+        complain_unknown(reader, parent, name.text);
+    json_decref(name.owned);
+    json_decref(unknown.owned);
+    return is_taken;
+}
+
+static bool take_member(struct json_reader *reader, struct json_cursor *cursor, const char *parent,
+                        bool is_operation, struct json_members *members)
+{
+    struct varve_slice name = {0}, text = {0};
+    if (!json_is_next(cursor, '"') || !json_take_value(cursor, &name) || !json_take(cursor, ':'))
+        return false;
+    struct varve_slice content = varve_slice_of(name.data + 1, name.size - 2);
+    struct json_member *member = json_members_find(members, content, is_operation);
+    if (member == NULL)
+        return take_other(reader, cursor, name, parent, is_operation, members);
+    return !json_member_is_given(member) && json_take_value(cursor, &text) &&
+           read_member(text, member);
+}
+
+static bool take_object(struct json_reader *reader, struct varve_slice text, const char *parent,
+                        bool is_operation, struct json_members *members)
+{
+    struct json_cursor cursor = json_cursor_of(text);
+    if (!json_take(&cursor, '{'))
+        return false;
+    if (json_take(&cursor, '}'))
+        return json_is_at_end(&cursor);
+    do {
+        if (!take_member(reader, &cursor, parent, is_operation, members))
+            return false;
+    } while (json_take(&cursor, ','));
+    return json_take(&cursor, '}') && json_is_at_end(&cursor);
+}
+
+enum varve_status json_reader_read_members(struct json_reader *reader, struct varve_slice text,
+                                           const char *parent, bool is_operation,
+                                           struct json_members *ret_members)
+{
+    json_t *value = NULL;
+    if (take_object(reader, text, parent, is_operation, ret_members))
+        return VARVE_OK;
+    /* Parse the text again with jansson, to find out what is wrong. */
+    enum varve_status status = json_reader_parse(reader, text, &value);
+    if (status != VARVE_OK)
+        return status;
+    bool is_object = json_is_object(value);
+    json_decref(value);
+    if (!is_object)
+        return VARVE_END;
+    const uint8_t *nul = memchr(text.data, 0, text.size);
+    if (nul != NULL)
+        return json_reader_refuse(reader, nul, "unexpected NUL character");
+    /* The object is valid, so take_object must have run out of memory. */
+    json_reader_fail(reader, status_raise(VARVE_NO_MEMORY));
+    return reader->status;
+}
+
+void json_members_deinit(struct json_members *members)
+{
+    struct json_member *all[] = {&members->op,       &members->key,       &members->key64,
+                                 &members->value,    &members->encoding,  &members->ttl,
+                                 &members->revision, &members->expires_at};
+    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
+        json_decref(all[i]->owned);
+}
+
+bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
+                               const struct json_member *encoding,
+                               enum value_encoding *ret_encoding)
+{
+    if (!json_member_is_given(encoding) ||
+        (encoding->kind == JSON_MEMBER_STRING && value_encoding_find(encoding->text, ret_encoding)))
+        return true;
+    json_reader_complain(reader, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
+    return false;
+}
+
+/* Appends the value's bytes to `bytes`. Returns false if there was an error. */
+static bool decode_value(struct json_reader *reader, const char *parent,
+                         const struct json_member *value, enum value_encoding encoding,
+                         struct buf *bytes)
+{
+    if (encoding != VALUE_JSON && value->kind != JSON_MEMBER_STRING) {
+        json_reader_complain(reader, parent, "value",
+                             "\"value\" is not a string; for a JSON document add "
+                             "\"encoding\":\"json\"");
+        return false;
+    }
+    if (encoding == VALUE_UTF8 && json_string_has_nul(value->text)) {
+        json_reader_complain(reader, parent, "value",
+                             "text must not contain NUL; send it as base64");
+        return false;
+    }
+    enum varve_status status = encoding == VALUE_JSON   ? buf_append_slice(bytes, value->json)
+                               : encoding == VALUE_UTF8 ? buf_append_slice(bytes, value->text)
+                                                        : base64_decode(value->text, bytes);
+    if (status == VARVE_INVALID)
+        json_reader_complain(
+            reader, parent, "value",
+            "not base64 (RFC 4648 section 4: padded, without line breaks); for text add "
+            "\"encoding\":\"utf8\"");
+    else if (status != VARVE_OK)
+        json_reader_fail(reader, status);
+    return status == VARVE_OK;
+}
+
+void json_reader_read_value(struct json_reader *reader, const char *parent,
+                            const struct json_members *members, struct buf *bytes,
+                            struct varve_slice *ret_value)
+{
+    enum value_encoding encoding = VALUE_BASE64;
+    bool is_known = json_reader_read_encoding(reader, parent, &members->encoding, &encoding);
+    size_t from = bytes->size;
+    if (!json_member_is_given(&members->value)) {
+        json_reader_complain(reader, parent, NULL, "the member \"value\" is missing");
+        return;
+    }
+    if (!is_known || !decode_value(reader, parent, &members->value, encoding, bytes))
+        return;
+    struct varve_slice value = varve_slice_of(bytes->data + from, bytes->size - from);
+    if (value.size > reader->value_bytes_max)
+        complain_too_large(reader, parent, value.size);
+    else
+        *ret_value = value;
+}
+
+void json_reader_read_ttl(struct json_reader *reader, const char *parent,
+                          const struct json_member *ttl, uint64_t *ret_ttl_s)
+{
+    if (!json_member_is_given(ttl))
+        return;
+    int64_t seconds = ttl->number; /* 0 if it is not an integer */
+    if (seconds < 1 || seconds > LIMIT_TTL_S)
+        json_reader_complain(reader, parent, "ttl",
+                             "\"ttl\" must be an integer from 1 to %u, in seconds", LIMIT_TTL_S);
+    else
+        *ret_ttl_s = (uint64_t)seconds;
+}

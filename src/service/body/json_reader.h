@@ -1,0 +1,106 @@
+/*
+ * service/body/json_reader.h: the common part of the parsers for JSON bodies. It parses the members
+ * of an object, checks each one and collects all errors. It does not depend on any handler. Not
+ * thread safe.
+ */
+#ifndef SERVICE_BODY_JSON_READER_H
+#define SERVICE_BODY_JSON_READER_H
+
+#include <jansson.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "service/message/problem.h"
+#include "service/message/value_encoding.h"
+
+/* The state while one body is parsed. */
+struct json_reader {
+    struct varve_slice body;    /* borrowed */
+    size_t value_count;         /* opening brackets and commas counted so far */
+    enum problem_code too_many; /* the problem's code if there are too many values */
+    const char *pointer;        /* borrowed: JSON pointer of the parsed text; NULL: none */
+    struct problem *problem;
+    enum varve_status status; /* VARVE_OK, or the status that goes with `problem` */
+    bool full;                /* no more errors can be added; until then, checks continue */
+    size_t value_bytes_max;
+};
+
+/* Checks the nesting depth and the number of values against their limits, by counting brackets and
+ * commas outside strings. */
+MUST_CHECK enum varve_status json_reader_check_shape(struct json_reader *reader,
+                                                     struct varve_slice text);
+
+/* Parses any value into a tree; `text` is a part of the body. Caller frees with json_decref. */
+MUST_CHECK enum varve_status json_reader_parse(struct json_reader *reader, struct varve_slice text,
+                                               json_t **ret_value);
+
+/* Refuses the body as invalid JSON. `at` points to the offending byte in the body. The error
+ * includes the JSON pointer `reader->pointer`, if that is set. Returns `reader->status`. */
+enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *at,
+                                     const char *detail);
+
+/* Adds an error about the value at `parent`/`member`; `member` may be NULL. */
+void json_reader_complain(struct json_reader *reader, const char *parent, const char *member,
+                          const char *format, ...) PRINTF_LIKE(4, 5);
+/* Stops the checks. `status` replaces the errors that were found so far. */
+void json_reader_fail(struct json_reader *reader, enum varve_status status);
+
+struct varve_slice json_string_slice(const json_t *string);
+bool json_string_is(const json_t *value, const char *text);
+bool json_string_has_nul(struct varve_slice text);
+
+enum json_member_kind {
+    JSON_MEMBER_ABSENT,
+    JSON_MEMBER_STRING,
+    JSON_MEMBER_INTEGER,
+    JSON_MEMBER_OTHER, /* any other type */
+};
+/* A zeroed struct stands for an absent member. */
+struct json_member {
+    enum json_member_kind kind;
+    struct varve_slice json; /* borrowed: the value's raw JSON text */
+    struct varve_slice text; /* the decoded string; borrowed */
+    int64_t number;          /* value of an integer */
+    json_t *owned;           /* jansson value that backs `text`; NULL if `text` is in the body */
+};
+static inline bool json_member_is_given(const struct json_member *member)
+{
+    return member->kind != JSON_MEMBER_ABSENT;
+}
+bool json_member_is(const struct json_member *member, const char *text);
+
+/* The members of an operation, or of a PUT body. */
+struct json_members {
+    struct json_member op, key, key64, value, encoding, ttl, revision, expires_at;
+};
+/* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
+ * names of a batch operation instead of those of a PUT body. */
+struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
+                                      bool is_operation);
+void json_members_deinit(struct json_members *members); /* accepts a zeroed struct */
+
+/* Parses an object and reports unknown members. The members borrow `text`. VARVE_END: the text is
+ * valid JSON but not an object. Any other failure means invalid JSON or no memory. `ret_members`
+ * must be zeroed; deinit it in any case. */
+MUST_CHECK enum varve_status json_reader_read_members(struct json_reader *reader,
+                                                      struct varve_slice text, const char *parent,
+                                                      bool is_operation,
+                                                      struct json_members *ret_members);
+
+bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
+                               const struct json_member *encoding,
+                               enum value_encoding *ret_encoding);
+/* Decodes the member "value" according to the member "encoding" and appends the result to `bytes`.
+ * `ret_value` points to the appended bytes. Errors are recorded in `reader`. */
+void json_reader_read_value(struct json_reader *reader, const char *parent,
+                            const struct json_members *members, struct buf *bytes,
+                            struct varve_slice *ret_value);
+void json_reader_read_ttl(struct json_reader *reader, const char *parent,
+                          const struct json_member *ttl, uint64_t *ret_ttl_s);
+
+#endif

@@ -1,0 +1,123 @@
+/*
+ * service/body/json_response.h: the JSON bodies of key-value responses. It accesses neither the
+ * store nor the request. All functions append to a buf; after a failure (VARVE_NO_MEMORY) it
+ * contains incomplete JSON. Not thread safe.
+ */
+#ifndef SERVICE_BODY_JSON_RESPONSE_H
+#define SERVICE_BODY_JSON_RESPONSE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "service/message/value_encoding.h"
+
+/* A value's revision and expiry time. */
+struct json_stamp {
+    uint64_t revision;
+    uint64_t expires_at; /* unix seconds; 0: never, and the member is omitted */
+};
+
+/* Appends {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}. If the key is not text,
+ * "key64" replaces "key". */
+MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_slice key,
+                                                struct varve_slice value,
+                                                enum value_encoding encoding,
+                                                struct json_stamp stamp);
+
+/* Computes the size that json_response_item would append for a value of `value_bytes` bytes, using
+ * base64. May fail with VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status json_response_item_bytes(struct varve_slice key, size_t value_bytes,
+                                                      struct json_stamp stamp, size_t *ret_bytes);
+
+/* {"key":…,"revision":…}: the response to a PUT. */
+MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve_slice key,
+                                                   uint64_t revision);
+
+/* {"key":…,"size":…,"revision":…,"expires_at":…}: an item of a scan that returns only keys. */
+MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
+                                               size_t value_bytes, struct json_stamp stamp);
+
+/* A page of a scan while it is built: call json_page_begin, add the items, then call json_page_end.
+ * If an item would make the page exceed LIMIT_RANGE_PAGE_BYTES, the add functions leave it out and
+ * return VARVE_END. The first item is always added. */
+struct json_page {
+    struct buf *out;   /* borrowed */
+    size_t start_size; /* offset in `out` where the items begin */
+    uint64_t count;
+};
+MUST_CHECK enum varve_status json_page_begin(struct json_page *page, struct buf *out);
+MUST_CHECK enum varve_status json_page_add(struct json_page *page, struct varve_slice key,
+                                           struct varve_slice value, enum value_encoding encoding,
+                                           struct json_stamp stamp);
+MUST_CHECK enum varve_status json_page_add_key(struct json_page *page, struct varve_slice key,
+                                               size_t value_bytes, struct json_stamp stamp);
+/* Adds {"prefix":…}, an item that stands for all keys with that prefix. The member is "prefix64" if
+ * the prefix is not text. */
+MUST_CHECK enum varve_status json_page_add_prefix(struct json_page *page,
+                                                  struct varve_slice prefix);
+/* `next_cursor` is text. If it is empty, the range has no more items, and "truncated" is false. */
+MUST_CHECK enum varve_status json_page_end(struct json_page *page, struct varve_slice next_cursor,
+                                           uint64_t revision);
+
+/* Returns an upper bound of an item's size, including a line feed. */
+size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
+                                    enum value_encoding encoding);
+
+/* The state of an item that is written in parts, as its value is too large to encode at once. */
+struct json_item_parts {
+    struct varve_slice key, value; /* borrowed until `complete` */
+    enum value_encoding encoding;
+    struct json_stamp stamp;
+    size_t done; /* bytes of the value that were written */
+    bool begun, complete;
+};
+void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,
+                          struct varve_slice value, enum value_encoding encoding,
+                          struct json_stamp stamp);
+#define JSON_ITEM_PART_BYTES_MIN (32u << 10) /* upper bound of an item's size without its value */
+/* Appends the next part of the item, at most `room` bytes. `room` must be at least
+ * JSON_ITEM_PART_BYTES_MIN. Sets `parts->complete` after the last part. */
+MUST_CHECK enum varve_status json_item_parts_write(struct json_item_parts *parts, struct buf *out,
+                                                   size_t room);
+
+/* The last line of a stream: {"count":…,"revision":…,"truncated":…,"next_cursor":…,"damaged":…}.
+ * `next_cursor` has the same meaning as in json_page_end. `damaged` is omitted if it is 0. */
+MUST_CHECK enum varve_status json_response_stream_end(struct buf *out, uint64_t count,
+                                                      uint64_t revision,
+                                                      struct varve_slice next_cursor,
+                                                      uint64_t damaged);
+
+/* {"count":…,"revision":…}: the number of keys in a range. */
+MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count,
+                                                 uint64_t revision);
+
+/* The results of a batch, in the order of its operations. They are collected before the commit,
+ * when its revision is not known yet. The add functions return VARVE_TOO_LARGE if the response
+ * would exceed LIMIT_BATCH_RESPONSE_BYTES. A zeroed struct is empty. */
+struct json_results {
+    struct buf text;
+    struct buf holes; /* array of size_t: offsets in `text` at which to insert the revision */
+};
+#define JSON_REVISION_OF_BATCH 0u
+void json_results_deinit(struct json_results *results);
+MUST_CHECK enum varve_status json_results_add_put(struct json_results *results);
+MUST_CHECK enum varve_status json_results_add_delete(struct json_results *results);
+MUST_CHECK enum varve_status json_results_add_check(struct json_results *results);
+/* If an earlier operation of the same batch wrote the value, pass JSON_REVISION_OF_BATCH as the
+ * revision. */
+MUST_CHECK enum varve_status json_results_add_get(struct json_results *results,
+                                                  struct varve_slice value,
+                                                  enum value_encoding encoding,
+                                                  struct json_stamp stamp);
+MUST_CHECK enum varve_status json_results_add_missing(struct json_results *results);
+/* Returns an upper bound of the response's size. */
+size_t json_results_bytes_max(const struct json_results *results);
+/* Appends {"revision":…,"results":[…]}. */
+MUST_CHECK enum varve_status json_results_finish(const struct json_results *results,
+                                                 uint64_t revision, struct buf *out);
+
+#endif

@@ -1,0 +1,40 @@
+/*
+ * service/config/limits.h: the limits of the HTTP interface that are not configurable, as constants
+ * only. Configurable limits are in service/config/config.h, and those of the store in
+ * varve/options.h.
+ */
+#ifndef SERVICE_CONFIG_LIMITS_H
+#define SERVICE_CONFIG_LIMITS_H
+
+#define LIMIT_TARGET_BYTES (15u << 10) /* a request's path and query; 414 if exceeded */
+#define LIMIT_HEADER_BYTES (16u << 10) /* header without the target; 431 if exceeded */
+/* Limit on the target plus the header plus 64 bytes per field; 414 or 431 if exceeded. */
+#define LIMIT_HEAD_BYTES (19u << 10)
+#define LIMIT_QUERY_PARAMS 16u      /* query parameters of a request */
+#define LIMIT_REQUEST_ID_BYTES 128u /* length of a client's X-Request-Id */
+#define LIMIT_TOKENS 128u           /* tokens in the token file */
+#define LIMIT_TOKEN_FILE_BYTES (64u << 10)
+#define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
+#define LIMIT_JSON_DEPTH 64u                      /* nesting depth of arrays and objects */
+#define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */
+#define LIMIT_JSON_VALUES 200000u              /* brackets and commas in a body; 413 if exceeded */
+#define LIMIT_BATCH_OPS 10000u                 /* operations in a batch; 413 if exceeded */
+#define LIMIT_INLINE_JSON_BYTES (64u << 10)    /* JSON above this size is handled by a worker */
+#define LIMIT_BATCH_ATTEMPTS 20u               /* tries of a conflicting batch before a 503 */
+#define LIMIT_TTL_S 315360000u                 /* ten years */
+#define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies count against the body budget */
+#define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
+#define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */
+#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
+#define LIMIT_BATCH_READ_BYTES (256u << 20)    /* size of values a batch reads; 413 if exceeded */
+#define LIMIT_INLINE_READ_BYTES (1u << 20)     /* batches that read more run on a worker */
+#define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
+#define LIMIT_RANGE_ITEMS_MAX 1000u
+#define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
+#define LIMIT_SCAN_STEP_ITEMS 16384u        /* keys per step of a count */
+#define LIMIT_SCAN_STEP_BYTES (16u << 20)   /* value bytes that one step of a scan may read */
+#define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
+#define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
+#define LIMIT_PROBLEM_ERRORS 20u            /* entries of a problem's "errors" */
+
+#endif

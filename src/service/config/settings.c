@@ -1,0 +1,71 @@
+/* The reference count is decremented with memory_order_acq_rel, so that the last owner can free the
+ * settings safely. */
+#include "service/config/settings.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+enum varve_status settings_load(const struct service_config *config, struct settings **ret_settings,
+                                struct varve_error *ret_error)
+{
+    struct settings *settings = calloc(1, sizeof *settings);
+    if (settings == NULL)
+        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    atomic_init(&settings->references, 1);
+    settings->config = *config;
+    enum varve_status status = VARVE_OK;
+    if (config->token_file[0] != '\0')
+        status = token_list_load(config->token_file, &settings->tokens, ret_error);
+    if (status == VARVE_OK && config->tls_cert_file[0] != '\0')
+        status = tls_load(config->tls_cert_file, config->tls_key_file, &settings->tls, ret_error);
+    if (status != VARVE_OK) {
+        settings_unref(settings);
+        return status;
+    }
+    *ret_settings = settings;
+    return VARVE_OK;
+}
+
+/* Clears `path` if it names an unreadable systemd credential. The settings check runs as an
+ * ExecReload command, and systemd hides credentials from those. Skipping the file is safe:
+ * credentials are copied at startup, so a reload cannot change them. */
+static void leave_out_hidden(char *path)
+{
+    const char *dir = getenv("CREDENTIALS_DIRECTORY");
+    size_t size = dir != NULL ? strlen(dir) : 0;
+    if (size > 0 && strncmp(path, dir, size) == 0 && path[size] == '/' && access(path, R_OK) != 0 &&
+        errno == EACCES)
+        path[0] = '\0';
+}
+
+enum varve_status settings_check(const struct service_config *config, struct varve_error *ret_error)
+{
+    struct service_config seen = *config;
+    struct settings *settings = NULL;
+    leave_out_hidden(seen.token_file);
+    leave_out_hidden(seen.tls_key_file);
+    leave_out_hidden(seen.tls_cert_file);
+    if (seen.tls_key_file[0] == '\0') /* the certificate cannot be checked without its key */
+        seen.tls_cert_file[0] = '\0';
+    enum varve_status status = settings_load(&seen, &settings, ret_error);
+    settings_unref(settings);
+    return status;
+}
+
+struct settings *settings_ref(struct settings *settings)
+{
+    atomic_fetch_add_explicit(&settings->references, 1, memory_order_relaxed);
+    return settings;
+}
+
+void settings_unref(struct settings *settings)
+{
+    if (settings == NULL ||
+        atomic_fetch_sub_explicit(&settings->references, 1, memory_order_acq_rel) > 1)
+        return;
+    token_list_free(settings->tokens);
+    tls_free(settings->tls);
+    free(settings);
+}

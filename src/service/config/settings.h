@@ -1,0 +1,39 @@
+/*
+ * service/config/settings.h: the current settings, together with the files that they name. It does
+ * not apply them. They are immutable: a reload creates new settings that replace the old ones,
+ * which are freed with their last reference. So a thread with a reference needs no lock and sees a
+ * consistent state. Thread safe.
+ */
+#ifndef SERVICE_CONFIG_SETTINGS_H
+#define SERVICE_CONFIG_SETTINGS_H
+
+#include <stdatomic.h>
+#include <stddef.h>
+
+#include "base/status.h"
+#include "service/config/config.h"
+#include "service/config/tls.h"
+#include "service/config/tokens.h"
+
+struct settings {
+    _Atomic size_t references;
+    struct service_config config;
+    struct token_list *tokens; /* owned; NULL: clients need no token */
+    struct tls *tls;           /* owned; NULL: plain HTTP */
+};
+
+/* Copies `config` and loads the token and TLS files that it names. Returns the errors of
+ * token_list_load and tls_load. The caller gets the only reference. */
+MUST_CHECK enum varve_status settings_load(const struct service_config *config,
+                                           struct settings **ret_settings,
+                                           struct varve_error *ret_error);
+
+/* Reads the files that the settings name, like settings_load, but only to check them. */
+MUST_CHECK enum varve_status settings_check(const struct service_config *config,
+                                            struct varve_error *ret_error);
+
+/* Adds a reference and returns `settings`. */
+struct settings *settings_ref(struct settings *settings);
+void settings_unref(struct settings *settings); /* accepts NULL */
+
+#endif

@@ -1,0 +1,43 @@
+/*
+ * service/config/tls.h: a certificate with its key, ready for use. It is immutable and not tied to
+ * a connection. Thread safe.
+ */
+#ifndef SERVICE_CONFIG_TLS_H
+#define SERVICE_CONFIG_TLS_H
+
+#include <time.h>
+
+#include <gnutls/gnutls.h>
+
+#include "base/status.h"
+
+/* TLS 1.2 and 1.3, only with forward secrecy and authenticated encryption. */
+#define TLS_PRIORITIES                                                                             \
+    "NORMAL:-VERS-ALL:+VERS-TLS1.3:+VERS-TLS1.2:-RSA:-AES-256-CBC:-AES-128-CBC:%SERVER_PRECEDENCE"
+
+struct tls;
+
+/* Reads both files, in PEM. The certificate file may contain a chain, with the server's own
+ * certificate first. Errors: VARVE_INVALID (a file is malformed, the key does not match the
+ * certificate, or other users have access to the key), VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_MEMORY,
+ * each with `ret_error`. Caller frees with tls_free. */
+MUST_CHECK enum varve_status tls_load(const char *certificate_path, const char *key_path,
+                                      struct tls **ret_tls, struct varve_error *ret_error);
+void tls_free(struct tls *tls); /* accepts NULL */
+
+/* Sets the certificate of a GnuTLS session before its handshake. `tls` must outlive the session.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status tls_use(const struct tls *tls, gnutls_session_t session);
+
+/* Makes edge-triggered epoll report the session's socket again if it has unread data. GnuTLS may
+ * return GNUTLS_E_AGAIN before the socket is empty: amid a handshake message of many records, and
+ * after a key update. tls_use installs a hook that calls this function after a key update. */
+void tls_signal_unread(gnutls_session_t session);
+
+time_t tls_expires_at(const struct tls *tls); /* of the server's own certificate */
+
+/* The contents of the two files. Borrowed until `tls` is freed. */
+const char *tls_certificate_text(const struct tls *tls);
+const char *tls_key_text(const struct tls *tls);
+
+#endif

@@ -1,0 +1,72 @@
+/*
+ * service/config/tokens.h: the clients' tokens and their scopes. It does not know which scope a
+ * request needs. The token file contains only digests, so that reading it does not reveal a token:
+ *
+ *   # name   scopes       digest of the token, without a line feed
+ *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+ *   backup   read,admin   sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
+ *
+ * A name has 1 to TOKEN_NAME_BYTES - 1 characters of A-Z a-z 0-9 . _ - and identifies the token in
+ * the log. Fields are separated by blanks; lines that begin with # are comments. A list is
+ * immutable and thread safe.
+ */
+#ifndef SERVICE_CONFIG_TOKENS_H
+#define SERVICE_CONFIG_TOKENS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/status.h"
+
+#define TOKEN_NAME_BYTES 64u
+#define TOKEN_DIGEST_BYTES 32u /* SHA-256 */
+
+enum token_scope {
+    TOKEN_READ = 1 << 0,
+    TOKEN_WRITE = 1 << 1,
+    TOKEN_ADMIN = 1 << 2,
+};
+#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN)
+
+struct token {
+    char name[TOKEN_NAME_BYTES];
+    unsigned scopes; /* enum token_scope, or-ed */
+    uint8_t digest[TOKEN_DIGEST_BYTES];
+};
+
+struct token_list;
+
+/* Parses the text of a token file, which must have 1 to LIMIT_TOKENS tokens with unique names and
+ * digests. Fails with VARVE_INVALID, with the number of any faulty line in `ret_error`, or
+ * VARVE_NO_MEMORY. Caller frees with token_list_free. */
+MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
+                                              struct varve_error *ret_error);
+
+/* Reads the tokens from a file. The file must belong to the process's user or to root, and be
+ * accessible only to its owner. Returns the errors of secret_file_read and token_list_parse. */
+MUST_CHECK enum varve_status token_list_load(const char *path, struct token_list **ret_list,
+                                             struct varve_error *ret_error);
+void token_list_free(struct token_list *list); /* accepts NULL */
+
+size_t token_list_count(const struct token_list *list);
+
+/* Returns the token with that text, or NULL. The time that this takes does not reveal how much of a
+ * digest matched. */
+const struct token *token_list_find(const struct token_list *list, struct varve_slice text);
+
+/* Returns whether the list contains a token with the same name, scopes and digest. */
+bool token_list_has(const struct token_list *list, const struct token *token);
+
+/* "read", "write", "admin", "read write" and so on; static text. */
+const char *token_scopes_text(unsigned scopes);
+
+/* The client's identity and rights. A zeroed one has no rights. */
+struct access {
+    unsigned scopes;             /* bit mask of enum token_scope */
+    char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
+};
+
+#endif

@@ -1,0 +1,159 @@
+/*
+ * A path can contain nearly any character, so another program's syntax, such as quotes or a
+ * trailing comment, could silently become part of the path. So ambiguous values are refused, and
+ * '...' marks text that is meant literally.
+ */
+#include "service/config/value.h"
+
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+
+#define BLANKS " \t"
+#define LITERALLY "'"
+
+static bool refuse(char *ret_reason, const char *reason)
+{
+    snprintf(ret_reason, CONFIG_REASON_BYTES, "%s", reason);
+    return false;
+}
+
+static bool take(const char *text, size_t size, char *ret_value, char *ret_reason)
+{
+    if (size >= CONFIG_TEXT_BYTES) {
+        snprintf(ret_reason, CONFIG_REASON_BYTES, "it is longer than %u bytes",
+                 CONFIG_TEXT_BYTES - 1);
+        return false;
+    }
+    memcpy(ret_value, text, size);
+    ret_value[size] = '\0';
+    return true;
+}
+
+static bool is_name_start(char c)
+{
+    return (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || c == '_';
+}
+
+/* Finds a shell's ~, $NAME, ${NAME} and $(NAME), and the %h of a systemd unit. */
+static bool has_expansion(const char *text)
+{
+    if (text[0] == '~' || (text[0] == '%' && is_name_start(text[1])))
+        return true;
+    for (const char *at = text; (at = strchr(at, '$')) != NULL; at++) {
+        if (is_name_start(at[1]) || at[1] == '{' || at[1] == '(')
+            return true;
+    }
+    return false;
+}
+
+/* U+2018 to U+201F: the quotes that word processors substitute. */
+static bool is_curly_quote(const char *at)
+{
+    return memcmp(at, "\xe2\x80", 2) == 0 && (uint8_t)at[2] >= 0x98 && (uint8_t)at[2] <= 0x9f;
+}
+
+static bool has_typesetting(const char *text)
+{
+    size_t size = strlen(text);
+    return (size >= 3 && (is_curly_quote(text) || is_curly_quote(text + size - 3))) ||
+           strstr(text, "\xc2\xa0") != NULL; /* no-break space */
+}
+
+/* Refuses values that are certainly wrong or ambiguous. */
+static bool check_meaning(const char *value, char *ret_reason)
+{
+    if (value[0] == '=')
+        return refuse(ret_reason, "the value begins with '='; write only one '='");
+    if (value[0] != '\0' && value[strlen(value) - 1] == ',')
+        return refuse(ret_reason, "it ends with a comma");
+    if (strchr(value, '\\') != NULL)
+        return refuse(ret_reason,
+                      "it contains a backslash, which neither escapes characters nor continues a "
+                      "line here; if the value needs it, put the value in '...'");
+    if (has_expansion(value))
+        return refuse(ret_reason, "~, $ and % are not expanded here: write the full value, or put "
+                                  "it in '...' if it is meant literally");
+    if (has_typesetting(value))
+        return refuse(ret_reason, "it has typographic quotes or no-break spaces: use plain ones, "
+                                  "or put the value in '...' if they are part of it");
+    return true;
+}
+
+/* `text` begins with a quote. */
+static bool read_quoted(const char *text, enum config_source source, char *ret_value,
+                        char *ret_reason)
+{
+    const char *end = strchr(text + 1, text[0]);
+    if (end == NULL)
+        return refuse(ret_reason, "its quote is not closed (a value cannot contain a ;)");
+    size_t blanks = strspn(end + 1, BLANKS);
+    bool is_comment = source == CONFIG_FROM_FILE && blanks > 0 && end[1 + blanks] == '#';
+    if (end[1 + blanks] != '\0' && !is_comment)
+        return refuse(
+            ret_reason,
+            "there is text after its closing quote; put one pair of quotes around the whole value");
+    return take(text + 1, (size_t)(end - text) - 1, ret_value, ret_reason) &&
+           (text[0] == LITERALLY[0] || check_meaning(ret_value, ret_reason));
+}
+
+static bool is_blank(char c)
+{
+    return c == ' ' || c == '\t';
+}
+
+/* Returns the first # that begins the text or is next to a blank, or NULL if there is none. */
+static const char *find_mark(const char *text)
+{
+    const char *at = strchr(text, '#');
+    while (at != NULL && at > text && !is_blank(at[-1]) && !is_blank(at[1]))
+        at = strchr(at + 1, '#');
+    return at;
+}
+
+static bool read_plain(const char *text, enum config_source source, char *ret_value,
+                       char *ret_reason)
+{
+    const char *mark = source != CONFIG_FROM_FLAG ? find_mark(text) : NULL;
+    size_t size = mark != NULL ? (size_t)(mark - text) : strlen(text);
+    if (mark != NULL && source == CONFIG_FROM_ENVIRONMENT)
+        return refuse(ret_reason,
+                      "environment variables cannot have comments: remove the # and the text after "
+                      "it; to keep the #, include quotes in the value: NAME='\"a # b\"'");
+    if (mark != NULL && ((size > 0 && !is_blank(mark[-1])) ||
+                         (mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]))))
+        return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
+                                  "around the value, or blanks around the #");
+    while (mark != NULL && size > 0 && is_blank(text[size - 1]))
+        size--;
+    if (!take(text, size, ret_value, ret_reason))
+        return false;
+    if (strchr(ret_value, '"') != NULL || (size > 0 && ret_value[size - 1] == LITERALLY[0]))
+        return refuse(ret_reason, "it has a quote inside an unquoted value; put one pair of quotes "
+                                  "around the whole value");
+    return check_meaning(ret_value, ret_reason);
+}
+
+bool config_value_read(const char *text, enum config_source source, char *ret_value,
+                       char *ret_reason)
+{
+    bool is_quoted = text[0] == '"' || text[0] == LITERALLY[0];
+    return is_quoted ? read_quoted(text, source, ret_value, ret_reason)
+                     : read_plain(text, source, ret_value, ret_reason);
+}
+
+/*
+ * Tries the value unquoted, then in single quotes, then in double quotes, until it reads back
+ * unchanged. One form always works: if a value from config_value_read contains a single quote, it
+ * contains no double quote and nothing else that needs single quoting.
+ */
+void config_value_write(const char *value, char *ret_text)
+{
+    static const char *const quotes[] = {"", LITERALLY, "\""};
+    char back[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
+    for (size_t i = 0; i < sizeof quotes / sizeof quotes[0]; i++) {
+        snprintf(ret_text, CONFIG_WRITTEN_BYTES, "%s%s%s", quotes[i], value, quotes[i]);
+        if (config_value_read(ret_text, CONFIG_FROM_FILE, back, reason) && strcmp(back, value) == 0)
+            return;
+    }
+}

@@ -1,0 +1,301 @@
+/*
+ * Only workers access the folder, because it may be on a disk that does not respond. The backup
+ * interval counts from this store's newest backup, whether that was scheduled or requested by a
+ * client. So a restart neither delays the next backup nor causes one.
+ */
+#include "service/core/backup_folder.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include <varve/db.h>
+
+#include "base/buf.h"
+#include "os/env.h"
+#include "service/config/settings.h"
+#include "service/core/service.h"
+
+#define OWN_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
+#define RETRY_MS 600000u               /* time before the next attempt after a failure */
+
+static uint64_t wall_ms(void)
+{
+    struct timespec now = {0};
+    clock_gettime(CLOCK_REALTIME, &now);
+    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+}
+
+static void log_failure(const struct service *service, const char *what, const char *name,
+                        enum varve_status status, const struct varve_error *error)
+{
+    logger_print(service->logger, VARVE_LOG_WARNING, "%s %s failed: %s: %s%s%s", what, name,
+                 varve_status_text(status), error->path, error->path[0] != '\0' ? ": " : "",
+                 error->text);
+}
+
+static enum varve_status path_make(const struct service *service, const char *name,
+                                   struct buf *path)
+{
+    buf_clear(path);
+    return buf_append_format(path, "%s/%s", service->config->backup_dir, name);
+}
+
+enum varve_status backup_folder_make(struct service *service, const char *name, bool salvage,
+                                     struct varve_backup_info *ret_info)
+{
+    struct buf path = {0};
+    struct varve_error error = {.offset = STATUS_NO_OFFSET};
+    enum varve_status status = path_make(service, name, &path);
+    if (status == VARVE_OK)
+        status = (salvage ? varve_backup_salvage : varve_backup_create)(
+            service_db(service), (const char *)path.data, ret_info, &error);
+    buf_deinit(&path);
+    if (status != VARVE_OK) {
+        log_failure(service, "backup", name, status, &error);
+        return status;
+    }
+    atomic_store(&service->backups.newest_ms, wall_ms());
+    logger_print(service->logger, VARVE_LOG_INFO,
+                 "backup %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes", name,
+                 ret_info->revision, ret_info->files, ret_info->bytes);
+    return VARVE_OK;
+}
+
+struct own_backup {
+    char name[BACKUP_NAME_BYTES];
+    bool is_foreign; /* its history id differs from the store's, or its revision is higher */
+    bool is_ahead;   /* the timestamp in the name is later than that of the backup just made */
+};
+
+struct content {
+    uint64_t history, revision; /* of the open store; set by the caller of content_read */
+    uint64_t newest_ms;         /* time of the newest backup that is not foreign */
+    struct buf own;             /* the scheduled backups, as struct own_backup */
+};
+
+static bool is_own(const char *name)
+{
+    static const char form[] = "auto-00000000T000000Z";
+    size_t i = 0;
+    while (form[i] == '0' ? name[i] >= '0' && name[i] <= '9' : name[i] == form[i])
+        if (form[i++] == '\0')
+            return true;
+    return false;
+}
+
+/* A backup with `is_ahead` was made before the clock was set back, so it sorts as oldest. */
+static int newest_first(const void *a, const void *b)
+{
+    const struct own_backup *x = a, *y = b;
+    return x->is_ahead != y->is_ahead ? x->is_ahead - y->is_ahead : strcmp(y->name, x->name);
+}
+
+static enum varve_status content_add(struct content *content, const char *name,
+                                     const struct varve_backup_info *info, const char *last)
+{
+    const bool is_foreign = info->history != content->history || info->revision > content->revision;
+    if (!is_foreign && info->store_time_ms > content->newest_ms)
+        content->newest_ms = info->store_time_ms;
+    if (!is_own(name))
+        return VARVE_OK;
+    struct own_backup own = {.is_foreign = is_foreign, .is_ahead = strcmp(name, last) > 0};
+    memcpy(own.name, name, strlen(name) + 1);
+    return buf_append(&content->own, &own, sizeof own);
+}
+
+/*
+ * Lists the backups into `content`, reading only the metadata of each. The caller frees
+ * `content->own`, even on failure. `last` is the name of the backup just made.
+ */
+static enum varve_status content_read(const struct service *service, const char *last,
+                                      struct content *content)
+{
+    DIR *dir = opendir(service->config->backup_dir);
+    if (dir == NULL)
+        return status_raise_errno(VARVE_IO, errno);
+    struct buf path = {0};
+    enum varve_status status = VARVE_OK;
+    for (struct dirent *entry = readdir(dir); status == VARVE_OK && entry != NULL;
+         entry = readdir(dir)) {
+        struct varve_backup_info info = {0};
+        struct varve_error error = {.offset = STATUS_NO_OFFSET};
+        if (!backup_name_is_valid(varve_slice_str(entry->d_name)))
+            continue;
+        status = path_make(service, entry->d_name, &path);
+        if (status != VARVE_OK)
+            break;
+        if (varve_backup_read((const char *)path.data, &info, &error) == VARVE_OK)
+            status = content_add(content, entry->d_name, &info, last);
+        else if (is_own(entry->d_name))
+            logger_print(service->logger, VARVE_LOG_WARNING,
+                         "backup %s cannot be read, so it is neither counted nor removed: %s: %s",
+                         entry->d_name, error.path, error.text);
+    }
+    buf_deinit(&path);
+    closedir(dir);
+    return status;
+}
+
+static void remove_one(const struct service *service, const char *name, size_t keep)
+{
+    struct buf path = {0};
+    struct varve_error error = {.offset = STATUS_NO_OFFSET};
+    enum varve_status status = path_make(service, name, &path);
+    if (status == VARVE_OK)
+        status = varve_backup_remove((const char *)path.data, &error);
+    if (status == VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu", name,
+                     keep);
+    else
+        log_failure(service, "removing backup", name, status, &error);
+    buf_deinit(&path);
+}
+
+/*
+ * Removes all but the `keep` newest scheduled backups of this store. `last` and `made` describe the
+ * backup just made. A backup with another history, or with a higher revision, is neither removed
+ * nor counted: it may be the only copy of a store that was lost, rolled back or is not mounted.
+ */
+static void remove_oldest(const struct service *service, const char *last,
+                          const struct varve_backup_info *made, size_t keep)
+{
+    struct content content = {.history = made->history, .revision = made->revision};
+    enum varve_status status = content_read(service, last, &content);
+    struct own_backup *own = (void *)content.own.data;
+    const size_t count = content.own.size / sizeof *own;
+    if (status != VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_WARNING, "cannot list the old backups: %s",
+                     status_reason(status));
+    else if (count > keep)
+        qsort(own, count, sizeof *own, newest_first);
+    for (size_t i = 0, seen = 0; status == VARVE_OK && i < count; i++) {
+        if (own[i].is_foreign)
+            logger_print(service->logger, VARVE_LOG_WARNING,
+                         "backup %s is kept, because it belongs to another store or predates a "
+                         "restore or repair: check data_dir, then restore or remove this backup",
+                         own[i].name);
+        else if (++seen > keep)
+            remove_one(service, own[i].name, keep);
+    }
+    buf_deinit(&content.own);
+}
+
+static struct service *service_of_job(struct thread_job *job)
+{
+    return (struct service *)(void *)((char *)job - offsetof(struct service, backups.job));
+}
+
+static void submit(struct service *service, void (*run)(struct thread_job *job))
+{
+    atomic_store(&service->backups.is_busy, true);
+    service->backups.job = (struct thread_job){.run = run, .priority = THREAD_JOB_LOW};
+    thread_pool_submit(service->workers, &service->backups.job);
+}
+
+/*
+ * Locks the folder, because two servers that share it would remove each other's backups. Returns
+ * false only if another server holds the lock. The backup itself reports other folder errors.
+ */
+static bool folder_lock(struct service *service)
+{
+    const char *dir = service->config->backup_dir;
+    if (service->backups.lock != NULL ||
+        env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
+        return true;
+    logger_print(service->logger, VARVE_LOG_WARNING,
+                 "no backup was made: another server has locked backup_dir = %s", dir);
+    return false;
+}
+
+void backup_folder_close(struct service *service)
+{
+    if (service->backups.lock != NULL)
+        env_unlock_file(env_posix(), service->backups.lock);
+}
+
+static void run_due(struct thread_job *job)
+{
+    struct service *service = service_of_job(job);
+    struct varve_backup_info info = {0};
+    char name[BACKUP_NAME_BYTES];
+    time_t now = time(NULL);
+    struct tm date = {0};
+    gmtime_r(&now, &date);
+    strftime(name, sizeof name, OWN_NAME, &date);
+    if (folder_lock(service) && backup_folder_make(service, name, false, &info) == VARVE_OK) {
+        struct settings *settings = service_get_settings(service);
+        remove_oldest(service, name, &info, settings->config.backup_keep);
+        settings_unref(settings);
+    } else {
+        service->backups.rest_until_ms = service_clock_ms() + RETRY_MS;
+    }
+    atomic_store(&service->backups.is_busy, false);
+}
+
+static void run_opening(struct thread_job *job)
+{
+    struct service *service = service_of_job(job);
+    const char *dir = service->config->backup_dir;
+    struct varve_stats stats = {0};
+    varve_stats_read(service_db(service), &stats);
+    struct content content = {.history = stats.history, .revision = stats.revision};
+    uint64_t count = 0;
+    enum varve_status status = varve_backup_clear(dir, &count);
+    if (status == VARVE_OK)
+        status = content_read(service, "", &content);
+    if (status == VARVE_OK && access(dir, W_OK | X_OK) != 0)
+        status = status_raise_errno(VARVE_IO, errno);
+    if (status != VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
+                     status == VARVE_NOT_FOUND ? "the directory does not exist"
+                                               : status_reason(status));
+    else if (count > 0)
+        logger_print(service->logger, VARVE_LOG_INFO,
+                     "removed %" PRIu64 " incomplete backups from %s", count, dir);
+    /* Set newest_ms only if it is still 0: a client may have made a newer backup meanwhile. */
+    uint64_t none = 0;
+    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
+    buf_deinit(&content.own);
+    atomic_store(&service->backups.is_busy, false);
+}
+
+void backup_folder_open(struct service *service)
+{
+    if (service->config->backup_dir[0] != '\0')
+        submit(service, run_opening);
+}
+
+void backup_folder_tick(struct service *service)
+{
+    uint64_t interval_ms = service->mu.settings->config.backup_interval_ms;
+    if (interval_ms == 0 || service->config->backup_dir[0] == '\0' ||
+        atomic_load(&service->backups.is_busy) ||
+        service_clock_ms() < service->backups.rest_until_ms)
+        return;
+    /* A backup is also due if the newest one is dated in the future: the clock was set back. */
+    uint64_t newest_ms = atomic_load(&service->backups.newest_ms), now_ms = wall_ms();
+    if (newest_ms > now_ms || now_ms - newest_ms >= interval_ms)
+        submit(service, run_due);
+}
+
+bool backup_name_is_valid(struct varve_slice name)
+{
+    static const char reserved[] = ".partial";
+    size_t tail = sizeof reserved - 1;
+    if (name.size == 0 || name.size >= BACKUP_NAME_BYTES || name.data[0] == '.')
+        return false;
+    for (size_t i = 0; i < name.size; i++) {
+        uint8_t c = name.data[i];
+        bool fits = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') ||
+                    c == '.' || c == '_' || c == '-';
+        if (!fits)
+            return false;
+    }
+    return name.size < tail || memcmp(name.data + name.size - tail, reserved, tail) != 0;
+}

@@ -1,0 +1,116 @@
+/* A budget is an atomic counter that all threads change. A reservation that exceeds the limit is
+ * undone. */
+#include "service/core/service.h"
+
+#include <varve/db.h>
+
+#include "service/config/memory_shares.h"
+#include "service/config/settings.h"
+
+void service_set_settings(struct service *service, struct settings *settings)
+{
+    const struct service_config *config = &settings->config;
+    mutex_lock(&service->mu.lock);
+    struct settings *old = service->mu.settings;
+    service->mu.settings = settings;
+    atomic_store_explicit(&service->settings_now, settings, memory_order_relaxed);
+    mutex_unlock(&service->mu.lock);
+    atomic_store(&service->max_body_bytes, config->max_body_bytes);
+    atomic_store(&service->request_timeout_ms, config->request_timeout_ms);
+    const uint64_t limit = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
+    atomic_store_explicit(
+        &service->body_bytes_max,
+        memory_shares_in_flight(limit, config->bodies_in_flight_bytes, config->max_body_bytes),
+        memory_order_relaxed);
+    atomic_store_explicit(&service->response_bytes_max,
+                          memory_shares_in_flight(limit, config->responses_in_flight_bytes, 0),
+                          memory_order_relaxed);
+    settings_unref(old);
+}
+
+struct settings *service_get_settings(struct service *service)
+{
+    mutex_lock(&service->mu.lock);
+    struct settings *settings = settings_ref(service->mu.settings);
+    mutex_unlock(&service->mu.lock);
+    return settings;
+}
+
+/* Comparing addresses is enough: the caller holds a reference to its old settings, so new ones
+ * cannot have the same address. */
+void service_follow_settings(struct service *service, struct settings **settings)
+{
+    if (atomic_load_explicit(&service->settings_now, memory_order_relaxed) == *settings)
+        return;
+    struct settings *old = *settings;
+    *settings = service_get_settings(service);
+    settings_unref(old);
+}
+
+bool service_has_body_room(struct service *service, size_t size)
+{
+    size_t limit = atomic_load_explicit(&service->body_bytes_max, memory_order_relaxed);
+    size_t taken = atomic_load_explicit(&service->body_bytes, memory_order_relaxed);
+    return size <= limit && taken <= limit - size;
+}
+
+bool service_reserve_body(struct service *service, size_t size)
+{
+    size_t limit = atomic_load_explicit(&service->body_bytes_max, memory_order_relaxed);
+    if (size > limit)
+        return false;
+    size_t before = atomic_fetch_add_explicit(&service->body_bytes, size, memory_order_relaxed);
+    if (before <= limit - size)
+        return true;
+    atomic_fetch_sub_explicit(&service->body_bytes, size, memory_order_relaxed);
+    return false;
+}
+
+void service_release_body(struct service *service, size_t size)
+{
+    atomic_fetch_sub_explicit(&service->body_bytes, size, memory_order_relaxed);
+}
+
+bool service_reserve_response(struct service *service, size_t held, size_t size)
+{
+    size_t limit = atomic_load_explicit(&service->response_bytes_max, memory_order_relaxed);
+    size_t before = atomic_fetch_add_explicit(&service->response_bytes, size, memory_order_relaxed);
+    if (before == held || (size <= limit && before <= limit - size))
+        return true;
+    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
+    atomic_fetch_add_explicit(&service->responses_refused, 1, memory_order_relaxed);
+    return false;
+}
+
+void service_release_response(struct service *service, size_t size)
+{
+    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
+}
+
+bool service_begin_scan(struct service *service, bool is_stream, size_t limit)
+{
+    _Atomic size_t *places = is_stream ? &service->streams : &service->scans;
+    size_t before = atomic_fetch_add_explicit(places, 1, memory_order_relaxed);
+    if (before < limit)
+        return true;
+    service_end_scan(service, is_stream);
+    return false;
+}
+
+void service_end_scan(struct service *service, bool is_stream)
+{
+    atomic_fetch_sub_explicit(is_stream ? &service->streams : &service->scans, 1,
+                              memory_order_relaxed);
+}
+
+uint64_t service_clock_us(void)
+{
+    struct timespec now = {0};
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+}
+
+uint64_t service_clock_ms(void)
+{
+    return service_clock_us() / 1000;
+}

@@ -1,0 +1,133 @@
+/*
+ * service/core/service.h: the state that all event loops and handlers share: the store, the
+ * settings, the memory budgets. It has no per-request state. The server owns it. Apart from `mu`,
+ * `disk_space` and `backups`, fields that are not atomic do not change while an event loop runs.
+ */
+#ifndef SERVICE_CORE_SERVICE_H
+#define SERVICE_CORE_SERVICE_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <time.h>
+
+#include "os/sync.h"
+#include "os/thread_pool.h"
+#include "service/config/config.h"
+#include "service/core/disk_space.h"
+#include "service/log/logger.h"
+
+struct command_loop;
+struct event_loop;
+struct meter;
+struct router;
+struct scan_cursors;
+struct settings;
+struct varve_db;
+
+enum service_state {
+    SERVICE_RECOVERING, /* listening; the store is not open yet */
+    SERVICE_READY,
+    SERVICE_DRAINING, /* shutting down; the listener closes after drain_delay_ms */
+};
+
+struct service {
+    const struct service_config *config; /* borrowed: the configuration at the start */
+    const struct logger *logger;         /* borrowed */
+    const struct router *router;         /* static */
+    struct event_loop **loops;           /* filled in before any event loop runs */
+    const struct meter **loop_meters;    /* the meter of each event loop */
+    size_t loop_count;
+    /* The event loops that serve resp_listen; set before any loop runs. */
+    struct command_loop **command_loops;
+    const struct meter **command_meters; /* the meter of each command loop */
+    size_t command_loop_count;
+    struct scan_cursors *scan_cursors; /* shared by command_loops */
+    struct thread_pool *workers;       /* for requests that would block an event loop */
+    struct thread_pool *scanners;      /* runs scans, one step per job */
+    /* File descriptor budget for connections (file_shares.h); 0: unlimited. */
+    size_t connection_files;
+    uint64_t random;      /* identifies this process */
+    bool on_local_socket; /* the server listens on a Unix socket */
+    time_t started_at;    /* wall clock */
+
+    struct {
+        struct mutex lock;
+        struct settings *settings; /* holds a reference */
+    } mu;
+    _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
+    /* Copies of two settings, for worker threads, which hold no reference to the settings. */
+    _Atomic size_t max_body_bytes, request_timeout_ms;
+
+    _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
+    _Atomic int state;             /* enum service_state */
+
+    _Atomic uint64_t reloads, reloads_failed;
+    struct disk_space disk_space; /* the main thread refreshes it every few seconds */
+
+    struct {
+        struct thread_job job;
+        struct env_lock *lock;      /* owned: locks the folder; NULL until a backup is first due */
+        uint64_t rest_until_ms;     /* earliest retry after a failure (service_clock_ms) */
+        _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
+        _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
+    } backups;                      /* for backup_folder.c */
+
+    /* The process's memory limit; 0: unknown. Set it before calling service_set_settings. */
+    uint64_t memory_limit;
+
+    _Atomic size_t connections;         /* open connections of all event loops */
+    _Atomic size_t scans;               /* running long scans: counts and multi-step pages */
+    _Atomic size_t streams;             /* running streams */
+    _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
+    _Atomic size_t body_bytes_max;      /* limit for body_bytes, from the settings */
+    _Atomic size_t response_bytes;      /* bytes reserved for large responses */
+    _Atomic size_t response_bytes_max;  /* limit for response_bytes, from the settings */
+    _Atomic uint64_t responses_refused; /* refused because the response budget was used up */
+};
+
+/* Replaces the current settings. Takes ownership of the reference. */
+void service_set_settings(struct service *service, struct settings *settings);
+/* Returns a reference to the current settings. Caller releases it with settings_unref. */
+struct settings *service_get_settings(struct service *service);
+/* If `*settings` is outdated, replaces it with a reference to the current settings. */
+void service_follow_settings(struct service *service, struct settings **settings);
+
+static inline enum service_state service_state(struct service *service)
+{
+    return (enum service_state)atomic_load_explicit(&service->state, memory_order_acquire);
+}
+
+static inline size_t service_max_body_bytes(struct service *service)
+{
+    return atomic_load_explicit(&service->max_body_bytes, memory_order_relaxed);
+}
+
+/* Returns NULL while the store is being opened. */
+static inline struct varve_db *service_db(struct service *service)
+{
+    return atomic_load_explicit(&service->db, memory_order_acquire);
+}
+
+/* The memory budget for request bodies. Reserving fails (false) if less than `size` bytes are
+ * left. */
+bool service_has_body_room(struct service *service, size_t size); /* checks without reserving */
+bool service_reserve_body(struct service *service, size_t size);
+void service_release_body(struct service *service, size_t size);
+
+/* The memory budget for responses. Reserves `size` bytes on top of the `held` bytes that the
+ * response has already reserved. Always succeeds if no other response uses the budget. Thread
+ * safe. */
+bool service_reserve_response(struct service *service, size_t held, size_t size);
+void service_release_response(struct service *service, size_t size);
+
+/* Registers another scan or stream. Returns false if `limit` of them are running already. */
+bool service_begin_scan(struct service *service, bool is_stream, size_t limit);
+void service_end_scan(struct service *service, bool is_stream);
+
+/* Milliseconds and microseconds of the monotonic clock. */
+uint64_t service_clock_ms(void);
+uint64_t service_clock_us(void);
+
+#endif

@@ -1,0 +1,234 @@
+/*
+ * service/http/exchange.h: a request and its response: what a handler may read, set and wait for.
+ * It knows neither the handlers nor libmicrohttpd's callbacks. For the event loop's thread only;
+ * while a request waits, the worker or scanner that it waits for may use the exchange instead.
+ */
+#ifndef SERVICE_HTTP_EXCHANGE_H
+#define SERVICE_HTTP_EXCHANGE_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/db.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "os/thread_pool.h"
+#include "service/body/json_response.h"
+#include "service/http/event_loop.h"
+#include "service/http/lifecycle.h"
+#include "service/http/route.h"
+#include "service/message/access.h"
+#include "service/message/entity_tag.h"
+#include "service/message/fields.h"
+#include "service/message/headers.h"
+#include "service/message/problem.h"
+#include "service/message/target.h"
+#include "service/net/connection.h"
+#include "service/scan/range_query.h"
+#include "service/scan/scan.h"
+
+struct body_digest;
+
+enum exchange_phase {
+    EXCHANGE_NEW,      /* the request line has been received */
+    EXCHANGE_BODY,     /* the header is checked, the body is being received */
+    EXCHANGE_WAITING,  /* waiting for the store, a worker or a scanner */
+    EXCHANGE_ANSWERED, /* the response is being sent */
+};
+
+/* HTTP status codes that handlers set. The codes of errors come from struct problem. */
+enum {
+    HTTP_OK = 200,
+    HTTP_ACCEPTED = 202,
+    HTTP_NO_CONTENT = 204,
+    HTTP_NOT_MODIFIED = 304,
+    HTTP_SERVICE_UNAVAILABLE = 503,
+};
+
+#define RESPONSE_LENGTH_UNKNOWN SIZE_MAX
+
+/* A response. A zeroed one is empty. */
+struct response {
+    unsigned status;          /* 0: not set yet */
+    const char *content_type; /* static; NULL: no body */
+    struct buf body;
+    struct varve_value pinned; /* owned: a pinned value, sent instead of `body` unless empty */
+    bool is_length_only;       /* for HEAD: no body is made or sent, only its `length` */
+    size_t length;             /* RESPONSE_LENGTH_UNKNOWN: close the connection after sending */
+    bool has_revision;
+    uint64_t revision;
+    bool has_tag; /* send an ETag, built from tag_form and either revision or page_hash */
+    enum entity_form tag_form;
+    uint64_t page_hash;
+    bool nosniff;
+    bool streams;           /* the body is produced by the exchange's scan */
+    unsigned retry_after_s; /* 0: none */
+};
+
+static inline struct varve_slice response_bytes(const struct response *response)
+{
+    return response->pinned.data.size > 0 ? response->pinned.data : buf_slice(&response->body);
+}
+
+/* A response that is produced while it is sent (service/http/stream.h). A zeroed one has not begun.
+ */
+struct stream {
+    struct buf chunks[2]; /* owned; a scanner fills the one that is not being sent */
+    unsigned sending;     /* index of the chunk that is being sent */
+    size_t sent;          /* bytes of that chunk that have been sent */
+    bool has_next;        /* the other chunk is ready to be sent */
+    bool ended;           /* the scan has finished or failed; it fills no more chunks */
+    uint64_t items;       /* items scanned so far, and already counted in the metrics */
+};
+
+struct exchange {
+    /*
+     * The members before `loop` are buffers that the next request reuses. The other members are
+     * cleared between requests (service/http/exchange_pool.h).
+     */
+    struct buf raw_target;
+    struct buf header_list; /* an array of struct header */
+    struct buf body;
+    struct buf value;
+    struct varve_batch *batch;
+
+    struct event_loop *loop;
+    struct connection *peer;     /* NULL after the connection has closed */
+    struct exchange *next_spare; /* link in the loop's list of unused exchanges */
+    enum exchange_phase phase;
+    uint64_t started_us;
+
+    /* the request; pointers into libmicrohttpd's memory are valid until the response has been
+     * sent */
+    const char *method_text;
+    enum request_method method;
+    const char *raw_target_at; /* address of the target in libmicrohttpd's memory */
+    struct fields fields;      /* the fields in header_list */
+    struct framing framing;
+    struct request_id id;
+    struct access access;
+    struct target target;
+    const struct route *route; /* NULL if no route matches */
+    struct varve_db *db;       /* set if the route needs the store */
+
+    /* the request's body: service/http/request_body.h */
+    size_t body_limit;    /* maximum size in bytes */
+    size_t body_reserved; /* bytes charged to the service's memory budget so far */
+    uint64_t body_seen;   /* bytes received so far */
+    bool drops_body;
+    struct body_digest *digest; /* owned; NULL: the client sent none */
+
+    /* set by handlers */
+    enum representation representation; /* format of a write's body or a read's response */
+    enum value_encoding encoding;
+    enum varve_sync sync;
+    uint64_t ttl_s; /* 0: none */
+    struct json_results results;
+    void *state; /* owned: state of the handler; may be NULL */
+    void (*free_state)(void *state);
+    enum range_form range_form;
+    struct scan *scan;    /* owned; for GET /kv/range */
+    struct stream stream; /* state of the response if it is a stream */
+    bool waits_for_job;   /* wait for the end of a flush or compaction, not only for its start */
+    struct varve_slice job_start, job_end; /* range of a compaction; empty: no bound */
+
+    /* waiting for the store, a worker or a scanner */
+    struct event_loop_wait wait;
+    exchange_then_fn *then; /* called when the wait is over */
+    struct thread_job job;
+
+    /* the response */
+    bool varies_by_accept;
+    bool has_problem; /* send the problem instead of `response` */
+    struct problem problem;
+    struct response response;
+    size_t response_reserved; /* bytes charged to the service's memory budget */
+};
+
+#define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
+
+/* Returns the revision of the commit that the exchange has waited for. */
+static inline uint64_t exchange_revision(const struct exchange *exchange)
+{
+    return exchange->wait.write.revision;
+}
+
+/* Sets the response's status and type. Handlers append its body to response.body. */
+enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
+                                    const char *content_type);
+/* Chooses the response's type by Accept, as accept_choose does, and adds Vary: Accept to the
+ * response. On failure the problem is set. */
+MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
+                                                  const char *const *offers, size_t offer_count,
+                                                  size_t *ret_choice);
+/* Sets the problem for a field whose value is not a list of entity tags, and returns its status. */
+enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *name,
+                                       struct varve_slice value);
+/*
+ * Returns VARVE_CONFLICT if If-None-Match lists the ETag for `number` (a revision or page hash) and
+ * `form`. If the field is malformed, the problem is set.
+ */
+MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
+                                                  enum entity_form form);
+/*
+ * Charges a large response of `size` bytes to the service's memory budget before it is built. Any
+ * bytes beyond `size` are charged when it is sent. On failure the problem is set. For the thread
+ * that currently uses the exchange.
+ */
+MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
+/* Sends `exchange->problem` as the error response. The problem must have been set. */
+enum exchange_step exchange_refuse(struct exchange *exchange);
+/* Sends the error response that corresponds to `status`, an error from the store. */
+enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status status);
+
+/* Reads the query parameter `sync` of a write. On failure the problem is set. */
+MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
+/* Empties `batch`, or creates it. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status exchange_begin_batch(struct exchange *exchange);
+
+/* Each function below that takes `then` makes the request wait, and later calls `then` with the
+ * resulting status. */
+
+/*
+ * Commits `batch`. exchange_revision then returns its revision. If validating its conditions needs
+ * disk reads, a worker submits the batch.
+ */
+enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
+/* Calls `run` on a worker, passing it the exchange's `job`. `run` must end with exchange_job_done.
+ * Pass THREAD_JOB_LOW for a job that may wait for a very long time. */
+enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
+                                 void (*run)(struct thread_job *job), exchange_then_fn *then);
+/* Like exchange_work, for reads that would block the event loop on the disk. They are counted in
+ * the metrics. */
+enum exchange_step exchange_defer(struct exchange *exchange, void (*run)(struct thread_job *job),
+                                  exchange_then_fn *then);
+/* Runs the steps of the exchange's scan on scanner threads. After each step `run` either submits
+ * the job to service->scanners again or calls exchange_job_done. */
+enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
+                                 exchange_then_fn *then);
+/* Does nothing. Pass it as `then` if the job itself sets the response or the problem. */
+enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status);
+
+/* Runs a step of the exchange's scan while its response is being sent. The request does not
+ * wait. */
+void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job));
+/* Jobs call these on their own thread, to find their exchange and to report completion. */
+struct exchange *exchange_of_job(struct thread_job *job);
+void exchange_job_done(struct exchange *exchange, enum varve_status status);
+
+/* The functions below are not for handlers. */
+
+/* Continues a request whose wait is over by calling `exchange->then`. If a commit came back with
+ * VARVE_WOULD_BLOCK, has a worker submit it again instead. */
+enum exchange_step exchange_go_on(struct exchange *exchange);
+/*
+ * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a
+ * scanner thread does the work.
+ */
+void exchange_close_scan(struct exchange *exchange);
+/* Releases the request body's share of the service's memory budget. */
+void exchange_release_body(struct exchange *exchange);
+
+#endif

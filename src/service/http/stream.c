@@ -1,0 +1,118 @@
+/*
+ * A stream has two chunks: one is sent while a scanner fills the other. If the next chunk is not
+ * ready in time, the connection is suspended until it is. If both are full, no scanner works for
+ * the stream. So a stream needs the memory of two chunks and runs at the speed of the scanner or
+ * the client, whichever is slower.
+ *
+ * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
+ * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
+ * keeps deleted data on disk, so streams of clients that are too slow are cancelled
+ * (connection_check_scan).
+ */
+#include "service/http/stream.h"
+
+#include <assert.h>
+#include <string.h>
+
+#include "service/config/limits.h"
+#include "service/core/meter.h"
+#include "service/http/exchange.h"
+#include "service/message/headers.h"
+
+/* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
+#define CHUNK_SLACK_BYTES (16u << 10)
+
+static void run_fill(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct stream *stream = &exchange->stream;
+    enum varve_status status = scan_fill(exchange->scan, &stream->chunks[!stream->sending]);
+    if (status == VARVE_BUSY)
+        thread_pool_submit(exchange->loop->service->scanners, job);
+    else
+        exchange_job_done(exchange, status);
+}
+
+/* Called when a scanner has filled a chunk or failed. */
+static void take_chunk(struct exchange *exchange, enum varve_status status)
+{
+    struct stream *stream = &exchange->stream;
+    struct meter *meter = &exchange->loop->meter;
+    stream->ended = status != VARVE_OK;
+    stream->has_next = !status_failed(status);
+    meter_add(&meter->stream_items, exchange->scan->count - stream->items);
+    stream->items = exchange->scan->count;
+}
+
+/* Swaps the two chunks and, unless the scan has ended, has a scanner refill the one that was sent.
+ * Returns false if no next chunk is ready. */
+static bool turn(struct exchange *exchange)
+{
+    struct stream *stream = &exchange->stream;
+    if (!stream->has_next)
+        return false;
+    buf_clear(&stream->chunks[stream->sending]);
+    stream->sending = !stream->sending;
+    stream->sent = 0;
+    stream->has_next = false;
+    if (!stream->ended)
+        exchange_submit_scan(exchange, run_fill);
+    return true;
+}
+
+static enum exchange_step finish_first(struct exchange *exchange, enum varve_status status)
+{
+    take_chunk(exchange, status);
+    if (scan_cut_reason(exchange->scan) == SCAN_CLIENT_GONE)
+        return EXCHANGE_DROPS;
+    if (status_failed(status)) {
+        (void)scan_explain(exchange->scan, status, &exchange->problem);
+        return exchange_refuse(exchange);
+    }
+    turn(exchange);
+    meter_add(&exchange->loop->meter.streams_started, 1);
+    exchange->response.streams = true;
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_NDJSON]);
+}
+
+enum exchange_step stream_begin(struct exchange *exchange)
+{
+    size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
+    if (exchange_reserve_response(exchange, size) != VARVE_OK)
+        return exchange_refuse(exchange);
+    return exchange_scan(exchange, run_fill, finish_first);
+}
+
+ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
+{
+    struct stream *stream = &exchange->stream;
+    if (scan_cut_reason(exchange->scan) != SCAN_RUNS)
+        return STREAM_CUT;
+    if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
+        if (!exchange->wait.life.offloaded)
+            return STREAM_END;
+        exchange->peer->starved = true;
+        event_loop_suspend(&exchange->wait);
+        return 0;
+    }
+    const struct buf *chunk = &stream->chunks[stream->sending];
+    size_t rest = chunk->size - stream->sent;
+    size = size < rest ? size : rest;
+    memcpy(buffer, chunk->data + stream->sent, size);
+    stream->sent += size;
+    exchange->peer->response_bytes += size;
+    return (ssize_t)size;
+}
+
+void stream_on_filled(struct exchange *exchange)
+{
+    enum varve_status status = exchange->wait.write.status;
+    exchange->peer->starved = false;
+    take_chunk(exchange, status);
+    if (status_failed(status) && scan_cut_reason(exchange->scan) == SCAN_RUNS) {
+        scan_cut(exchange->scan, SCAN_FAILED);
+        logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
+                     "request %s: the stream was cut off after %llu items: %s", exchange->id.text,
+                     (unsigned long long)exchange->scan->count, varve_status_text(status));
+    }
+}

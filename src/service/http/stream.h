@@ -1,0 +1,27 @@
+/*
+ * service/http/stream.h: a response that is produced while it is sent: the items of a scan, as
+ * NDJSON. service/scan/scan.h reads the items from the store. For the event loop's thread only.
+ */
+#ifndef SERVICE_HTTP_STREAM_H
+#define SERVICE_HTTP_STREAM_H
+
+#include <sys/types.h>
+
+#include "service/http/exchange.h"
+
+/* Has a scanner thread fill the first chunk from the exchange's scan. The response begins when that
+ * chunk is ready. */
+enum exchange_step stream_begin(struct exchange *exchange);
+
+#define STREAM_END (-1) /* the stream is complete */
+#define STREAM_CUT (-2) /* the scan was cancelled: close the connection */
+
+/* Copies the next bytes of the stream, at most `size`, and returns how many. If the next chunk is
+ * not ready, returns 0 and suspends the connection until it is. May also return STREAM_END or
+ * STREAM_CUT. */
+ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size);
+
+/* Called when a scanner has filled the next chunk, or failed, while the response is being sent. */
+void stream_on_filled(struct exchange *exchange);
+
+#endif

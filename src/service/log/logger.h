@@ -1,0 +1,71 @@
+/*
+ * service/log/logger.h: the log of varved, one line per event, as text or as JSON objects. Control
+ * characters are escaped, so that nothing in a request can forge a line. This module formats the
+ * lines; service/log/writer.h queues them. Thread safe after setup.
+ */
+#ifndef SERVICE_LOG_LOGGER_H
+#define SERVICE_LOG_LOGGER_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/options.h>
+#include <varve/slice.h>
+
+#include "base/status.h"
+#include "service/config/config.h"
+
+#define LOGGER_LINE_BYTES 2048u /* longer lines are truncated */
+
+struct log_writer;
+
+struct logger {
+    int fd;            /* borrowed; without `writer`, each line is one write call */
+    _Atomic int level; /* enum varve_log_level; may change at any time */
+    enum config_log_format format;
+    bool for_journald; /* lines begin with their level for journald (service/log/journald.h) */
+    struct log_writer *writer; /* from logger_start_writer; NULL: callers write directly */
+};
+
+static inline bool logger_wants(const struct logger *logger, enum varve_log_level level)
+{
+    return (int)level <= atomic_load_explicit(&logger->level, memory_order_relaxed);
+}
+
+/* Starts a thread that writes the lines, so that no other thread waits for a slow reader of the
+ * log. May fail with VARVE_IO or VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status logger_start_writer(struct logger *logger);
+/* Waits up to `timeout_ms` for queued lines to be written, then stops the writer thread. A thread
+ * that hangs in a write is abandoned, so `logger` must stay valid until the process ends. */
+void logger_stop_writer(struct logger *logger, uint64_t timeout_ms);
+uint64_t logger_dropped(const struct logger *logger); /* lines dropped so far */
+
+/* A varve_log_fn; `context` is the logger. */
+void logger_log(void *context, enum varve_log_level level, const char *text);
+
+/* Like logger_log, but ignores the logger's level. */
+void logger_write(const struct logger *logger, enum varve_log_level level, const char *text);
+
+void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
+    PRINTF_LIKE(3, 4);
+
+struct logger_request {
+    struct varve_slice id, target; /* a long target is truncated */
+    const char *method;
+    unsigned status;
+    uint64_t bytes_in, bytes_out, duration_us;
+};
+/* Writes one line about a finished request, at debug level. */
+void logger_request(const struct logger *logger, const struct logger_request *request);
+
+struct logger_audit {
+    struct varve_slice id, target; /* a long target is truncated */
+    const char *method, *token, *peer, *outcome;
+    unsigned status;
+    bool is_refusal; /* a refusal is logged as a warning, anything else as info */
+};
+/* Writes one line about a client's access, regardless of the logger's level. */
+void logger_audit(const struct logger *logger, const struct logger_audit *audit);
+
+#endif

@@ -1,0 +1,226 @@
+/*
+ * There are two buffers. Lines are appended to one of them, under a lock that is held only for the
+ * copy, while the thread writes the other one. The thread waits for the descriptor with poll and
+ * then writes at most as much as a pipe accepts at once, so that it can be stopped even if the
+ * reader hangs. The descriptor may be shared with other processes, so it is not made non-blocking.
+ */
+#include "service/log/writer.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <poll.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "os/sync.h"
+
+#define POLL_MS 100
+#define SETTLE_STEP_US 500
+#define IMPORTANT_BYTES (LOG_WRITER_QUEUE_BYTES / 4)
+
+struct half {
+    size_t size;
+    char bytes[LOG_WRITER_QUEUE_BYTES];
+};
+
+struct log_writer {
+    int fd;
+    log_writer_lost_fn lost;
+    void *context;
+    pthread_t thread;
+    atomic_bool stops;                         /* tells the thread to stop waiting for the reader */
+    atomic_bool ended;                         /* the thread has ended */
+    _Atomic uint64_t queued_bytes, done_bytes; /* totals; equal when the queue has drained */
+    _Atomic uint64_t dropped;                  /* lines dropped so far */
+
+    struct {
+        struct mutex lock;
+        struct cond filled;
+        struct half *filling;
+        uint64_t untold; /* dropped lines that were not reported yet */
+        bool stopping;   /* no more lines will be added */
+    } mu;
+    struct half halves[2];
+};
+
+/* Returns false if the descriptor is broken or if the writer has to stop. */
+static bool wait_writable(const struct log_writer *writer)
+{
+    struct pollfd polled = {.fd = writer->fd, .events = POLLOUT};
+    int ready = 0;
+    while (ready == 0 || (ready < 0 && errno == EINTR)) {
+        if (atomic_load(&writer->stops))
+            return false;
+        ready = poll(&polled, 1, POLL_MS);
+    }
+    return ready > 0 && (polled.revents & POLLOUT) != 0;
+}
+
+/* Returns how many bytes to write next: the whole lines that fit in PIPE_BUF. A pipe writes that
+ * much atomically, so lines of different processes do not mix. A longer line is split. */
+static size_t next_part(const char *lines, size_t size)
+{
+    if (size <= PIPE_BUF)
+        return size;
+    const char *end = memrchr(lines, '\n', PIPE_BUF);
+    return end != NULL ? (size_t)(end - lines) + 1 : PIPE_BUF;
+}
+
+/* Lines that cannot be written are dropped, because a logging failure must not fail requests. */
+static void write_out(struct log_writer *writer, const struct half *half)
+{
+    const char *at = half->bytes;
+    size_t rest = half->size;
+    while (rest > 0 && wait_writable(writer)) {
+        ssize_t written = write(writer->fd, at, next_part(at, rest));
+        if (written < 0 && errno != EINTR && errno != EAGAIN)
+            break;
+        at += written > 0 ? written : 0;
+        rest -= written > 0 ? (size_t)written : 0;
+    }
+    for (; rest > 0; at++, rest--) {
+        if (*at == '\n')
+            atomic_fetch_add(&writer->dropped, 1);
+    }
+}
+
+/* Waits for the next buffer to write. Returns NULL when the writer is stopping and nothing is
+ * left. */
+static struct half *next_half(struct log_writer *writer, uint64_t *ret_untold)
+{
+    mutex_lock(&writer->mu.lock);
+    while (writer->mu.filling->size == 0 && writer->mu.untold == 0 && !writer->mu.stopping)
+        cond_wait(&writer->mu.filled, &writer->mu.lock);
+    struct half *half = writer->mu.filling;
+    bool is_last = half->size == 0 && writer->mu.untold == 0;
+    writer->mu.filling = half == &writer->halves[0] ? &writer->halves[1] : &writer->halves[0];
+    *ret_untold = writer->mu.untold;
+    writer->mu.untold = 0;
+    mutex_unlock(&writer->mu.lock);
+    return is_last ? NULL : half;
+}
+
+static void *writer_main(void *context)
+{
+    struct log_writer *writer = context;
+    uint64_t untold = 0;
+    struct half *half = NULL;
+    while ((half = next_half(writer, &untold)) != NULL) {
+        size_t size = half->size;
+        write_out(writer, half);
+        half->size = 0; /* this thread owns the buffer until the next swap */
+        if (untold > 0)
+            writer->lost(writer->context, untold);
+        atomic_fetch_add(&writer->done_bytes, size);
+    }
+    atomic_store(&writer->ended, true);
+    return NULL;
+}
+
+/* Starts the thread with all signals blocked, because other threads handle them. Returns 0 or an
+ * errno. */
+static int start_thread(struct log_writer *writer)
+{
+    sigset_t all, before;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    int error = pthread_create(&writer->thread, NULL, writer_main, writer);
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (error == 0)
+        pthread_setname_np(writer->thread, "log");
+    return error;
+}
+
+enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
+                                 struct log_writer **ret_writer)
+{
+    struct log_writer *writer = calloc(1, sizeof *writer);
+    if (writer == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    writer->fd = fd;
+    writer->lost = lost;
+    writer->context = context;
+    writer->mu.filling = &writer->halves[0];
+    mutex_init(&writer->mu.lock);
+    cond_init(&writer->mu.filled);
+    int error = start_thread(writer);
+    if (error != 0) {
+        cond_deinit(&writer->mu.filled);
+        mutex_deinit(&writer->mu.lock);
+        free(writer);
+        return status_raise_errno(VARVE_IO, error);
+    }
+    *ret_writer = writer;
+    return VARVE_OK;
+}
+
+static uint64_t now_us(void)
+{
+    struct timespec now = {0};
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+}
+
+bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
+{
+    const struct timespec step = {.tv_nsec = SETTLE_STEP_US * 1000};
+    uint64_t until_us = now_us() + timeout_ms * 1000;
+    while (atomic_load(&writer->done_bytes) != atomic_load(&writer->queued_bytes)) {
+        if (now_us() >= until_us)
+            return false;
+        nanosleep(&step, NULL);
+    }
+    return true;
+}
+
+/* Despite poll, the thread can block in a write if another process has filled the pipe. The thread
+ * is then left running and its memory is not freed. */
+bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
+{
+    if (writer == NULL)
+        return true;
+    (void)log_writer_flush(writer, timeout_ms);
+    atomic_store(&writer->stops, true);
+    mutex_lock(&writer->mu.lock);
+    writer->mu.stopping = true;
+    cond_signal(&writer->mu.filled);
+    mutex_unlock(&writer->mu.lock);
+    for (int i = 0; i < 2 * POLL_MS && !atomic_load(&writer->ended); i++)
+        sleep_us(1000);
+    if (!atomic_load(&writer->ended)) {
+        pthread_detach(writer->thread);
+        return false;
+    }
+    pthread_join(writer->thread, NULL);
+    cond_deinit(&writer->mu.filled);
+    mutex_deinit(&writer->mu.lock);
+    free(writer);
+    return true;
+}
+
+void log_writer_put(struct log_writer *writer, const char *line, size_t size, bool is_important)
+{
+    size_t limit = LOG_WRITER_QUEUE_BYTES - (is_important ? 0 : IMPORTANT_BYTES);
+    mutex_lock(&writer->mu.lock);
+    struct half *half = writer->mu.filling;
+    if (half->size + size <= limit) {
+        memcpy(half->bytes + half->size, line, size);
+        half->size += size;
+        atomic_fetch_add(&writer->queued_bytes, size);
+    } else {
+        writer->mu.untold++;
+        atomic_fetch_add(&writer->dropped, 1);
+    }
+    cond_signal(&writer->mu.filled);
+    mutex_unlock(&writer->mu.lock);
+}
+
+uint64_t log_writer_dropped(const struct log_writer *writer)
+{
+    return atomic_load(&writer->dropped);
+}

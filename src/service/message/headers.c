@@ -1,0 +1,248 @@
+/*
+ * The rules follow RFC 9110 (fields, Accept, Content-Type) and RFC 9112 section 6 (framing). A
+ * message that a proxy could interpret differently is refused.
+ */
+#include "service/message/headers.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <strings.h>
+
+#include "json/digits.h"
+
+#define VALUE_SHOWN_BYTES 64 /* error messages quote at most this much of a field's value */
+#define QUALITY_MAX 1000     /* q=1, in thousandths */
+
+const char *const representation_types[REPRESENTATION_COUNT] = {
+    [REPRESENTATION_JSON] = "application/json",
+    [REPRESENTATION_RAW] = "application/octet-stream",
+    [REPRESENTATION_NDJSON] = "application/x-ndjson",
+};
+
+static bool ends_in_space(struct varve_slice s)
+{
+    return s.size > 0 && (s.data[s.size - 1] == ' ' || s.data[s.size - 1] == '\t');
+}
+
+/* Parses Content-Length. A number above 64 bits becomes UINT64_MAX, which exceeds every limit. */
+static bool parse_length(struct varve_slice text, uint64_t *ret_length)
+{
+    uint64_t length = 0;
+    bool overflows = false;
+    for (size_t i = 0; i < text.size; i++) {
+        if (text.data[i] < '0' || text.data[i] > '9')
+            return false;
+        overflows |= __builtin_mul_overflow(length, 10, &length);
+        overflows |= __builtin_add_overflow(length, (uint64_t)(text.data[i] - '0'), &length);
+    }
+    *ret_length = overflows ? UINT64_MAX : length;
+    return text.size > 0;
+}
+
+enum varve_status framing_check(const struct fields *fields, struct framing *ret_framing,
+                                struct problem *ret_problem)
+{
+    struct framing framing = {0};
+    const struct header *encoding = fields_find(fields, FIELD_TRANSFER_ENCODING);
+    const struct header *length = fields_find(fields, FIELD_CONTENT_LENGTH);
+    if (encoding != NULL && length != NULL)
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
+                           "Transfer-Encoding and Content-Length cannot be combined");
+    /* Also refuse "chunked" with trailing white space: libmicrohttpd does not recognise it. */
+    if (encoding != NULL && (!header_value_is(slice_trim(encoding->value), "chunked") ||
+                             ends_in_space(encoding->value)))
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
+                           "the only supported Transfer-Encoding is \"chunked\"");
+    if (length != NULL && !parse_length(slice_trim(length->value), &framing.length))
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Content-Length is not a number");
+    framing.chunked = encoding != NULL;
+    framing.has_length = length != NULL;
+    *ret_framing = framing;
+    return VARVE_OK;
+}
+
+/* Parses a q-value, 0 to 1 with up to three decimals, into thousandths. */
+static bool parse_quality(struct varve_slice text, int *ret_quality)
+{
+    if (text.size == 0 || text.size > 5 || text.data[0] < '0' || text.data[0] > '1' ||
+        (text.size > 1 && text.data[1] != '.'))
+        return false;
+    int quality = (text.data[0] - '0') * QUALITY_MAX;
+    int unit = 100;
+    for (size_t i = 2; i < text.size; i++, unit /= 10) {
+        if (text.data[i] < '0' || text.data[i] > '9')
+            return false;
+        quality += (text.data[i] - '0') * unit;
+    }
+    *ret_quality = quality;
+    return quality <= QUALITY_MAX;
+}
+
+/* Returns how specifically a media range matches `type`: 3 for an exact match, 2 for a wildcard
+ * subtype, 1 for the full wildcard, and 0 for no match. */
+static int range_fit(struct varve_slice range, const char *type)
+{
+    if (header_value_is(range, type))
+        return 3;
+    if (header_value_is(range, "*/*"))
+        return 1;
+    size_t family = (size_t)(strchr(type, '/') - type) + 1;
+    if (range.size == family + 1 && range.data[family] == '*' &&
+        strncasecmp((const char *)range.data, type, family) == 0)
+        return 2;
+    return 0;
+}
+
+/* Parses one element of Accept. Returns false if its q is malformed; the element is then
+ * ignored. */
+static bool parse_range(struct varve_slice element, struct varve_slice *ret_range, int *ret_quality)
+{
+    struct varve_slice part = {0};
+    *ret_quality = QUALITY_MAX;
+    if (!slice_take_part(&element, ';', ret_range))
+        return false;
+    while (slice_take_part(&element, ';', &part)) {
+        if (part.size >= 2 && (part.data[0] | 0x20) == 'q' && part.data[1] == '=' &&
+            !parse_quality(varve_slice_of(part.data + 2, part.size - 2), ret_quality))
+            return false;
+    }
+    return true;
+}
+
+/* Returns the q of the most specific range that matches `type`; 0 if none does. Sets `ret_elements`
+ * to the number of elements in all Accept fields. */
+static int accept_quality(const struct fields *fields, const char *type, size_t *ret_elements)
+{
+    int best_fit = 0, best_quality = 0;
+    *ret_elements = 0;
+    for (const struct header *field = fields_find(fields, FIELD_ACCEPT); field != NULL;
+         field = fields_next(fields, FIELD_ACCEPT, field)) {
+        struct varve_slice rest = field->value, element = {0}, range = {0};
+        while (slice_take_part(&rest, ',', &element)) {
+            int quality = 0;
+            if (element.size == 0)
+                continue;
+            ++*ret_elements;
+            if (!parse_range(element, &range, &quality))
+                continue;
+            int fit = range_fit(range, type);
+            if (fit > best_fit || (fit > 0 && fit == best_fit && quality > best_quality)) {
+                best_fit = fit;
+                best_quality = quality;
+            }
+        }
+    }
+    return best_quality;
+}
+
+/* Returns whether Accept is missing or is just the full wildcard, which most clients send. */
+static bool accepts_anything(const struct fields *fields)
+{
+    const struct header *first = fields_find(fields, FIELD_ACCEPT);
+    return first == NULL || (header_value_is(first->value, "*/*") &&
+                             fields_next(fields, FIELD_ACCEPT, first) == NULL);
+}
+
+enum varve_status accept_choose(const struct fields *fields, const char *const *offers,
+                                size_t offer_count, size_t *ret_choice, struct problem *ret_problem)
+{
+    size_t choice = 0, elements = 0;
+    int best = 0;
+    if (accepts_anything(fields)) {
+        *ret_choice = 0;
+        return VARVE_OK;
+    }
+    for (size_t i = 0; i < offer_count; i++) {
+        int quality = accept_quality(fields, offers[i], &elements);
+        if (quality > best) {
+            best = quality;
+            choice = i;
+        }
+    }
+    if (elements > 0 && best == 0) {
+        char list[160] = "";
+        for (size_t i = 0, at = 0; i < offer_count && at < sizeof list; i++)
+            at +=
+                (size_t)snprintf(list + at, sizeof list - at, "%s%s", i > 0 ? ", " : "", offers[i]);
+        return problem_set(ret_problem, PROBLEM_NOT_ACCEPTABLE,
+                           "this response is only available as %s", list);
+    }
+    *ret_choice = choice;
+    return VARVE_OK;
+}
+
+/* JSON must be UTF-8 (RFC 8259 section 8.1), so another `charset` is refused. */
+static enum varve_status check_charset(struct varve_slice parameters, struct problem *ret_problem)
+{
+    static const char name[] = "charset=";
+    static const char *const good[] = {"utf-8",    "\"utf-8\"", "utf8",
+                                       "\"utf8\"", "us-ascii",  "\"us-ascii\""};
+    struct varve_slice part = {0};
+    while (slice_take_part(&parameters, ';', &part)) {
+        size_t size = strlen(name);
+        if (part.size < size || strncasecmp((const char *)part.data, name, size) != 0)
+            continue;
+        struct varve_slice charset = varve_slice_of(part.data + size, part.size - size);
+        bool is_good = false;
+        for (size_t i = 0; i < sizeof good / sizeof good[0]; i++)
+            is_good = is_good || header_value_is(charset, good[i]);
+        if (!is_good)
+            return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
+                               "application/json must be in UTF-8");
+    }
+    return VARVE_OK;
+}
+
+enum varve_status content_type_choose(const struct fields *fields, enum representation other,
+                                      enum representation *ret_representation,
+                                      struct problem *ret_problem)
+{
+    const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
+    struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
+    if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
+        header_value_is(type, "application/json") ||
+        header_value_is(type, "application/x-www-form-urlencoded")) {
+        *ret_representation = REPRESENTATION_JSON;
+        return check_charset(rest, ret_problem);
+    }
+    bool is_text = other == REPRESENTATION_RAW && header_value_is(type, "text/plain");
+    if (is_text || header_value_is(type, representation_types[other])) {
+        *ret_representation = other;
+        return other == REPRESENTATION_RAW ? VARVE_OK : check_charset(rest, ret_problem);
+    }
+    static const char *const hints[REPRESENTATION_COUNT] = {
+        [REPRESENTATION_JSON] = "",
+        [REPRESENTATION_RAW] = ", or application/octet-stream or text/plain for the value's bytes",
+        [REPRESENTATION_NDJSON] = ", or application/x-ndjson with one operation per line",
+    };
+    int shown = type.size < VALUE_SHOWN_BYTES ? (int)type.size : VALUE_SHOWN_BYTES;
+    return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
+                       "\"%.*s\" is not supported; send application/json%s", shown,
+                       (const char *)type.data, hints[other]);
+}
+
+static bool is_printable(struct varve_slice s)
+{
+    for (size_t i = 0; i < s.size; i++) {
+        if (s.data[i] < 0x20 || s.data[i] > 0x7e)
+            return false;
+    }
+    return true;
+}
+
+void request_id_choose(struct request_id *ret_id, const struct fields *fields, uint64_t random,
+                       uint64_t serial)
+{
+    const struct header *field = fields_find(fields, FIELD_X_REQUEST_ID);
+    if (field != NULL && field->value.size > 0 && field->value.size <= LIMIT_REQUEST_ID_BYTES &&
+        is_printable(field->value)) {
+        memcpy(ret_id->text, field->value.data, field->value.size);
+        ret_id->size = field->value.size;
+    } else {
+        hex_digits_write(random, ret_id->text);
+        hex_digits_write(serial, ret_id->text + HEX_DIGITS_ALL);
+        ret_id->size = 2 * (size_t)HEX_DIGITS_ALL;
+    }
+    ret_id->text[ret_id->size] = '\0';
+}

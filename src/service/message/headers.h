@@ -1,0 +1,70 @@
+/*
+ * service/message/headers.h: interprets the header fields that service/message/fields.h has found:
+ * framing, Accept, Content-Type and X-Request-Id. On any status other than VARVE_OK `ret_problem`
+ * is set. This file does not depend on any handler. Thread safe.
+ */
+#ifndef SERVICE_MESSAGE_HEADERS_H
+#define SERVICE_MESSAGE_HEADERS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/status.h"
+#include "service/config/limits.h"
+#include "service/message/fields.h"
+#include "service/message/header_text.h"
+#include "service/message/problem.h"
+
+struct framing {
+    bool chunked;
+    bool has_length;
+    uint64_t length;
+};
+
+/* Finds out how long the body is. Refuses with bad_framing: Transfer-Encoding together with
+ * Content-Length, any transfer coding other than `chunked`, and a malformed Content-Length. */
+MUST_CHECK enum varve_status framing_check(const struct fields *fields, struct framing *ret_framing,
+                                           struct problem *ret_problem);
+
+/* Chooses the media type in `offers` that best matches the ranges and q-values of all Accept
+ * fields. The highest q wins, then the earlier offer. Without Accept, the first offer is chosen. If
+ * no offer is acceptable, sets a 406 problem that lists all offers. */
+MUST_CHECK enum varve_status accept_choose(const struct fields *fields, const char *const *offers,
+                                           size_t offer_count, size_t *ret_choice,
+                                           struct problem *ret_problem);
+
+/* The formats of request and response bodies. The first REPRESENTATION_KEY_COUNT are offered for
+ * GET of a single key, in order of preference (see accept_choose). */
+enum representation {
+    REPRESENTATION_JSON,
+    REPRESENTATION_RAW,
+    REPRESENTATION_NDJSON,
+    REPRESENTATION_COUNT
+};
+#define REPRESENTATION_KEY_COUNT 2
+extern const char *const representation_types[REPRESENTATION_COUNT];
+
+/* Chooses the format of the request body by Content-Type. The body is JSON if the type is missing,
+ * application/json, or curl's default application/x-www-form-urlencoded. `other` is a second
+ * accepted format; pass REPRESENTATION_JSON for none. Raw bytes may also be sent as text/plain,
+ * which browsers use for strings. Other types, and JSON in a charset other than UTF-8, are refused
+ * with 415 and a hint. Other parameters are ignored. */
+MUST_CHECK enum varve_status content_type_choose(const struct fields *fields,
+                                                 enum representation other,
+                                                 enum representation *ret_representation,
+                                                 struct problem *ret_problem);
+
+struct request_id {
+    char text[LIMIT_REQUEST_ID_BYTES + 1];
+    size_t size;
+};
+
+/* Uses the client's X-Request-Id if it has 1 to LIMIT_REQUEST_ID_BYTES printable characters.
+ * Otherwise makes one from `random` (per process) and `serial` (per request). */
+void request_id_choose(struct request_id *ret_id, const struct fields *fields, uint64_t random,
+                       uint64_t serial);
+
+#endif

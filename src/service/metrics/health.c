@@ -1,0 +1,96 @@
+/*
+ * The store itself reports whether it refuses or delays writes, so that health and writes always
+ * agree.
+ */
+#include "service/metrics/health.h"
+
+#include <stdio.h>
+
+#include "os/thread_pool.h"
+#include "service/metrics/metrics.h"
+
+/* A wait of this length makes clients time out, so the service then counts as stalled. */
+#define HEALTH_WAIT_MS_MAX 5000u
+
+static const struct {
+    const char *name;
+    bool serves;
+} states[HEALTH_STATE_COUNT] = {
+#define HEALTH_ROW(constant, name, serves) {name, serves},
+    HEALTH_STATES(HEALTH_ROW)
+#undef HEALTH_ROW
+};
+
+const char *health_state_name(enum health_state state)
+{
+    return states[state].name;
+}
+
+bool health_state_serves(enum health_state state)
+{
+    return states[state].serves;
+}
+
+static void health_set(struct health *health, enum health_state state, const char *reason)
+{
+    health->state = state;
+    snprintf(health->reason, sizeof health->reason, "%s", reason);
+}
+
+static void store_read(const struct varve_stats *stats, struct health *health)
+{
+    if (stats->state == VARVE_STATE_READ_ONLY) {
+        health_set(health, HEALTH_READ_ONLY, stats->state_reason);
+    } else if (stats->state == VARVE_STATE_NO_SPACE) {
+        health_set(health, HEALTH_NO_SPACE, stats->state_reason);
+    } else if (stats->writes_failure != VARVE_OK) {
+        health->state = stats->writes_failure == VARVE_NO_SPACE ? HEALTH_NO_SPACE : HEALTH_STALLED;
+        snprintf(health->reason, sizeof health->reason, "writes are refused: %s",
+                 varve_status_text(stats->writes_failure));
+    } else if (stats->writes_wait_ms >= HEALTH_WAIT_MS_MAX) {
+        health->state = HEALTH_STALLED;
+        bool stopped = stats->stall == VARVE_STALL_STOPPED;
+        snprintf(health->reason, sizeof health->reason, "writes have waited for %llu s%s%s",
+                 (unsigned long long)stats->writes_wait_ms / 1000, stopped ? ", stalled by " : "",
+                 stopped ? metrics_stall_cause_name(stats->stall_cause) : "");
+    } else if (stats->tables_damaged > 0) {
+        health->state = HEALTH_DAMAGED;
+        snprintf(health->reason, sizeof health->reason,
+                 "damaged tables: %llu; reads of some keys fail, everything else works, and the "
+                 "log names the files; restore a backup, or stop the server and run varve-tool "
+                 "repair --dry-run",
+                 (unsigned long long)stats->tables_damaged);
+    }
+}
+
+/* Reports a stalled disk. Workers and scanners wait only for the disk and do a bounded amount of
+ * work at a time, so a job that runs for HEALTH_WAIT_MS_MAX must be blocked on the disk. */
+static void reads_read(struct service *service, struct health *health)
+{
+    uint64_t work_ms = thread_pool_busy_ms(service->workers);
+    uint64_t scan_ms = thread_pool_busy_ms(service->scanners);
+    uint64_t wait_ms = work_ms > scan_ms ? work_ms : scan_ms;
+    if (wait_ms < HEALTH_WAIT_MS_MAX || !health_state_serves(health->state))
+        return;
+    health->state = HEALTH_STALLED;
+    snprintf(health->reason, sizeof health->reason, "a read has waited for the disk for %llu s",
+             (unsigned long long)wait_ms / 1000);
+}
+
+void health_read(struct service *service, const struct varve_stats *stats,
+                 struct health *ret_health)
+{
+    *ret_health = (struct health){.state = HEALTH_OK};
+    switch (service_state(service)) {
+    case SERVICE_RECOVERING:
+        health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
+        break;
+    case SERVICE_DRAINING:
+        health_set(ret_health, HEALTH_DRAINING, "the server is shutting down");
+        break;
+    case SERVICE_READY:
+        store_read(stats, ret_health);
+        reads_read(service, ret_health);
+        break;
+    }
+}

@@ -1,0 +1,515 @@
+/*
+ * The Prometheus text format, version 0.0.4. Most series are metrics_figures; the others need
+ * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
+ * figures, and changes none.
+ */
+#include <inttypes.h>
+#include <math.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include "service/config/file_shares.h"
+#include "service/core/process_info.h"
+#include "service/metrics/health.h"
+#include "service/metrics/metrics.h"
+
+/* The output. After a failure nothing more is appended, and `status` is checked once at the end. */
+struct text {
+    struct buf *out;
+    enum varve_status status;
+};
+
+static void begin_metric(struct text *text, const char *name, const char *type, const char *help)
+{
+    if (text->status == VARVE_OK)
+        text->status =
+            buf_append_format(text->out, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, type);
+}
+
+/* `labels` is empty or {name="value",…} */
+static void add_uint(struct text *text, const char *name, const char *labels, uint64_t value)
+{
+    if (text->status == VARVE_OK)
+        text->status = buf_append_format(text->out, "%s%s %" PRIu64 "\n", name, labels, value);
+}
+
+static void add_number(struct text *text, const char *name, const char *labels, double value)
+{
+    if (text->status == VARVE_OK)
+        text->status = buf_append_format(text->out, "%s%s %.9g\n", name, labels, value);
+}
+
+static void add_metric(struct text *text, const char *name, const char *type, const char *help,
+                       uint64_t value)
+{
+    begin_metric(text, name, type, help);
+    add_uint(text, name, "", value);
+}
+
+static void add_real(struct text *text, const char *name, const char *type, const char *help,
+                     double value)
+{
+    begin_metric(text, name, type, help);
+    add_number(text, name, "", value);
+}
+
+#define COUNTER "counter"
+#define GAUGE "gauge"
+static void add_figures(struct text *text, const struct metrics_figure *figures, size_t count,
+                        const void *counted)
+{
+    for (const struct metrics_figure *figure = figures; figure < figures + count; figure++) {
+        uint64_t value = metrics_figure_value(figure, counted);
+        begin_metric(text, figure->name, figure->type, figure->help);
+        if (figure->unit == 1)
+            add_uint(text, figure->name, "", value);
+        else
+            add_number(text, figure->name, "", (double)value * figure->unit);
+    }
+}
+
+static void add_memory(struct text *text, const struct varve_stats *stats)
+{
+    static const char name[] = "varve_memory_bytes";
+    const struct {
+        const char *labels;
+        uint64_t bytes;
+    } kinds[] = {
+        {"{kind=\"memtables\"}", stats->memory_memtable_bytes},
+        {"{kind=\"cache\"}", stats->memory_cache_bytes},
+        {"{kind=\"tables\"}", stats->memory_table_bytes},
+        {"{kind=\"reads\"}", stats->memory_read_bytes},
+        {"{kind=\"writers\"}", stats->memory_writer_bytes},
+        {"{kind=\"queue\"}", stats->memory_queue_bytes},
+    };
+    begin_metric(text, name, GAUGE, "Memory of the store, by kind.");
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++)
+        add_uint(text, name, kinds[i].labels, kinds[i].bytes);
+}
+
+static void add_levels(struct text *text, const struct varve_stats *stats)
+{
+    static const struct {
+        const char *name, *help;
+        size_t offset;
+    } fields[] = {
+        {"varve_level_runs", "Runs, by level.", offsetof(struct varve_level_stats, runs)},
+        {"varve_level_tables", "Tables, by level.", offsetof(struct varve_level_stats, tables)},
+        {"varve_level_bytes", "Bytes in tables, by level.",
+         offsetof(struct varve_level_stats, bytes)},
+        {"varve_level_entries", "Entries in tables, by level.",
+         offsetof(struct varve_level_stats, entries)},
+    };
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+        begin_metric(text, fields[i].name, GAUGE, fields[i].help);
+        for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
+            char labels[32];
+            uint64_t value = 0;
+            snprintf(labels, sizeof labels, "{level=\"%u\"}", level);
+            memcpy(&value, (const char *)&stats->levels[level] + fields[i].offset, sizeof value);
+            add_uint(text, fields[i].name, labels, value);
+        }
+    }
+}
+
+static void add_stall(struct text *text, const struct varve_stats *stats)
+{
+    char labels[64];
+    begin_metric(text, "varve_write_stall", GAUGE,
+                 "1 if the state label is the current write stall state, else 0.");
+    for (int stall = VARVE_STALL_NONE; stall <= VARVE_STALL_STOPPED; stall++) {
+        snprintf(labels, sizeof labels, "{state=\"%s\"}",
+                 metrics_stall_name((enum varve_stall)stall));
+        add_uint(text, "varve_write_stall", labels, stats->stall == (enum varve_stall)stall);
+    }
+    begin_metric(text, "varve_write_stall_cause", GAUGE,
+                 "1 if the cause label is the cause of the current write stall, else 0.");
+    for (int cause = VARVE_STALL_BY_LEVEL0; cause <= VARVE_STALL_BY_MEMORY; cause++) {
+        snprintf(labels, sizeof labels, "{cause=\"%s\"}",
+                 metrics_stall_cause_name((enum varve_stall_cause)cause));
+        add_uint(text, "varve_write_stall_cause", labels,
+                 stats->stall_cause == (enum varve_stall_cause)cause);
+    }
+}
+
+/* Adds the compactions by output level and reason, without combinations that did not occur. */
+static void add_compactions(struct text *text, const struct varve_stats *stats)
+{
+    static const struct {
+        const char *name, *help;
+        size_t offset;
+        bool is_us;
+    } fields[] = {
+        {"varve_compactions_total", "Compactions, by output level and reason.",
+         offsetof(struct varve_compaction_stats, count), false},
+        {"varve_compaction_read_bytes_total",
+         "Bytes read by compactions, by output level and reason.",
+         offsetof(struct varve_compaction_stats, bytes_read), false},
+        {"varve_compaction_written_bytes_total",
+         "Bytes written by compactions, by output level and reason.",
+         offsetof(struct varve_compaction_stats, bytes_written), false},
+        {"varve_compaction_seconds_total", "Time spent in compactions, by output level and reason.",
+         offsetof(struct varve_compaction_stats, us), true},
+    };
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+        begin_metric(text, fields[i].name, COUNTER, fields[i].help);
+        for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++)
+            for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
+                const struct varve_compaction_stats *sums =
+                    &stats->compactions_by_level[level][reason];
+                char labels[64];
+                uint64_t value = 0;
+                if (sums->count == 0)
+                    continue;
+                snprintf(labels, sizeof labels, "{level=\"%u\",reason=\"%s\"}", level,
+                         varve_compaction_reason_name(reason));
+                memcpy(&value, (const char *)sums + fields[i].offset, sizeof value);
+                if (fields[i].is_us)
+                    add_number(text, fields[i].name, labels, (double)value / 1e6);
+                else
+                    add_uint(text, fields[i].name, labels, value);
+            }
+    }
+}
+
+static void add_amplification(struct text *text, const struct varve_amplification *amplification)
+{
+    add_real(text, "varve_write_amplification_ratio", GAUGE,
+             "Bytes written by flushes and compactions per byte written by clients.",
+             amplification->write);
+    add_real(text, "varve_write_amplification_with_wal_ratio", GAUGE,
+             "Bytes written by the log, flushes and compactions per byte written by clients.",
+             amplification->write_with_wal);
+    add_real(text, "varve_read_amplification_runs_ratio", GAUGE, "Runs searched per get.",
+             amplification->runs_per_get);
+    add_real(text, "varve_read_amplification_blocks_ratio", GAUGE, "Data blocks searched per get.",
+             amplification->blocks_per_get);
+    add_real(text, "varve_space_amplification_ratio", GAUGE,
+             "Bytes in tables per estimated byte of live data.", amplification->space);
+    add_real(text, "varve_bloom_false_positive_ratio", GAUGE,
+             "Share of Bloom filter lookups of missing keys that were false positives.",
+             amplification->false_positives);
+}
+
+/* Histograms. */
+
+struct distribution {
+    const uint64_t *bounds;     /* upper bounds */
+    const uint64_t *cumulative; /* the number of values up to each bound, and then their total */
+    size_t bound_count;
+    uint64_t sum;
+    double unit; /* factor that converts the values to the unit of the metric */
+};
+
+#define MICROSECOND 1e-6
+
+/* `label` is name="value",… or empty. */
+static void add_distribution(struct text *text, const char *name, const char *label,
+                             const struct distribution *values)
+{
+    char full[96], labels[160];
+    const char *comma = label[0] != '\0' ? "," : "";
+    const uint64_t count = values->cumulative[values->bound_count];
+    snprintf(full, sizeof full, "%s_bucket", name);
+    for (size_t i = 0; i < values->bound_count; i++) {
+        snprintf(labels, sizeof labels, "{%s%sle=\"%g\"}", label, comma,
+                 (double)values->bounds[i] * values->unit);
+        add_uint(text, full, labels, values->cumulative[i]);
+    }
+    snprintf(labels, sizeof labels, "{%s%sle=\"+Inf\"}", label, comma);
+    add_uint(text, full, labels, count);
+    snprintf(labels, sizeof labels, label[0] != '\0' ? "{%s}" : "%s", label);
+    snprintf(full, sizeof full, "%s_sum", name);
+    add_number(text, full, labels, (double)values->sum * values->unit);
+    snprintf(full, sizeof full, "%s_count", name);
+    add_uint(text, full, labels, count);
+}
+
+static void add_group_sizes(struct text *text, const struct varve_stats *stats)
+{
+    static const char name[] = "varve_wal_group_batches";
+    uint64_t bounds[VARVE_GROUP_SIZES], cumulative[VARVE_GROUP_SIZES], count = 0;
+    for (size_t i = 0; i < VARVE_GROUP_SIZES; i++) {
+        count += stats->wal_group_sizes[i];
+        bounds[i] = UINT64_C(1) << i;
+        cumulative[i] = count;
+    }
+    struct distribution sizes = {
+        .bounds = bounds,
+        .cumulative = cumulative,
+        .bound_count = VARVE_GROUP_SIZES - 1,
+        .sum = stats->batches,
+        .unit = 1,
+    };
+    begin_metric(text, name, "histogram", "Batches per commit group.");
+    add_distribution(text, name, "", &sizes);
+}
+
+static void add_store_latency(struct text *text, const struct metrics *metrics)
+{
+    static const struct {
+        enum varve_latency which;
+        const char *name, *help;
+    } kinds[] = {
+        {VARVE_LATENCY_SYNC, "varve_wal_sync_duration_seconds", "Duration of a log sync."},
+        {VARVE_LATENCY_GROUP, "varve_wal_group_duration_seconds",
+         "Duration of a commit group, from append to publish."},
+        {VARVE_LATENCY_FLUSH, "varve_flush_duration_seconds", "Duration of a flush."},
+        {VARVE_LATENCY_COMPACTION, "varve_compaction_duration_seconds",
+         "Duration of a compaction."},
+    };
+    uint64_t bounds_us[METER_BOUND_COUNT + 1] = {[METER_BOUND_COUNT] = UINT64_MAX};
+    memcpy(bounds_us, meter_bounds_us, sizeof meter_bounds_us);
+    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+        const struct varve_latency_stats *latency = &metrics->latency[kinds[i].which];
+        uint64_t cumulative[METER_BOUND_COUNT + 1] = {0};
+        struct distribution times = {
+            .bounds = meter_bounds_us,
+            .cumulative = cumulative,
+            .bound_count = METER_BOUND_COUNT,
+            .sum = latency->sum_us,
+            .unit = MICROSECOND,
+        };
+        varve_latency_buckets(service_db(metrics->service), kinds[i].which, bounds_us,
+                              METER_BOUND_COUNT + 1, cumulative);
+        begin_metric(text, kinds[i].name, "histogram", kinds[i].help);
+        add_distribution(text, kinds[i].name, "", &times);
+    }
+}
+
+/* Metrics of the service. */
+
+static void add_request_count(struct text *text, const char *name, const char *label,
+                              const struct meter_requests *requests)
+{
+    char labels[128];
+    snprintf(labels, sizeof labels, "{%s}", label);
+    add_uint(text, name, labels, atomic_load(&requests->count));
+}
+
+static void add_request_times(struct text *text, const char *name, const char *label,
+                              const struct meter_requests *requests)
+{
+    uint64_t cumulative[METER_BOUND_COUNT + 1], up_to = 0;
+    for (size_t i = 0; i <= METER_BOUND_COUNT; i++)
+        cumulative[i] = up_to += atomic_load(&requests->buckets[i]);
+    struct distribution times = {
+        .bounds = meter_bounds_us,
+        .cumulative = cumulative,
+        .bound_count = METER_BOUND_COUNT,
+        .sum = atomic_load(&requests->sum_us),
+        .unit = MICROSECOND,
+    };
+    add_distribution(text, name, label, &times);
+}
+
+/* Calls `add` for each combination of route, method and status that has occurred. */
+static void add_requests(struct text *text, const char *name, const struct meter *meter,
+                         void (*add)(struct text *text, const char *name, const char *label,
+                                     const struct meter_requests *requests))
+{
+    for (int route = 0; route < METER_ROUTE_COUNT; route++) {
+        for (int method = 0; method < METER_METHOD_COUNT; method++) {
+            for (int status = 0; status < METER_STATUS_COUNT; status++) {
+                const struct meter_requests *requests = &meter->requests[route][method][status];
+                char label[112], code[8];
+                if (atomic_load(&requests->count) == 0)
+                    continue;
+                unsigned number = meter_status_code((enum meter_status)status);
+                snprintf(code, sizeof code, "%u", number);
+                snprintf(label, sizeof label, "method=\"%s\",route=\"%s\",code=\"%s\"",
+                         meter_method_name((enum request_method)method),
+                         meter_route_path((enum meter_route)route), number != 0 ? code : "other");
+                add(text, name, label, requests);
+            }
+        }
+    }
+}
+
+static void add_deferred(struct text *text, const struct meter *meter)
+{
+    static const char name[] = "varve_http_reads_deferred_total";
+    begin_metric(text, name, COUNTER,
+                 "Requests whose reads waited for the disk on a worker thread, by operation.");
+    for (int op = 0; op < METER_OP_COUNT; op++) {
+        char labels[32];
+        snprintf(labels, sizeof labels, "{op=\"%s\"}", meter_op_name((enum meter_op)op));
+        add_uint(text, name, labels, atomic_load(&meter->deferred[op]));
+    }
+}
+
+static void add_http(struct text *text, const struct meter *meter)
+{
+    static const char count[] = "varve_http_requests_total";
+    static const char times[] = "varve_http_request_duration_seconds";
+    begin_metric(text, count, COUNTER, "Requests, by method, route and status code.");
+    add_requests(text, count, meter, add_request_count);
+    begin_metric(text, times, "histogram",
+                 "Time from the request line to the response, by method, route and status code.");
+    add_requests(text, times, meter, add_request_times);
+}
+
+static void add_denials(struct text *text, const struct meter *meter)
+{
+    static const char name[] = "varve_http_auth_failures_total";
+    begin_metric(text, name, COUNTER, "Requests that were denied, by reason.");
+    for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
+        char labels[64];
+        snprintf(labels, sizeof labels, "{reason=\"%s\"}",
+                 meter_denial_name((enum meter_denial)denial));
+        add_uint(text, name, labels, atomic_load(&meter->denials[denial]));
+    }
+}
+
+static void add_scans(struct text *text, const struct metrics *metrics)
+{
+    static const char cut_off[] = "varve_scans_cut_off_total";
+    const struct service *service = metrics->service;
+    add_metric(text, "varve_scans", GAUGE, "Full-range scans in progress, including streams.",
+               atomic_load(&service->scans) + atomic_load(&service->streams));
+    add_metric(text, "varve_streams", GAUGE, "Running streams.", atomic_load(&service->streams));
+    add_metric(text, "varve_scans_limit", GAUGE,
+               "The setting max_streams: the limit on streams and, separately, on other scans.",
+               metrics->settings->config.max_streams);
+    add_metric(text, "varve_streams_started_total", COUNTER, "Streams started.",
+               atomic_load(&metrics->meter.streams_started));
+    add_metric(text, "varve_stream_items_total", COUNTER,
+               "Items returned by streaming range scans.",
+               atomic_load(&metrics->meter.stream_items));
+    begin_metric(text, cut_off, COUNTER, "Full-range scans that were aborted, by reason.");
+    for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++) {
+        char labels[48];
+        snprintf(labels, sizeof labels, "{reason=\"%s\"}", scan_cut_label((enum scan_cut)cut));
+        add_uint(text, cut_off, labels, atomic_load(&metrics->meter.scans_cut[cut]));
+    }
+}
+
+static void add_service(struct text *text, const struct metrics *metrics)
+{
+    struct service *service = metrics->service;
+    const struct meter *meter = &metrics->meter;
+    char labels[96];
+    begin_metric(text, "varve_build_info", GAUGE,
+                 "Always 1. The labels are the versions of varve and its file format.");
+    snprintf(labels, sizeof labels, "{version=\"%s\",format_version=\"%u\"}", varve_version(),
+             varve_format_version());
+    add_uint(text, "varve_build_info", labels, 1);
+    begin_metric(text, "varve_state", GAUGE,
+                 "State reported by /health: 1 for the current one, else 0.");
+    struct health health;
+    health_read(service, &metrics->stats, &health);
+    for (int state = HEALTH_OK; state < HEALTH_STATE_COUNT; state++) {
+        snprintf(labels, sizeof labels, "{state=\"%s\"}",
+                 health_state_name((enum health_state)state));
+        add_uint(text, "varve_state", labels, health.state == (enum health_state)state);
+    }
+    add_http(text, meter);
+    add_denials(text, meter);
+    begin_metric(text, "varve_config_reloads_total", COUNTER, "Reloads, by result.");
+    add_uint(text, "varve_config_reloads_total", "{result=\"ok\"}", atomic_load(&service->reloads));
+    add_uint(text, "varve_config_reloads_total", "{result=\"failed\"}",
+             atomic_load(&service->reloads_failed));
+    add_metric(text, "varve_log_lines_dropped_total", COUNTER,
+               "Log lines that were dropped because the log output was blocked.",
+               logger_dropped(service->logger));
+    if (metrics->settings->tls != NULL)
+        add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
+                   "When the certificate expires, in unix seconds.",
+                   (uint64_t)tls_expires_at(metrics->settings->tls));
+    if (service->config->backup_dir[0] != '\0')
+        add_metric(text, "varve_last_backup_timestamp_seconds", GAUGE,
+                   "When the newest backup was made, in unix seconds. 0: there is none.",
+                   atomic_load(&service->backups.newest_ms) / 1000);
+    add_deferred(text, meter);
+    add_metric(text, "varve_http_request_body_bytes_total", COUNTER, "Bytes of bodies received.",
+               atomic_load(&meter->bytes_in));
+    add_metric(text, "varve_http_response_body_bytes_total", COUNTER, "Bytes of bodies sent.",
+               atomic_load(&meter->bytes_out));
+    add_metric(text, "varve_http_connections", GAUGE,
+               "Open connections, including those of resp_listen.",
+               atomic_load(&service->connections));
+    add_metric(
+        text, "varve_http_connections_limit", GAUGE, "Limit of connections.",
+        file_shares_served(service->connection_files, metrics->settings->config.max_connections));
+    add_metric(text, "varve_http_connections_accepted_total", COUNTER, "Connections accepted.",
+               atomic_load(&meter->connections_accepted));
+    add_metric(text, "varve_http_connections_refused_total", COUNTER,
+               "Connections refused because of the connection limit.",
+               atomic_load(&meter->connections_refused));
+    add_metric(text, "varve_http_connections_timed_out_total", COUNTER,
+               "Connections closed because they were idle or too slow.",
+               atomic_load(&meter->connections_timed_out));
+    add_metric(text, "varve_http_body_bytes_in_flight", GAUGE, "Bytes reserved for bodies.",
+               atomic_load(&service->body_bytes));
+    add_metric(text, "varve_http_response_bytes_in_flight", GAUGE,
+               "Bytes reserved for large responses.", atomic_load(&service->response_bytes));
+    add_metric(text, "varve_http_response_bytes_in_flight_limit", GAUGE,
+               "Memory limit for large responses.", atomic_load(&service->response_bytes_max));
+    add_metric(text, "varve_http_responses_refused_total", COUNTER,
+               "Responses refused because of the memory limit for large responses.",
+               atomic_load(&service->responses_refused));
+    add_scans(text, metrics);
+    add_figures(text, metrics_command_figures, metrics_command_figure_count, meter);
+}
+
+static void add_process(struct text *text, const struct metrics *metrics)
+{
+    struct process_info info = {0};
+    process_info_read(&info);
+    add_real(text, "process_cpu_seconds_total", COUNTER, "User and system time used.",
+             info.cpu_seconds);
+    add_metric(text, "process_resident_memory_bytes", GAUGE, "Resident memory.",
+               info.resident_bytes);
+    add_metric(text, "process_virtual_memory_bytes", GAUGE, "Virtual memory.", info.virtual_bytes);
+    add_metric(text, "process_open_fds", GAUGE, "Open file descriptors.", info.open_fds);
+    add_metric(text, "process_max_fds", GAUGE, "File descriptors allowed.", info.max_fds);
+    add_metric(text, "process_start_time_seconds", GAUGE,
+               "When the process started, in unix seconds.",
+               (uint64_t)metrics->service->started_at);
+}
+
+static void add_history(struct text *text, uint64_t history)
+{
+    char labels[48];
+    begin_metric(text, "varve_history_info", GAUGE,
+                 "Always 1. The label changes after a restore, a repair or accepted data loss.");
+    snprintf(labels, sizeof labels, "{history=\"%016" PRIx64 "\"}", history);
+    add_uint(text, "varve_history_info", labels, 1);
+}
+
+static void add_disk(struct text *text, const struct metrics *metrics)
+{
+    struct disk_space *space = &metrics->service->disk_space;
+    add_metric(text, "varve_disk_size_bytes", GAUGE, "Size of the store's file system.",
+               atomic_load(&space->size_bytes));
+    add_metric(text, "varve_disk_free_bytes", GAUGE, "Free space that the store may use.",
+               atomic_load(&space->free_bytes));
+}
+
+enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *out)
+{
+    struct text text = {.out = out};
+    add_service(&text, metrics);
+    if (metrics->has_store) {
+        add_figures(&text, metrics_figures, metrics_figure_count, &metrics->stats);
+        add_real(&text, "varve_clock_lead_seconds", GAUGE,
+                 "How far the key expiry clock is ahead of the wall clock.",
+                 (double)metrics->stats.clock_lead_ms / 1e3);
+        add_history(&text, metrics->stats.history);
+        add_memory(&text, &metrics->stats);
+        add_levels(&text, &metrics->stats);
+        add_stall(&text, &metrics->stats);
+        add_compactions(&text, &metrics->stats);
+        add_amplification(&text, &metrics->stats.amplification);
+        add_store_latency(&text, metrics);
+        add_group_sizes(&text, &metrics->stats);
+    }
+    add_disk(&text, metrics);
+    add_process(&text, metrics);
+    return text.status;
+}

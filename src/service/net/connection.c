@@ -1,0 +1,315 @@
+/*
+ * libmicrohttpd reports a request only when its whole header has been received, not when its first
+ * byte arrives. So the reaper (clients_reap) asks the kernel when the connection last received
+ * data. If that was after the connection became idle, the client is sending a header, and the
+ * header timeout applies from then on. In a new connection the header timeout applies from the
+ * start.
+ *
+ * The reaper also finds clients that disconnected in the middle of a request. libmicrohttpd misses
+ * them if the last bytes and the end of the connection arrive in one event.
+ */
+#include "service/net/connection.h"
+
+#include <linux/tcp.h>
+#include <netinet/in.h>
+#include <poll.h>
+#include <sys/ioctl.h>
+#include <sys/socket.h>
+
+void connection_list_add(struct connection_list *list, struct connection *connection)
+{
+    connection->prev = NULL;
+    connection->next = list->first;
+    if (list->first != NULL)
+        list->first->prev = connection;
+    list->first = connection;
+    list->count++;
+}
+
+void connection_list_remove(struct connection_list *list, struct connection *connection)
+{
+    if (connection->prev != NULL)
+        connection->prev->next = connection->next;
+    else
+        list->first = connection->next;
+    if (connection->next != NULL)
+        connection->next->prev = connection->prev;
+    list->count--;
+}
+
+void connection_enter(struct connection *connection, enum connection_phase phase, uint64_t now_ms)
+{
+    connection->phase = phase;
+    connection->since_ms = now_ms;
+    connection->body_bytes = 0;
+    connection->response_bytes = 0;
+    connection->is_extended = false;
+    connection->is_charged = false;
+    connection->acked_ms = 0;
+    connection->starved = false;
+    connection->lag_ms = 0;
+    connection->busy_lag_ms = 0;
+}
+
+/*
+ * One check interval of the pause still counts towards the time limits, so that slow clients time
+ * out even on an overloaded server.
+ */
+void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms)
+{
+    if (now_ms - checked_ms <= 2 * CONNECTION_CHECK_MS)
+        return;
+    const uint64_t pause_ms = now_ms - checked_ms - CONNECTION_CHECK_MS;
+    for (struct connection *c = list->first; c != NULL; c = c->next) {
+        if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
+            c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
+    }
+}
+
+#define KERNEL_CLOCK_SLACK_MS 20u /* the kernel's times have the resolution of its timer tick */
+
+#define TCP_STATE_CLOSE_WAIT 8 /* from the kernel's enum */
+
+/* A new connection without a request counts as idle after this time. */
+#define FIRST_REQUEST_MS 1000u
+
+/*
+ * Grace period before response_min_rate applies to a response that is charged to the memory budget.
+ * For a distant client, TCP needs several round trips to reach full speed.
+ */
+#define CHARGED_RESPONSE_GRACE_MS 2000u
+
+struct tcp_view {
+    bool is_tcp;
+    bool peer_ended;
+    uint64_t quiet_ms;    /* time since data was last received */
+    uint64_t acked_bytes; /* bytes that the peer has acknowledged since the connection began */
+};
+
+/* Reads the socket's TCP_INFO. Non-TCP sockets have none, so they are reported as having received
+ * nothing for `age_ms`. */
+static struct tcp_view read_tcp_state(const struct connection *connection, uint64_t age_ms)
+{
+    struct tcp_info info = {0};
+    socklen_t size = sizeof info;
+    if (getsockopt(connection->fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0)
+        return (struct tcp_view){.quiet_ms = age_ms};
+    return (struct tcp_view){
+        .is_tcp = true,
+        .peer_ended = info.tcpi_state == TCP_STATE_CLOSE_WAIT,
+        .quiet_ms = info.tcpi_last_data_recv,
+        .acked_bytes = info.tcpi_bytes_acked,
+    };
+}
+
+/*
+ * Records where this response begins in the TCP stream, so that bytes of earlier responses that are
+ * still in the kernel's send queue do not count as its progress.
+ */
+void connection_enter_charged_response(struct connection *connection, uint64_t now_ms)
+{
+    int unsent = 0;
+    connection_enter(connection, CONNECTION_RESPONSE, now_ms);
+    connection->is_charged = true;
+    if (ioctl(connection->fd, TIOCOUTQ, &unsent) != 0 || unsent < 0)
+        unsent = 0;
+    connection->acked_before = read_tcp_state(connection, 0).acked_bytes + (uint64_t)unsent;
+}
+
+bool connection_has_unread(const struct connection *connection)
+{
+    int unread = 0;
+    return ioctl(connection->fd, FIONREAD, &unread) == 0 && unread > 0;
+}
+
+static enum connection_verdict overdue_if(bool overdue)
+{
+    return overdue ? CONNECTION_OVERDUE : CONNECTION_STAYS;
+}
+
+/* Extends the deadline to the next check. Returns false if it was already extended in this
+ * phase. */
+static bool extend_once(struct connection *connection)
+{
+    bool is_first = !connection->is_extended;
+    connection->is_extended = true;
+    return is_first;
+}
+
+/* If data is waiting to be read, the delay may be the server's fault, for example because the
+ * process was paused. So the deadline is extended to the next check. This happens only once,
+ * because a client could keep sending data to avoid the timeout. */
+static enum connection_verdict request_overdue_if(struct connection *connection, bool overdue)
+{
+    return overdue_if(overdue && !(connection_has_unread(connection) && extend_once(connection)));
+}
+
+static enum connection_verdict check_header(struct connection *connection,
+                                            const struct service_config *config, uint64_t now_ms,
+                                            uint64_t age_ms)
+{
+    struct tcp_view view = read_tcp_state(connection, age_ms);
+    if (view.peer_ended && !connection_has_unread(connection))
+        return CONNECTION_GONE;
+    if (connection->phase != CONNECTION_IDLE)
+        return request_overdue_if(connection, age_ms > config->header_timeout_ms);
+    if (view.quiet_ms + KERNEL_CLOCK_SLACK_MS >= age_ms)
+        return request_overdue_if(connection, age_ms > config->idle_timeout_ms);
+    connection_enter(connection, CONNECTION_HEADER, now_ms);
+    return CONNECTION_STAYS;
+}
+
+/* Returns for how long the client has received nothing although there was data to send. */
+static uint64_t response_idle_ms(struct connection *connection, const struct tcp_view *view,
+                                 uint64_t now_ms)
+{
+    if (connection->acked_ms == 0 || connection->starved ||
+        view->acked_bytes != connection->acked_bytes) {
+        connection->acked_bytes = view->acked_bytes;
+        connection->acked_ms = now_ms;
+    }
+    return now_ms - connection->acked_ms;
+}
+
+/* Returns whether `bytes` took longer than the minimum rate allows, after an initial grace time. A
+ * rate of 0 means no minimum. */
+static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint64_t bytes_per_s)
+{
+    return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
+}
+
+static enum connection_verdict check_body(struct connection *connection,
+                                          const struct service_config *config, uint64_t age_ms)
+{
+    if (age_ms > config->request_timeout_ms ||
+        is_too_slow(age_ms, config->header_timeout_ms, connection->body_bytes,
+                    config->body_min_rate))
+        return request_overdue_if(connection, true);
+    if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
+        return CONNECTION_STAYS;
+    /*
+     * The client has stopped sending. Wait for one more check, because libmicrohttpd may have read
+     * the rest of the body without having parsed it yet.
+     */
+    return extend_once(connection) ? CONNECTION_STAYS : CONNECTION_GONE;
+}
+
+/*
+ * A response that is charged to the memory budget may hold up other responses, so the client must
+ * keep receiving it at the minimum rate. For a small response only the total time is limited.
+ */
+static bool response_is_overdue(struct connection *connection, const struct service_config *config,
+                                uint64_t now_ms, uint64_t age_ms, bool budget_full)
+{
+    struct tcp_view view = read_tcp_state(connection, age_ms);
+    uint64_t bytes = connection->response_bytes;
+    if (response_idle_ms(connection, &view, now_ms) > config->idle_timeout_ms)
+        return true;
+    if (connection->is_charged && view.is_tcp) {
+        uint64_t before = connection->acked_before;
+        bytes = view.acked_bytes > before ? view.acked_bytes - before : 0;
+        if (budget_full &&
+            is_too_slow(age_ms, CHARGED_RESPONSE_GRACE_MS, bytes, config->response_min_rate))
+            return true;
+    }
+    return is_too_slow(age_ms, config->idle_timeout_ms, bytes, config->body_min_rate);
+}
+
+enum connection_verdict connection_check(struct connection *connection,
+                                         const struct service_config *config, uint64_t now_ms,
+                                         bool budget_full)
+{
+    uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
+    switch (connection->phase) {
+    case CONNECTION_NEW:
+    case CONNECTION_IDLE:
+    case CONNECTION_HEADER:
+        return check_header(connection, config, now_ms, age_ms);
+    case CONNECTION_BODY:
+        return check_body(connection, config, age_ms);
+    case CONNECTION_WORK:
+    case CONNECTION_STREAM:
+        return CONNECTION_STAYS; /* connection_check_scan checks streams */
+    case CONNECTION_RESPONSE:
+        return overdue_if(response_is_overdue(connection, config, now_ms, age_ms, budget_full));
+    }
+    return CONNECTION_STAYS;
+}
+
+/*
+ * Polls the socket, because libmicrohttpd does not read from it while a request waits, and so
+ * misses a disconnect. A client that has closed only its sending side also counts as gone.
+ */
+bool connection_peer_has_gone(const struct connection *connection)
+{
+    struct pollfd polled = {.fd = connection->fd, .events = POLLRDHUP};
+    return poll(&polled, 1, 0) > 0;
+}
+
+/*
+ * Updates how many milliseconds a client lags behind a stream's minimum rate. The lag grows while
+ * data is waiting to be sent, and shrinks as the client receives bytes. A burst can put the client
+ * at most `most_ms` ahead.
+ */
+static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
+                       uint64_t bytes_per_s, uint64_t most_ms)
+{
+    if (bytes_per_s == 0)
+        return;
+    int64_t most = (int64_t)most_ms;
+    uint64_t earned_ms =
+        taken_bytes / bytes_per_s * 1000 + taken_bytes % bytes_per_s * 1000 / bytes_per_s;
+    int64_t earned = earned_ms > 2 * most_ms ? 2 * most : (int64_t)earned_ms;
+    int64_t lag = *lag_ms + (int64_t)passed_ms - earned;
+    *lag_ms = lag > 2 * most ? 2 * most : lag < -most ? -most : lag;
+}
+
+/* A stream pins its snapshot and occupies a slot that others may need. So it has a minimum rate,
+ * and a higher one while all slots are in use. */
+static enum scan_cut check_stream(struct connection *connection,
+                                  const struct service_config *config, uint64_t now_ms,
+                                  uint64_t age_ms, bool slots_full)
+{
+    struct tcp_view view = read_tcp_state(connection, age_ms);
+    if (!view.is_tcp)
+        view.acked_bytes = connection->response_bytes;
+    if (connection->acked_ms != 0) {
+        uint64_t passed_ms = connection->starved ? 0 : now_ms - connection->looked_ms;
+        uint64_t taken = view.acked_bytes - connection->acked_bytes;
+        follow_lag(&connection->lag_ms, passed_ms, taken, config->body_min_rate,
+                   config->stream_idle_ms);
+        follow_lag(&connection->busy_lag_ms, passed_ms, taken, config->response_min_rate,
+                   config->stream_idle_ms);
+    }
+    connection->looked_ms = now_ms;
+    if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
+        return SCAN_STUCK;
+    bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
+                   (slots_full && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
+    return is_slow ? SCAN_SLOW : SCAN_RUNS;
+}
+
+enum scan_cut connection_check_scan(struct connection *connection,
+                                    const struct service_config *config, uint64_t now_ms,
+                                    bool slots_full)
+{
+    uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
+    if (age_ms > config->stream_timeout_ms)
+        return SCAN_TIMED_OUT;
+    if (connection->phase != CONNECTION_STREAM)
+        return connection_peer_has_gone(connection) ? SCAN_CLIENT_GONE : SCAN_RUNS;
+    return check_stream(connection, config, now_ms, age_ms, slots_full);
+}
+
+void connection_shut(struct connection *connection)
+{
+    connection->shut = true;
+    shutdown(connection->fd, SHUT_RDWR);
+}
+
+bool connection_is_quiet(const struct connection *connection, uint64_t now_ms)
+{
+    bool is_fresh =
+        connection->phase == CONNECTION_NEW && now_ms < connection->since_ms + FIRST_REQUEST_MS;
+    return connection->phase <= CONNECTION_IDLE && !is_fresh && !connection_has_unread(connection);
+}

@@ -1,0 +1,210 @@
+/*
+ * With SO_REUSEPORT several sockets can share an address, one per event loop. But another varved of
+ * the same user could then share it too and receive a part of the requests. So the address is first
+ * bound without that option, which fails if any other process uses it.
+ */
+#include "service/net/listener.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <systemd/sd-daemon.h>
+#include <unistd.h>
+
+#define BACKLOG 1024
+
+struct address {
+    struct sockaddr_storage storage;
+    socklen_t size;
+    const char *text; /* borrowed: the configured address */
+};
+
+static enum varve_status socket_error(struct varve_error *ret_error, const char *address)
+{
+    enum varve_status status = errno == EADDRINUSE ? VARVE_LOCKED : VARVE_IO;
+    const char *advice = errno == EADDRINUSE      ? "; ss -ltnp shows which program is using it"
+                         : errno == EADDRNOTAVAIL ? "; use an address of this machine"
+                         : errno == EACCES        ? "; a port below 1024 needs CAP_NET_BIND_SERVICE"
+                                                  : "";
+    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot listen on %s: %s%s",
+                     address, strerror(errno), advice);
+}
+
+/* Resolves the host into `address`. The caller sets address->text first. That text and `setting`,
+ * the setting's name, appear in the error message. */
+static enum varve_status resolve(const char *setting, const char *host, uint16_t port_number,
+                                 struct address *address, struct varve_error *ret_error)
+{
+    struct addrinfo hints = {
+        .ai_socktype = SOCK_STREAM,
+        .ai_flags = AI_PASSIVE | AI_NUMERICSERV,
+    };
+    struct addrinfo *found = NULL;
+    char port[8];
+    snprintf(port, sizeof port, "%u", port_number);
+    int failure = getaddrinfo(host, port, &hints, &found);
+    if (failure != 0)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "%s = %s: %s", setting,
+                         address->text, gai_strerror(failure));
+    memcpy(&address->storage, found->ai_addr, found->ai_addrlen);
+    address->size = found->ai_addrlen;
+    freeaddrinfo(found);
+    return VARVE_OK;
+}
+
+/* Binds a socket, with SO_REUSEPORT if `shared`. Sets the port of `address` if it was 0. */
+static enum varve_status bind_socket(struct address *address, bool shared, int *ret_fd,
+                                     struct varve_error *ret_error)
+{
+    int on = 1;
+    int fd = socket(address->storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd < 0)
+        return socket_error(ret_error, address->text);
+    if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0 ||
+        (shared && setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on) != 0) ||
+        bind(fd, (struct sockaddr *)&address->storage, address->size) != 0 ||
+        getsockname(fd, (struct sockaddr *)&address->storage, &address->size) != 0) {
+        enum varve_status status = socket_error(ret_error, address->text);
+        close(fd);
+        return status;
+    }
+    *ret_fd = fd;
+    return VARVE_OK;
+}
+
+static enum varve_status open_sockets(struct address *address, size_t count, int *ret_fds,
+                                      struct varve_error *ret_error)
+{
+    int alone = -1;
+    enum varve_status status = bind_socket(address, false, &alone, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    close(alone);
+    for (size_t i = 0; i < count; i++) {
+        status = bind_socket(address, true, &ret_fds[i], ret_error);
+        if (status == VARVE_OK && listen(ret_fds[i], BACKLOG) != 0)
+            status = socket_error(ret_error, address->text);
+        if (status != VARVE_OK)
+            return status;
+    }
+    return VARVE_OK;
+}
+
+bool listener_is_exposed(int fd)
+{
+    struct sockaddr_storage storage = {0};
+    socklen_t size = sizeof storage;
+    if (getsockname(fd, (struct sockaddr *)&storage, &size) != 0)
+        return true;
+    switch (storage.ss_family) {
+    case AF_UNIX:
+        return false;
+    case AF_INET:
+        return ntohl(((const struct sockaddr_in *)(const void *)&storage)->sin_addr.s_addr) >> 24 !=
+               IN_LOOPBACKNET;
+    case AF_INET6:
+        return !IN6_IS_ADDR_LOOPBACK(
+            &((const struct sockaddr_in6 *)(const void *)&storage)->sin6_addr);
+    default:
+        return true;
+    }
+}
+
+bool listener_is_local(int fd)
+{
+    struct sockaddr_storage storage = {0};
+    socklen_t size = sizeof storage;
+    return getsockname(fd, (struct sockaddr *)&storage, &size) == 0 && storage.ss_family == AF_UNIX;
+}
+
+static enum varve_status share_inherited(const struct service_config *config, int inherited_count,
+                                         size_t count, int *ret_fds, struct varve_error *ret_error)
+{
+    int inherited = SD_LISTEN_FDS_START;
+    if (inherited_count > 1)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "systemd has passed %d sockets, but varved can use only one",
+                         inherited_count);
+    if (!config_allows_others(config) && listener_is_exposed(inherited))
+        return error_set(
+            ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            "the inherited socket is not on a loopback address: set token_file, tls_cert_file and "
+            "tls_key_file, or set insecure to listen without protection");
+    int flags = fcntl(inherited, F_GETFL);
+    if (flags < 0 || fcntl(inherited, F_SETFL, flags | O_NONBLOCK) != 0)
+        return socket_error(ret_error, "the inherited socket");
+    ret_fds[0] = inherited;
+    for (size_t i = 1; i < count; i++) {
+        ret_fds[i] = fcntl(inherited, F_DUPFD_CLOEXEC, 0);
+        if (ret_fds[i] < 0)
+            return socket_error(ret_error, "the inherited socket");
+    }
+    return VARVE_OK;
+}
+
+static void describe(int fd, char ret_address[LISTENER_ADDRESS_BYTES])
+{
+    struct address address = {.size = sizeof address.storage};
+    char host[LISTENER_ADDRESS_BYTES - 16] = "";
+    char port[8] = "";
+    if (getsockname(fd, (struct sockaddr *)&address.storage, &address.size) != 0 ||
+        getnameinfo((struct sockaddr *)&address.storage, address.size, host, sizeof host, port,
+                    sizeof port, NI_NUMERICHOST | NI_NUMERICSERV) != 0) {
+        snprintf(ret_address, LISTENER_ADDRESS_BYTES, "an inherited socket");
+        return;
+    }
+    bool brackets = address.storage.ss_family == AF_INET6;
+    snprintf(ret_address, LISTENER_ADDRESS_BYTES, brackets ? "[%s]:%s" : "%s:%s", host, port);
+}
+
+/* If `status` is VARVE_OK, writes the sockets' address to `ret_address`; otherwise closes the
+ * sockets. Returns `status`. */
+static enum varve_status end_opening(enum varve_status status, size_t count, const int *fds,
+                                     char ret_address[LISTENER_ADDRESS_BYTES])
+{
+    if (status == VARVE_OK)
+        describe(fds[0], ret_address);
+    for (size_t i = 0; status != VARVE_OK && i < count; i++) {
+        if (fds[i] >= 0)
+            close(fds[i]);
+    }
+    return status;
+}
+
+static enum varve_status open_address(const char *setting, const char *host, uint16_t port,
+                                      const char *text, size_t count, int *ret_fds,
+                                      struct varve_error *ret_error)
+{
+    struct address address = {.text = text};
+    enum varve_status status = resolve(setting, host, port, &address, ret_error);
+    return status == VARVE_OK ? open_sockets(&address, count, ret_fds, ret_error) : status;
+}
+
+enum varve_status listener_open(const struct service_config *config, size_t count, int *ret_fds,
+                                char ret_address[LISTENER_ADDRESS_BYTES],
+                                struct varve_error *ret_error)
+{
+    for (size_t i = 0; i < count; i++)
+        ret_fds[i] = -1;
+    int inherited_count = sd_listen_fds(1);
+    enum varve_status status =
+        inherited_count > 0 ? share_inherited(config, inherited_count, count, ret_fds, ret_error)
+                            : open_address("listen", config->listen_host, config->listen_port,
+                                           config->listen, count, ret_fds, ret_error);
+    return end_opening(status, count, ret_fds, ret_address);
+}
+
+enum varve_status listener_open_resp(const struct service_config *config, size_t count,
+                                     int *ret_fds, char ret_address[LISTENER_ADDRESS_BYTES],
+                                     struct varve_error *ret_error)
+{
+    for (size_t i = 0; i < count; i++)
+        ret_fds[i] = -1;
+    enum varve_status status = open_address("resp_listen", config->resp_host, config->resp_port,
+                                            config->resp_listen, count, ret_fds, ret_error);
+    return end_opening(status, count, ret_fds, ret_address);
+}

@@ -1,0 +1,92 @@
+/*
+ * Finished writes arrive as lists. A committing thread pushes its list onto a lock-free stack
+ * (`reserved[0]` links the lists) and writes to the eventfd only if the stack was empty; the loop
+ * takes the whole stack at once. So a commit group costs at most one wake-up, however many clients
+ * wait for it.
+ */
+#include "service/net/mailbox.h"
+
+#include <stddef.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+void mailbox_signal(struct mailbox *mailbox)
+{
+    uint64_t one = 1;
+    ssize_t written = write(mailbox->wake_fd, &one, sizeof one);
+    (void)written; /* fails only if the counter is full, and then the loop wakes up anyway */
+}
+
+void mailbox_clear_signal(struct mailbox *mailbox)
+{
+    uint64_t signals = 0;
+    ssize_t size = read(mailbox->wake_fd, &signals, sizeof signals);
+    (void)size;
+}
+
+/* Pushes a list of finished requests onto the stack. Called by a committing thread or a worker. */
+static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
+{
+    struct mailbox *mailbox =
+        (struct mailbox *)(void *)((char *)receiver - offsetof(struct mailbox, receiver));
+    struct varve_write_request *head =
+        atomic_load_explicit(&mailbox->delivered, memory_order_relaxed);
+    do {
+        list->reserved[0] = head;
+    } while (!atomic_compare_exchange_weak_explicit(&mailbox->delivered, &head, list,
+                                                    memory_order_release, memory_order_relaxed));
+    if (head == NULL)
+        mailbox_signal(mailbox);
+}
+
+enum varve_status mailbox_init(struct mailbox *mailbox)
+{
+    *mailbox = (struct mailbox){.receiver.deliver = receive};
+    mailbox->gathered_end = &mailbox->gathered;
+    mailbox->wake_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+    return mailbox->wake_fd >= 0 ? VARVE_OK : status_raise(VARVE_NO_FILES);
+}
+
+void mailbox_deinit(struct mailbox *mailbox)
+{
+    if (mailbox->wake_fd >= 0)
+        close(mailbox->wake_fd);
+    mailbox->wake_fd = -1;
+}
+
+void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,
+                    struct varve_write_request *request)
+{
+    mailbox->gathered_db = db;
+    request->next = NULL;
+    *mailbox->gathered_end = request;
+    mailbox->gathered_end = &request->next;
+}
+
+void mailbox_submit(struct mailbox *mailbox)
+{
+    struct varve_write_request *list = mailbox->gathered;
+    if (list == NULL)
+        return;
+    mailbox->gathered = NULL;
+    mailbox->gathered_end = &mailbox->gathered;
+    varve_write_async_list(mailbox->gathered_db, list);
+}
+
+void mailbox_take(struct mailbox *mailbox,
+                  void (*each)(void *context, struct varve_write_request *request), void *context)
+{
+    if (atomic_load_explicit(&mailbox->delivered, memory_order_relaxed) == NULL)
+        return;
+    struct varve_write_request *list =
+        atomic_exchange_explicit(&mailbox->delivered, NULL, memory_order_acquire);
+    while (list != NULL) {
+        struct varve_write_request *next_list = list->reserved[0];
+        while (list != NULL) {
+            struct varve_write_request *next = list->next;
+            each(context, list);
+            list = next;
+        }
+        list = next_list;
+    }
+}

@@ -1,0 +1,44 @@
+/*
+ * service/net/mailbox.h: passes writes from an event loop to the store and back. The loop collects
+ * the writes of an iteration and submits them in one step. The store, or a worker, delivers each of
+ * them when it is done. A mailbox knows neither connections nor the content of writes.
+ *
+ * A mailbox is for its loop's thread only, except for `receiver` and mailbox_signal.
+ */
+#ifndef SERVICE_NET_MAILBOX_H
+#define SERVICE_NET_MAILBOX_H
+
+#include <stdatomic.h>
+
+#include <varve/db.h>
+
+#include "base/status.h"
+
+struct mailbox {
+    struct varve_write_receiver receiver; /* receives the loop's completed write requests */
+    _Atomic(struct varve_write_request *) delivered;
+    int wake_fd; /* for poll: readable after a delivery or mailbox_signal */
+    /* writes of this iteration */
+    struct varve_db *gathered_db;
+    struct varve_write_request *gathered, **gathered_end;
+};
+
+/* May fail with VARVE_NO_FILES. Call mailbox_deinit in any case. */
+MUST_CHECK enum varve_status mailbox_init(struct mailbox *mailbox);
+void mailbox_deinit(struct mailbox *mailbox);
+
+/* Wakes the loop up. Any thread. */
+void mailbox_signal(struct mailbox *mailbox);
+/* Resets `wake_fd`, so that it is not readable any more. */
+void mailbox_clear_signal(struct mailbox *mailbox);
+
+/* Queues a write for this iteration's mailbox_submit. */
+void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,
+                    struct varve_write_request *request);
+void mailbox_submit(struct mailbox *mailbox);
+
+/* Calls `each` for every delivered request. `each` may free the request. */
+void mailbox_take(struct mailbox *mailbox,
+                  void (*each)(void *context, struct varve_write_request *request), void *context);
+
+#endif

@@ -1,0 +1,39 @@
+/*
+ * service/resp/dispatch.h: executes the commands that a session has received. It does not manage
+ * sockets or threads. When it cannot continue, it returns the reason.
+ */
+#ifndef SERVICE_RESP_DISPATCH_H
+#define SERVICE_RESP_DISPATCH_H
+
+#include <stdbool.h>
+
+#include "service/core/transaction.h"
+#include "service/resp/session.h"
+
+enum commands_outcome {
+    COMMANDS_SERVED,    /* one command was served, and there may be more */
+    COMMANDS_NONE_LEFT, /* the next command is not complete */
+    COMMANDS_ENOUGH,    /* other clients should have their turn */
+    COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
+    COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
+    COMMANDS_NEED_DISK, /* the next command must run on a worker */
+    COMMANDS_NEED_WALK, /* the next command must run on a scanner, in steps */
+    COMMANDS_BROWSER,   /* the client is a web page: close the connection */
+};
+
+/* The kind of thread on which commands_serve is called. */
+enum commands_place {
+    COMMANDS_ON_LOOP,
+    COMMANDS_ON_WORKER,  /* runs one command that the loop has checked; may block on disk */
+    COMMANDS_ON_SCANNER, /* runs one step; returns COMMANDS_NEED_WALK if more remain */
+};
+
+/*
+ * Executes the session's commands. Writes go to `transaction`: the one that all sessions of an
+ * event loop share, or a worker's own. If `transaction` is NULL, for example during a commit,
+ * execution stops at the first command that needs it for a write.
+ */
+enum commands_outcome commands_serve(struct session *session, struct transaction *transaction,
+                                     enum commands_place place);
+
+#endif

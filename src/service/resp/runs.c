@@ -1,0 +1,202 @@
+/*
+ * Only one commit is in flight at a time. Further writes wait for it, but reads do not. A single
+ * client may cause a whole batch to fail, so the clients of a failed batch retry in separate
+ * transactions.
+ *
+ * A batch with hundreds of conditions would nearly always conflict with another loop's batch. So a
+ * transaction with many reads is committed in parts, which succeed or fail independently. If a run
+ * has read another run's uncommitted write, both go into the same part, as do all runs between
+ * them. Every other read becomes a commit condition of the reader's part. So the parts are
+ * serializable in any order.
+ */
+#include "service/resp/runs.h"
+
+#include <stddef.h>
+
+#include "service/config/limits.h"
+#include "service/resp/dispatch.h"
+
+/* After this many consecutive conflicts, a client retries in a transaction of its own. */
+#define CONFLICTS_MAX 3u
+#define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
+
+void command_runs_init(struct command_runs *runs, struct session_host *host,
+                       struct mailbox *mailbox, struct session_list *ready)
+{
+    *runs = (struct command_runs){.host = host, .mailbox = mailbox, .ready = ready};
+    runs->transaction.value_bytes_max = host->service->config->engine.value_bytes_max;
+    session_list_init(&runs->members);
+    session_list_init(&runs->waiting);
+}
+
+void command_runs_deinit(struct command_runs *runs)
+{
+    transaction_deinit(&runs->transaction);
+    for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
+        varve_batch_free(runs->parts[i].write.batch);
+}
+
+struct transaction *command_runs_open(struct command_runs *runs)
+{
+    struct transaction *transaction = &runs->transaction;
+    if (runs->pending > 0 || transaction_is_full(transaction) ||
+        transaction_write_count(transaction) > LIMIT_BATCH_OPS ||
+        (runs->alone > 0 && runs->members.first != NULL))
+        return NULL;
+    transaction->db = service_db(runs->host->service);
+    transaction->depends_on = SIZE_MAX;
+    return transaction;
+}
+
+/*
+ * Returns whether `part` can be committed separately from `before`. Both must contain writes,
+ * because the store does not commit a batch that has none.
+ */
+static bool can_split(const struct command_runs *runs, const struct command_part *before,
+                      const struct command_part *part)
+{
+    return before->end.conditions - before->begin.conditions >= PART_CONDITIONS &&
+           before->end.writes > before->begin.writes && part->end.writes > part->begin.writes &&
+           runs->transaction.depends_on >= part->begin.writes &&
+           runs->part_count < COMMAND_PARTS_MAX;
+}
+
+void command_runs_add(struct command_runs *runs, struct session *session)
+{
+    session_list_add_waiting(&runs->members, session);
+    struct command_part *part = &runs->parts[runs->part_count++];
+    part->begin = part > runs->parts ? part[-1].end : (struct transaction_mark){0};
+    part->end = transaction_mark(&runs->transaction);
+    part->member_count = 1;
+    for (; part > runs->parts && !can_split(runs, part - 1, part); part--, runs->part_count--) {
+        part[-1].end = part->end;
+        part[-1].member_count += part->member_count;
+    }
+}
+
+void command_runs_wait(struct command_runs *runs, struct session *session)
+{
+    session->is_waiting = true;
+    session_list_add_waiting(&runs->waiting, session);
+}
+
+static void clear(struct command_runs *runs)
+{
+    transaction_clear(&runs->transaction);
+    for (size_t i = 0; i < runs->part_count; i++) {
+        struct varve_batch **batch = &runs->parts[i].write.batch;
+        size_t kept_bytes = i == 0 ? TRANSACTION_BYTES : TRANSACTION_BYTES / COMMAND_PARTS_MAX;
+        if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
+            varve_batch_free(*batch);
+            *batch = NULL;
+        } else if (*batch != NULL) {
+            varve_batch_clear(*batch);
+        }
+    }
+    runs->part_count = 0;
+    for (struct session *s = session_list_take(&runs->waiting), *next = NULL; s != NULL; s = next) {
+        next = s->next_waiting;
+        s->is_waiting = false;
+        session_list_add_ready(runs->ready, s);
+    }
+}
+
+/* Handles one client's run after the commit of its part has failed. */
+static void fail_run(struct command_runs *runs, struct session *session,
+                     const struct command_part *part)
+{
+    enum varve_status status = part->write.status;
+    uint64_t now_ms = runs->host->now_ms;
+    session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
+    if (status == VARVE_CONFLICT) {
+        runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && part->member_count > 1;
+        if (session->conflicts_since_ms == 0)
+            session->conflicts_since_ms = now_ms;
+        if (now_ms - session->conflicts_since_ms <= runs->host->settings->config.request_timeout_ms)
+            session_go_back(session);
+        else
+            session_refuse_run(session, VARVE_BUSY);
+    } else if (part->member_count == 1 || status == VARVE_OUTCOME_UNKNOWN) {
+        session_refuse_run(session, status);
+    } else {
+        runs->alone++;
+        session_go_back(session);
+    }
+}
+
+static void finish(struct command_runs *runs)
+{
+    struct session *session = session_list_take(&runs->members);
+    runs->alone -= runs->alone > 0;
+    for (struct command_part *part = runs->parts; part < runs->parts + runs->part_count; part++) {
+        if (part->write.status == VARVE_CONFLICT)
+            meter_add(&runs->host->meter.command_conflicts, 1);
+        for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting) {
+            if (part->write.status == VARVE_OK)
+                session_finish_run(session);
+            else
+                fail_run(runs, session, part);
+            session_list_add_ready(runs->ready, session);
+        }
+    }
+    clear(runs);
+}
+
+/* Runs on a worker and resubmits a part whose conditions cannot be checked without blocking. */
+static void run_commit(struct thread_job *job)
+{
+    struct command_part *part =
+        (struct command_part *)(void *)((char *)job - offsetof(struct command_part, job));
+    enum varve_status status = varve_write_async(part->db, &part->write);
+    if (status == VARVE_OK)
+        return;
+    part->write.status = status;
+    part->write.next = NULL;
+    part->write.receiver->deliver(part->write.receiver, &part->write);
+}
+
+/*
+ * Queues the part's batch for submission. If that fails or there is nothing to write, sets the
+ * part's final status instead.
+ */
+static void gather(struct command_runs *runs, struct command_part *part)
+{
+    struct varve_write_request *write = &part->write;
+    *write = (struct varve_write_request){
+        .batch = write->batch, .receiver = &runs->mailbox->receiver, .sync = VARVE_SYNC_DEFAULT};
+    if (transaction_write_count(&runs->transaction) == 0) {
+        write->status = transaction_validate(&runs->transaction);
+        return;
+    }
+    write->status = write->batch == NULL ? varve_batch_new(&write->batch) : VARVE_OK;
+    if (write->status == VARVE_OK)
+        write->status = transaction_fill(&runs->transaction, part->begin, part->end, write->batch);
+    if (write->status != VARVE_OK)
+        return;
+    runs->pending++;
+    mailbox_gather(runs->mailbox, runs->transaction.db, write);
+}
+
+void command_runs_commit(struct command_runs *runs)
+{
+    if (runs->pending > 0 || runs->members.first == NULL)
+        return;
+    for (size_t i = 0; i < runs->part_count; i++)
+        gather(runs, &runs->parts[i]);
+    mailbox_submit(runs->mailbox);
+    if (runs->pending == 0)
+        finish(runs);
+}
+
+void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write)
+{
+    struct command_part *part = (struct command_part *)(void *)write;
+    if (write->status == VARVE_WOULD_BLOCK) {
+        part->db = runs->transaction.db;
+        part->job.run = run_commit;
+        part->job.priority = THREAD_JOB_HIGH;
+        thread_pool_submit(runs->host->service->workers, &part->job);
+    } else if (--runs->pending == 0) {
+        finish(runs);
+    }
+}

@@ -1,0 +1,61 @@
+/*
+ * service/resp/runs.h: commits the writes of all sessions of an event loop. A run is a session's
+ * sequence of commands since its first uncommitted write. The runs are executed one after the other
+ * in one transaction and committed together. So clients that change the same key do not conflict
+ * with each other. This module does not use sockets. For the loop's thread only.
+ */
+#ifndef SERVICE_RESP_RUNS_H
+#define SERVICE_RESP_RUNS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include "os/thread_pool.h"
+#include "service/core/transaction.h"
+#include "service/net/mailbox.h"
+#include "service/resp/session.h"
+
+#define COMMAND_PARTS_MAX 32u
+
+/* Consecutive runs that are committed as one batch. */
+struct command_part {
+    struct varve_write_request write; /* must be first; owns its batch, which may be NULL */
+    struct transaction_mark begin, end;
+    size_t member_count;
+    struct varve_db *db; /* the store that `job` commits to */
+    struct thread_job job;
+};
+
+struct command_runs {
+    struct session_host *host;      /* borrowed */
+    struct mailbox *mailbox;        /* borrowed */
+    struct session_list *ready;     /* borrowed: receives sessions that can continue */
+    struct transaction transaction; /* shared by all runs */
+    struct session_list members;    /* sessions whose runs are in `transaction` */
+    struct session_list waiting;    /* sessions that cannot join `transaction` yet */
+    struct command_part parts[COMMAND_PARTS_MAX];
+    size_t part_count;
+    size_t pending; /* number of parts whose commit is in flight */
+    size_t alone;   /* number of upcoming transactions that are limited to one session each */
+};
+
+void command_runs_init(struct command_runs *runs, struct session_host *host,
+                       struct mailbox *mailbox, struct session_list *ready);
+void command_runs_deinit(struct command_runs *runs);
+
+/* Returns the transaction that a session can join now, or NULL if it has to wait. */
+struct transaction *command_runs_open(struct command_runs *runs);
+/* Adds a session that has begun a run in the transaction. */
+void command_runs_add(struct command_runs *runs, struct session *session);
+/* Puts the session on the wait list until it can join a transaction. */
+void command_runs_wait(struct command_runs *runs, struct session *session);
+
+/*
+ * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this at
+ * the end of each event loop iteration.
+ */
+void command_runs_commit(struct command_runs *runs);
+/* Call it when the result of a part's write arrives in the mailbox. */
+void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);
+
+#endif

@@ -1,0 +1,344 @@
+/*
+ * Commands that read many keys. Each call runs one step, so that many clients share the scanner
+ * threads. The state between two steps is in the session's walk. If the client disconnects, the
+ * command still runs to its end. The drain deadline of a shutdown stops it between two steps.
+ */
+#include "service/resp/scans.h"
+
+#include <stdatomic.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <varve/iterator.h>
+
+#include "service/config/limits.h"
+
+#define SCAN_KEYS_DEFAULT 10
+#define SCAN_KEYS_MAX 10000
+#define FLUSH_KEYS 1000u
+
+/*
+ * Opens an iterator. Turns VARVE_BUSY into VARVE_NO_MEMORY, because a handler returns VARVE_BUSY to
+ * ask for another step.
+ */
+static enum varve_status open_iterator(struct call *call,
+                                       const struct varve_iterator_options *options,
+                                       struct varve_iterator **ret_iterator)
+{
+    enum varve_status status = varve_iterator_new(call->db, options, ret_iterator);
+    return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+}
+
+/*
+ * Opens the session's iterator at `start`, or resumes it. Returns the iterator's status, or
+ * VARVE_CLOSED if the server is shutting down and its drain timeout has expired.
+ */
+static enum varve_status walk_begin(struct call *call, struct varve_slice start)
+{
+    struct session_walk *walk = &call->session->walk;
+    if (atomic_load_explicit(&call->session->abandoned, memory_order_relaxed))
+        return VARVE_CLOSED;
+    if (walk->iterator != NULL)
+        return varve_iterator_resume(walk->iterator);
+    struct varve_iterator_options options = {.start = start, .hidden_max = LIMIT_SCAN_STEP_HIDDEN};
+    enum varve_status status = open_iterator(call, &options, &walk->iterator);
+    return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
+}
+
+/*
+ * Ends this step and returns VARVE_BUSY to ask for another. Unpins the iterator's memory until
+ * then, because other threads may need it.
+ */
+static enum varve_status walk_rest(struct session_walk *walk)
+{
+    varve_iterator_pause(walk->iterator);
+    return VARVE_BUSY;
+}
+
+static bool begins_with(struct varve_slice text, struct varve_slice prefix)
+{
+    return text.size >= prefix.size &&
+           (prefix.size == 0 || memcmp(text.data, prefix.data, prefix.size) == 0);
+}
+
+/* SCAN */
+
+struct scan_request {
+    struct varve_slice pattern; /* empty: all keys */
+    struct varve_slice prefix;
+    uint64_t keys_max;
+    bool is_other_type; /* TYPE names a type that no key has */
+};
+
+/* Returns false if it has replied with an error. */
+static bool read_scan(struct call *call, struct scan_request *request)
+{
+    int64_t count = SCAN_KEYS_DEFAULT;
+    for (size_t at = 2; at < call->count; at += 2) {
+        bool has_value = at + 1 < call->count;
+        if (has_value && call_is(call, at, "match")) {
+            request->pattern = call_argument(call, at + 1);
+        } else if (has_value && call_is(call, at, "type")) {
+            request->is_other_type = !call_is(call, at + 1, "string");
+        } else if (!has_value || !call_is(call, at, "count")) {
+            (void)call_refuse_syntax(call);
+            return false;
+        } else if (!call_integer(call, at + 1, &count) || count < 1) {
+            (void)call_refuse_integer(call);
+            return false;
+        }
+    }
+    request->prefix =
+        varve_slice_of(request->pattern.data, command_literal_prefix(request->pattern));
+    request->keys_max = (uint64_t)(count < SCAN_KEYS_MAX ? count : SCAN_KEYS_MAX);
+    return true;
+}
+
+/*
+ * Looks up the key at which the client's cursor continues. Returns false after replying with an
+ * error, or if the lookup fails with the error in `ret_status`.
+ */
+static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_status *ret_status)
+{
+    int64_t number = 0;
+    *ret_status = VARVE_OK;
+    if (!call_integer(call, 1, &number) || number < 0) {
+        (void)call_refuse(call, "ERR invalid cursor");
+        return false;
+    }
+    if (number > 0)
+        *ret_status = scan_cursors_find(call->session->host->service->scan_cursors,
+                                        (uint64_t)number, ret_start);
+    if (*ret_status != VARVE_NOT_FOUND)
+        return *ret_status == VARVE_OK;
+    *ret_status = VARVE_OK;
+    (void)call_refuse(call,
+                      "ERR the cursor is too old or from another process: start again with 0");
+    return false;
+}
+
+/* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY: there is no memory, or
+ * the budget for responses is used up. */
+static enum varve_status add_found(struct call *call, struct varve_slice key)
+{
+    struct session_walk *walk = &call->session->walk;
+    uint32_t size = (uint32_t)key.size;
+    if (!session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size)))
+        return VARVE_NO_MEMORY;
+    enum varve_status status = buf_append(&walk->found, &size, sizeof size);
+    return status == VARVE_OK ? buf_append_slice(&walk->found, key) : status;
+}
+
+static const uint8_t *next_found(const uint8_t *at, struct varve_slice *ret_key)
+{
+    uint32_t size = 0;
+    memcpy(&size, at, sizeof size);
+    *ret_key = varve_slice_of(at + sizeof size, size);
+    return at + sizeof size + size;
+}
+
+static void reply_found(struct call *call)
+{
+    const struct buf *found = &call->session->walk.found;
+    const uint8_t *end = found->data + found->size;
+    struct varve_slice key = {0};
+    size_t count = 0;
+    for (const uint8_t *at = found->data; at < end; count++)
+        at = next_found(at, &key);
+    reply_array(call->reply, count);
+    for (const uint8_t *at = found->data; at < end;) {
+        at = next_found(at, &key);
+        reply_bulk(call->reply, key);
+    }
+}
+
+/* Replies to SCAN. `next` is the key at which the scan continues, or NULL if it is complete. */
+static enum varve_status reply_scan(struct call *call, const struct varve_slice *next)
+{
+    uint64_t number = 0;
+    char text[24];
+    enum varve_status status = VARVE_OK;
+    if (next != NULL)
+        status = scan_cursors_add(call->session->host->service->scan_cursors, *next, &number);
+    if (status != VARVE_OK)
+        return status;
+    reply_array(call->reply, 2);
+    snprintf(text, sizeof text, "%llu", (unsigned long long)number);
+    reply_text(call->reply, text);
+    reply_found(call);
+    return VARVE_OK;
+}
+
+enum varve_status walk_scan(struct call *call)
+{
+    struct session_walk *walk = &call->session->walk;
+    struct scan_request request = {0};
+    enum varve_status status = VARVE_OK;
+    if (!read_scan(call, &request))
+        return VARVE_OK;
+    if (walk->iterator == NULL && !read_cursor(call, &walk->bound, &status))
+        return status;
+    struct varve_slice start = buf_slice(&walk->bound);
+    if (varve_slice_compare(start, request.prefix) < 0)
+        start = request.prefix;
+    size_t bytes = 0;
+    for (status = walk_begin(call, start); status == VARVE_OK;
+         status = varve_iterator_next(walk->iterator)) {
+        struct varve_slice key = varve_iterator_key(walk->iterator);
+        if (!begins_with(key, request.prefix))
+            return reply_scan(call, NULL);
+        if (walk->count == request.keys_max || walk->found.size > LIMIT_RANGE_PAGE_BYTES)
+            return reply_scan(call, &key);
+        if (bytes > LIMIT_SCAN_STEP_BYTES)
+            return walk_rest(walk);
+        walk->count++;
+        bytes += key.size + varve_iterator_value(walk->iterator).size;
+        bool matches = request.pattern.size == 0 || command_matches(request.pattern, key);
+        if (matches && !request.is_other_type)
+            status = add_found(call, key);
+        if (status != VARVE_OK)
+            return status;
+    }
+    return status == VARVE_END ? reply_scan(call, NULL) : status;
+}
+
+enum varve_status walk_keys(struct call *call)
+{
+    struct session_walk *walk = &call->session->walk;
+    struct varve_slice pattern = call_argument(call, 1);
+    struct varve_slice prefix = varve_slice_of(pattern.data, command_literal_prefix(pattern));
+    size_t count = 0, bytes = 0;
+    enum varve_status status = walk_begin(call, prefix);
+    for (; status == VARVE_OK; status = varve_iterator_next(walk->iterator)) {
+        struct varve_slice key = varve_iterator_key(walk->iterator);
+        if (!begins_with(key, prefix))
+            break;
+        if (count++ == LIMIT_SCAN_STEP_ITEMS || bytes > LIMIT_SCAN_STEP_BYTES)
+            return walk_rest(walk);
+        if (walk->found.size > LIMIT_RANGE_PAGE_BYTES)
+            return call_refuse(call, "ERR too many keys match: use SCAN");
+        bytes += varve_iterator_value(walk->iterator).size;
+        status = command_matches(pattern, key) ? add_found(call, key) : VARVE_OK;
+        if (status != VARVE_OK)
+            return status;
+    }
+    if (status != VARVE_OK && status != VARVE_END)
+        return status;
+    reply_found(call);
+    return VARVE_OK;
+}
+
+enum varve_status walk_dbsize(struct call *call)
+{
+    struct session_walk *walk = &call->session->walk;
+    size_t count = 0, bytes = 0;
+    enum varve_status status = walk_begin(call, (struct varve_slice){0});
+    for (; status == VARVE_OK; status = varve_iterator_next(walk->iterator)) {
+        if (count == LIMIT_SCAN_STEP_ITEMS || bytes > LIMIT_SCAN_STEP_BYTES)
+            return walk_rest(walk);
+        count++;
+        walk->count++;
+        bytes += varve_iterator_value(walk->iterator).size;
+    }
+    if (status != VARVE_END)
+        return status;
+    reply_integer(call->reply, (int64_t)walk->count);
+    return VARVE_OK;
+}
+
+/*
+ * Deletes the keys that existed when the command started. Uses several batches, because the deletes
+ * may not fit into one.
+ */
+enum varve_status walk_flushdb(struct call *call)
+{
+    struct session_walk *walk = &call->session->walk;
+    struct varve_batch *batch = NULL;
+    if (call->count > 2 ||
+        (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
+        return call_refuse_syntax(call);
+    enum varve_status status = varve_batch_new(&batch);
+    if (status != VARVE_OK)
+        return status;
+    if (walk->iterator == NULL)
+        logger_print(call->session->host->service->logger, VARVE_LOG_INFO,
+                     "resp_listen: %s is deleting all keys",
+                     call->session->access.name[0] != '\0' ? call->session->access.name
+                                                           : "a client");
+    for (status = walk_begin(call, (struct varve_slice){0});
+         status == VARVE_OK && varve_batch_count(batch) < FLUSH_KEYS;) {
+        status = varve_batch_delete(batch, varve_iterator_key(walk->iterator));
+        if (status == VARVE_OK)
+            status = varve_iterator_next(walk->iterator);
+    }
+    enum varve_status written = VARVE_OK;
+    if (varve_batch_count(batch) > 0)
+        written = varve_write(call->db, batch, VARVE_SYNC_DEFAULT, NULL);
+    varve_batch_free(batch);
+    if (written != VARVE_OK) {
+        reply_status(call->reply, written);
+        return VARVE_OK;
+    }
+    if (status == VARVE_OK)
+        return walk_rest(walk);
+    if (status == VARVE_END)
+        reply_ok(call->reply);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* RANDOMKEY */
+
+static enum varve_status copy_key(struct varve_iterator *iterator, enum varve_status status,
+                                  struct buf *ret_key)
+{
+    return status == VARVE_OK ? buf_assign(ret_key, varve_iterator_key(iterator)) : status;
+}
+
+/*
+ * Builds the key that RANDOMKEY seeks to, roughly between `first` and `last`: their common prefix,
+ * followed by random bytes.
+ */
+static enum varve_status choose_place(const struct buf *first, const struct buf *last,
+                                      struct buf *ret_place)
+{
+    size_t shared = 0;
+    uint64_t random = 0;
+    while (shared < first->size && shared < last->size && first->data[shared] == last->data[shared])
+        shared++;
+    if (getentropy(&random, sizeof random) != 0)
+        random = (uint64_t)(uintptr_t)ret_place;
+    unsigned low = shared < first->size ? first->data[shared] : 0;
+    unsigned high = shared < last->size ? last->data[shared] : low;
+    uint8_t byte = (uint8_t)(low + (high > low ? (random & 0xffff) % (high - low + 1) : 0));
+    enum varve_status status = buf_assign(ret_place, varve_slice_of(first->data, shared));
+    if (status == VARVE_OK)
+        status = buf_append_byte(ret_place, byte);
+    return status == VARVE_OK ? buf_append(ret_place, (uint8_t *)&random + 2, 6) : status;
+}
+
+enum varve_status walk_randomkey(struct call *call)
+{
+    struct varve_iterator *iterator = NULL;
+    struct buf first = {0}, last = {0}, place = {0};
+    enum varve_status status = open_iterator(call, NULL, &iterator);
+    if (status == VARVE_OK)
+        status = copy_key(iterator, varve_iterator_seek_first(iterator), &first);
+    if (status == VARVE_OK)
+        status = copy_key(iterator, varve_iterator_seek_last(iterator), &last);
+    if (status == VARVE_OK)
+        status = choose_place(&first, &last, &place);
+    if (status == VARVE_OK)
+        status = copy_key(iterator, varve_iterator_seek(iterator, buf_slice(&place)), &first);
+    if (status == VARVE_OK)
+        reply_bulk(call->reply, buf_slice(&first));
+    else if (status == VARVE_END && last.size > 0)
+        reply_bulk(call->reply, buf_slice(&last));
+    else if (status == VARVE_END)
+        reply_null(call->reply);
+    varve_iterator_free(iterator);
+    buf_deinit(&first);
+    buf_deinit(&last);
+    buf_deinit(&place);
+    return status == VARVE_END ? VARVE_OK : status;
+}

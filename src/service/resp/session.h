@@ -1,0 +1,205 @@
+/*
+ * service/resp/session.h: a client that sends commands: its connection, access rights, input and
+ * replies. It implements no commands. A session is used by its loop's thread, or by the worker that
+ * executes its command.
+ *
+ * A client's write commands that arrive together form a run: they are committed together, and their
+ * replies wait for the commit. If the commit fails, the run is reset to its beginning and executed
+ * again. If a retry would fail in the same way, the run's writes are refused instead.
+ */
+#ifndef SERVICE_RESP_SESSION_H
+#define SERVICE_RESP_SESSION_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/db.h>
+#include <varve/iterator.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "os/thread_pool.h"
+#include "service/config/settings.h"
+#include "service/config/tokens.h"
+#include "service/core/meter.h"
+#include "service/core/service.h"
+#include "service/log/limit.h"
+#include "service/net/connection.h"
+#include "service/net/transport.h"
+#include "service/resp/input.h"
+#include "service/resp/reply.h"
+#include "service/resp/scan_cursors.h"
+
+#define SESSION_NAME_BYTES 64u
+
+/* The common state of an event loop's sessions. Workers use only `service`. */
+struct session_host {
+    struct service *service;   /* borrowed */
+    struct settings *settings; /* holds a reference; refreshed in every loop iteration */
+    uint64_t settings_serial;  /* increased with each change of the settings */
+    uint64_t now_ms;
+    uint64_t session_serial; /* counts sessions, for their ids */
+    struct meter meter;
+    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
+};
+
+/* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
+ * followed by the size and data of each argument. */
+struct session_queue {
+    bool is_open;
+    bool has_errors; /* EXEC will be refused */
+    bool writes;     /* one of the commands writes */
+    size_t count;
+    size_t reserved;         /* bytes reserved from the request body budget */
+    struct buf bytes;        /* owned */
+    struct buf watched;      /* owned: an array of struct session_watch */
+    struct buf watched_keys; /* owned */
+    /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
+    char name[SESSION_NAME_BYTES];
+};
+struct session_watch {
+    size_t at, size; /* position of the key in watched_keys */
+    uint64_t revision;
+};
+
+/* The state of a command that reads many keys in steps. It is zeroed before the first step. */
+struct session_walk {
+    struct varve_iterator *iterator; /* owned */
+    uint64_t count;
+    struct buf found; /* owned: the keys that SCAN returns or that will be deleted */
+    struct buf bound; /* owned: the key where SCAN begins */
+};
+
+struct session {
+    struct connection peer; /* must be the first member: see session_of_connection */
+    struct transport transport;
+    struct session_host *host;
+    uint64_t id;
+
+    /* authentication */
+    bool is_known; /* authenticated, with the rights in `access` */
+    struct access access;
+    struct token token;            /* the client's token, if tokens are configured */
+    uint64_t settings_serial;      /* the host's settings_serial when the token was last checked */
+    char name[SESSION_NAME_BYTES]; /* set by CLIENT SETNAME */
+
+    /* input; unparsed commands begin at in_at */
+    struct buf in;
+    size_t in_at;
+    size_t in_reserved; /* bytes reserved from the request body budget */
+    struct command_input input;
+    struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
+    bool is_readable;     /* the socket may have more data */
+    bool has_hung_up;     /* the client has half-closed, but input may remain to be read */
+    bool has_ended;       /* the end of the input has been read */
+
+    /* output; unsent replies begin at out_at */
+    struct reply reply;
+    size_t out_at;
+    size_t out_reserved; /* bytes reserved from the response budget */
+    bool closes;         /* close the connection after its replies have been sent */
+    size_t served;       /* served commands not yet added to the metrics */
+
+    /* the current run */
+    bool is_joined;                /* a run is open; its writes are in a transaction */
+    bool ends_queue;               /* the run is an EXEC */
+    size_t run_in, run_out;        /* offsets in `in` and `reply.out` where the run begins */
+    size_t run_served, run_errors; /* `served` and `reply.errors` when the run began */
+    /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
+    enum varve_status refusal;
+    size_t refused_in;
+    uint64_t conflicts_since_ms; /* when the current series of conflicts began; 0: none */
+    unsigned conflicts;          /* consecutive conflicts */
+
+    struct session_queue queue;
+    struct session_walk walk;
+
+    /* while a worker uses the session */
+    bool is_offloaded;
+    /* The connection is broken or being closed. If a worker has the session, it is freed only after
+     * the worker returns it. */
+    bool is_gone;
+    atomic_bool abandoned; /* the drain deadline has passed: a walk stops */
+    int outcome;           /* result of the worker: enum commands_outcome */
+    struct thread_job job;
+    struct varve_write_request delivery;
+
+    struct session *next_ready, *next_waiting; /* links for the loop's lists */
+    bool is_ready;
+    bool is_waiting; /* waits for a pending commit before it begins a run */
+};
+
+/* A linked list of sessions. A session can be in one ready list and one waiting list at once. */
+struct session_list {
+    struct session *first, **end;
+};
+void session_list_init(struct session_list *list);
+/* Does nothing if the session is already in the list. */
+void session_list_add_ready(struct session_list *list, struct session *session);
+void session_list_add_waiting(struct session_list *list, struct session *session);
+/* Empties the list and returns its first session. */
+struct session *session_list_take(struct session_list *list);
+
+static inline struct session *session_of_connection(struct connection *connection)
+{
+    return (struct session *)(void *)connection;
+}
+
+/* Returns NULL if there is no memory. Caller frees with session_free, which does not close `fd`. */
+struct session *session_new(struct session_host *host, int fd, uint64_t id);
+void session_free(struct session *session);
+
+/* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
+ * connection. Replies use RESP 2 again. */
+void session_reset(struct session *session);
+/* Returns whether the client is authenticated. Checks its token again after the settings have
+ * changed. Call it only on the event loop's thread. */
+bool session_is_known(struct session *session);
+/* Authenticates the client by a token. Returns false if there is no such token, or if `user` is
+ * neither the token's name nor "default". */
+bool session_identify(struct session *session, struct varve_slice user, struct varve_slice text);
+
+static inline struct varve_slice session_unread(const struct session *session)
+{
+    return varve_slice_of(session->in.data + session->in_at, session->in.size - session->in_at);
+}
+
+/* Reads from the socket, up to a limit. VARVE_END: the client has closed its sending side, or the
+ * connection is broken (is_gone). VARVE_BUSY: the memory budget for large requests is used up.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status session_receive(struct session *session);
+/* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
+ * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
+ * not be called while a run is open. */
+bool session_receive_ahead(struct session *session);
+
+/* Sends the replies that do not wait for a commit. Returns false if the socket could not take all
+ * of them. */
+bool session_send(struct session *session);
+/* Reserves memory for `size` more bytes of replies. Returns false if the budget is used up. */
+bool session_reserve_reply(struct session *session, size_t size);
+/* Returns whether the unsent replies leave room to serve another command. May reserve memory for
+ * them from the response budget. */
+bool session_has_reply_room(struct session *session);
+
+/* session_join begins a run, unless one is open. session_go_back abandons the run: it drops the
+ * replies and rewinds the input, so that the commands are executed again. session_finish_run ends
+ * the run after its writes were committed. */
+void session_join(struct session *session);
+void session_go_back(struct session *session);
+void session_finish_run(struct session *session);
+/* Like session_go_back, but the run's write commands fail with `status` when executed again. */
+void session_refuse_run(struct session *session, enum varve_status status);
+
+/* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and
+ * session_queue_clear forgets the commands and the watched keys. */
+bool session_queue_reserve(struct session *session, size_t size);
+void session_queue_clear(struct session *session);
+void session_walk_end(struct session_walk *walk); /* may wait for the disk */
+
+/* Frees memory that an idle session does not need. */
+void session_trim(struct session *session);
+
+#endif

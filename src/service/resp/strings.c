@@ -1,0 +1,427 @@
+/*
+ * Commands on values. If the new value depends on the old one, reading the old value adds a
+ * condition to the commit. If another client changes the key first, the commit fails and the
+ * handler is called again.
+ */
+#include "service/resp/strings.h"
+
+#include <string.h>
+
+#include "json/digits.h"
+
+static const struct command_expiry never = {0};
+
+enum varve_status string_get(struct call *call)
+{
+    struct varve_value value = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    if (status == VARVE_NOT_FOUND) {
+        reply_null(call->reply);
+        return VARVE_OK;
+    }
+    if (status == VARVE_OK)
+        status = call_reply_value(call, value.data);
+    varve_value_release(&value);
+    return status;
+}
+
+/* SET */
+
+struct set_options {
+    bool if_absent, if_present, gets, keeps_ttl, has_expiry;
+    struct command_expiry expiry;
+};
+
+/* Returns whether argument `at` is EX, PX, EXAT or PXAT. If so, `ret_unit` is its time unit. */
+static bool find_unit(const struct call *call, size_t at, enum command_time *ret_unit)
+{
+    static const char *const names[] = {[COMMAND_SECONDS] = "ex",
+                                        [COMMAND_MILLISECONDS] = "px",
+                                        [COMMAND_AT_S] = "exat",
+                                        [COMMAND_AT_MS] = "pxat"};
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        *ret_unit = (enum command_time)i;
+        if (call_is(call, at, names[i]))
+            return true;
+    }
+    return false;
+}
+
+/* Returns false if it has replied with an error. */
+static bool read_expiry(struct call *call, size_t at, enum command_time unit, const char *name,
+                        struct command_expiry *ret_expiry)
+{
+    int64_t number = 0;
+    if (!call_integer(call, at, &number)) {
+        (void)call_refuse_integer(call);
+        return false;
+    }
+    if (number > 0 && call_expiry(call, unit, number, ret_expiry))
+        return true;
+    reply_error(call->reply, "ERR invalid expire time in '%s' command", name);
+    return false;
+}
+
+/* Returns false if it has replied with an error. */
+static bool read_set_options(struct call *call, struct set_options *options)
+{
+    for (size_t at = 3; at < call->count; at++) {
+        enum command_time unit = COMMAND_SECONDS;
+        if (call_is(call, at, "nx"))
+            options->if_absent = true;
+        else if (call_is(call, at, "xx"))
+            options->if_present = true;
+        else if (call_is(call, at, "get"))
+            options->gets = true;
+        else if (call_is(call, at, "keepttl"))
+            options->keeps_ttl = true;
+        else if (!options->has_expiry && at + 1 < call->count && find_unit(call, at, &unit)) {
+            options->has_expiry = true;
+            if (!read_expiry(call, ++at, unit, "set", &options->expiry))
+                return false;
+        } else {
+            (void)call_refuse_syntax(call);
+            return false;
+        }
+    }
+    if ((options->if_absent && options->if_present) ||
+        (options->keeps_ttl && options->has_expiry)) {
+        (void)call_refuse_syntax(call);
+        return false;
+    }
+    return true;
+}
+
+static enum varve_status set_if(struct call *call, struct set_options *options)
+{
+    struct varve_slice key = call_argument(call, 1);
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, key, &old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    bool is_present = status == VARVE_OK;
+    bool writes = is_present ? !options->if_absent : !options->if_present;
+    status = VARVE_OK;
+    if (options->gets && is_present)
+        status = call_reply_value(call, old.data);
+    else if (options->gets || !writes)
+        reply_null(call->reply);
+    else
+        reply_ok(call->reply);
+    if (options->keeps_ttl)
+        options->expiry.at = old.expires_at;
+    varve_value_release(&old);
+    if (status != VARVE_OK || !writes)
+        return status;
+    return call_put(call, key, call_argument(call, 2), &options->expiry);
+}
+
+enum varve_status string_set(struct call *call)
+{
+    struct set_options options = {0};
+    if (call->count > 3 && !read_set_options(call, &options))
+        return VARVE_OK;
+    if (options.gets && (call->session->access.scopes & TOKEN_READ) == 0)
+        return call_refuse(call, "NOPERM this needs a token with the scope read");
+    if (options.if_absent || options.if_present || options.gets || options.keeps_ttl)
+        return set_if(call, &options);
+    reply_ok(call->reply);
+    return call_put(call, call_argument(call, 1), call_argument(call, 2), &options.expiry);
+}
+
+enum varve_status string_setnx(struct call *call)
+{
+    struct varve_slice key = call_argument(call, 1);
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, key, &old);
+    varve_value_release(&old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    reply_integer(call->reply, status == VARVE_NOT_FOUND);
+    return status == VARVE_NOT_FOUND ? call_put(call, key, call_argument(call, 2), &never)
+                                     : VARVE_OK;
+}
+
+static enum varve_status set_expiring(struct call *call, enum command_time unit, const char *name)
+{
+    struct command_expiry expiry = {0};
+    if (!read_expiry(call, 2, unit, name, &expiry))
+        return VARVE_OK;
+    reply_ok(call->reply);
+    return call_put(call, call_argument(call, 1), call_argument(call, 3), &expiry);
+}
+
+enum varve_status string_setex(struct call *call)
+{
+    return set_expiring(call, COMMAND_SECONDS, "setex");
+}
+
+enum varve_status string_psetex(struct call *call)
+{
+    return set_expiring(call, COMMAND_MILLISECONDS, "psetex");
+}
+
+enum varve_status string_getset(struct call *call)
+{
+    struct set_options options = {.gets = true};
+    return set_if(call, &options);
+}
+
+enum varve_status string_getdel(struct call *call)
+{
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
+    if (status == VARVE_OK) {
+        status = call_reply_value(call, old.data);
+        varve_value_release(&old);
+        return status == VARVE_OK ? transaction_delete(call->transaction, call_argument(call, 1))
+                                  : status;
+    }
+    if (status != VARVE_NOT_FOUND)
+        return status;
+    reply_null(call->reply);
+    return VARVE_OK;
+}
+
+enum varve_status string_getex(struct call *call)
+{
+    struct command_expiry expiry = {0};
+    enum command_time unit = COMMAND_SECONDS;
+    struct varve_value value = {0};
+    bool persists = call->count == 3 && call_is(call, 2, "persist");
+    if (call->count > 4 || (call->count == 3 && !persists) ||
+        (call->count == 4 && !find_unit(call, 2, &unit)))
+        return call_refuse_syntax(call);
+    if (call->count == 4 && !read_expiry(call, 3, unit, "getex", &expiry))
+        return VARVE_OK;
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    if (status == VARVE_NOT_FOUND) {
+        reply_null(call->reply);
+        return VARVE_OK;
+    }
+    if (status != VARVE_OK)
+        return status;
+    struct varve_slice copy = {0};
+    bool writes = call->count > 2 && (!persists || value.expires_at > 0);
+    status = call_reply_value(call, value.data);
+    if (writes && status == VARVE_OK)
+        status = transaction_copy(call->transaction, value.data, &copy);
+    varve_value_release(&value);
+    return writes && status == VARVE_OK ? call_put(call, call_argument(call, 1), copy, &expiry)
+                                        : status;
+}
+
+/* Commands with several keys. */
+
+enum varve_status string_mget(struct call *call)
+{
+    enum varve_status status = VARVE_OK;
+    reply_array(call->reply, call->count - 1);
+    for (size_t at = 1; status == VARVE_OK && at < call->count; at++) {
+        struct varve_value value = {0};
+        status = transaction_read(call->transaction, call_argument(call, at), &value);
+        if (status == VARVE_OK)
+            status = call_reply_value(call, value.data);
+        else if (status == VARVE_NOT_FOUND)
+            reply_null(call->reply);
+        if (status == VARVE_NOT_FOUND)
+            status = VARVE_OK;
+        varve_value_release(&value);
+    }
+    return status;
+}
+
+static enum varve_status put_all(struct call *call)
+{
+    enum varve_status status = VARVE_OK;
+    for (size_t at = 1; status == VARVE_OK && at + 1 < call->count; at += 2)
+        status = call_put(call, call_argument(call, at), call_argument(call, at + 1), &never);
+    return status;
+}
+
+static enum varve_status refuse_odd(struct call *call, const char *name)
+{
+    reply_error(call->reply, "ERR wrong number of arguments for '%s' command", name);
+    return VARVE_OK;
+}
+
+enum varve_status string_mset(struct call *call)
+{
+    if (call->count % 2 == 0)
+        return refuse_odd(call, "mset");
+    reply_ok(call->reply);
+    return put_all(call);
+}
+
+enum varve_status string_msetnx(struct call *call)
+{
+    if (call->count % 2 == 0)
+        return refuse_odd(call, "msetnx");
+    for (size_t at = 1; at < call->count; at += 2) {
+        struct varve_value old = {0};
+        enum varve_status status =
+            transaction_read(call->transaction, call_argument(call, at), &old);
+        varve_value_release(&old);
+        if (status == VARVE_OK)
+            reply_integer(call->reply, 0);
+        if (status != VARVE_NOT_FOUND)
+            return status;
+    }
+    reply_integer(call->reply, 1);
+    return put_all(call);
+}
+
+/* Commands that depend on the old value. */
+
+enum varve_status string_strlen(struct call *call)
+{
+    struct varve_value value = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    reply_integer(call->reply, (int64_t)value.data.size);
+    varve_value_release(&value);
+    return VARVE_OK;
+}
+
+/* Converts a position in a value of `size` bytes to an offset. Negative positions count from the
+ * end. */
+static size_t find_place(int64_t place, size_t size)
+{
+    if (place < 0)
+        place = place < -(int64_t)size ? 0 : place + (int64_t)size;
+    return (size_t)place < size ? (size_t)place : size;
+}
+
+enum varve_status string_getrange(struct call *call)
+{
+    int64_t first = 0, last = 0;
+    struct varve_value value = {0};
+    if (!call_integer(call, 2, &first) || !call_integer(call, 3, &last))
+        return call_refuse_integer(call);
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    size_t size = value.data.size, begin = find_place(first, size);
+    size_t end = last < -(int64_t)size ? 0 : find_place(last, size);
+    end += end < size && last >= -(int64_t)size;
+    struct varve_slice part = {0};
+    if (begin < end)
+        part = varve_slice_of(value.data.data + begin, end - begin);
+    status = call_reply_value(call, part);
+    varve_value_release(&value);
+    return status;
+}
+
+enum varve_status string_setrange(struct call *call)
+{
+    struct varve_slice part = call_argument(call, 3);
+    int64_t at = 0;
+    struct varve_value old = {0};
+    if (!call_integer(call, 2, &at))
+        return call_refuse_integer(call);
+    if (at < 0)
+        return call_refuse(call, "ERR offset is out of range");
+    if (part.size > 0 && (uint64_t)at + part.size > call->transaction->value_bytes_max)
+        return call_refuse(call, "ERR string exceeds maximum allowed size (max_value_bytes)");
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    struct command_expiry expiry = {.at = old.expires_at};
+    size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
+    uint8_t *text = NULL;
+    if (part.size > 0) {
+        text = transaction_allocate(call->transaction, size);
+        if (text != NULL) {
+            memset(text, 0, size);
+            if (old.data.size > 0)
+                memcpy(text, old.data.data, old.data.size);
+            memcpy(text + at, part.data, part.size);
+        }
+    }
+    reply_integer(call->reply, (int64_t)(part.size > 0 ? size : old.data.size));
+    varve_value_release(&old);
+    if (part.size == 0)
+        return VARVE_OK;
+    return text != NULL
+               ? call_put(call, call_argument(call, 1), varve_slice_of(text, size), &expiry)
+               : VARVE_NO_MEMORY;
+}
+
+enum varve_status string_append(struct call *call)
+{
+    struct varve_slice more = call_argument(call, 2);
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    size_t size = old.data.size;
+    struct command_expiry expiry = {.at = old.expires_at};
+    uint8_t *text = transaction_allocate(call->transaction, size + more.size);
+    if (text != NULL && size > 0)
+        memcpy(text, old.data.data, size);
+    if (text != NULL && more.size > 0)
+        memcpy(text + size, more.data, more.size);
+    varve_value_release(&old);
+    if (text == NULL)
+        return VARVE_NO_MEMORY;
+    reply_integer(call->reply, (int64_t)(size + more.size));
+    return call_put(call, call_argument(call, 1), varve_slice_of(text, size + more.size), &expiry);
+}
+
+static enum varve_status put_number(struct call *call, int64_t number, uint64_t expires_at)
+{
+    struct command_expiry expiry = {.at = expires_at};
+    uint8_t *text = transaction_allocate(call->transaction, DIGITS_MAX + 1);
+    if (text == NULL)
+        return VARVE_NO_MEMORY;
+    bool is_negative = number < 0;
+    uint64_t amount = is_negative ? 0 - (uint64_t)number : (uint64_t)number;
+    text[0] = '-';
+    size_t size = is_negative + digits_write(amount, (char *)text + is_negative);
+    reply_integer(call->reply, number);
+    return call_put(call, call_argument(call, 1), varve_slice_of(text, size), &expiry);
+}
+
+static enum varve_status add(struct call *call, int64_t amount)
+{
+    int64_t number = 0;
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    bool is_number = status == VARVE_NOT_FOUND || command_parse_integer(old.data, &number);
+    uint64_t expires_at = old.expires_at;
+    varve_value_release(&old);
+    if (!is_number)
+        return call_refuse_integer(call);
+    if (__builtin_add_overflow(number, amount, &number))
+        return call_refuse(call, "ERR increment or decrement would overflow");
+    return put_number(call, number, expires_at);
+}
+
+enum varve_status string_incr(struct call *call)
+{
+    return add(call, 1);
+}
+
+enum varve_status string_decr(struct call *call)
+{
+    return add(call, -1);
+}
+
+enum varve_status string_incrby(struct call *call)
+{
+    int64_t amount = 0;
+    return call_integer(call, 2, &amount) ? add(call, amount) : call_refuse_integer(call);
+}
+
+enum varve_status string_decrby(struct call *call)
+{
+    int64_t amount = 0;
+    if (!call_integer(call, 2, &amount))
+        return call_refuse_integer(call);
+    if (amount == INT64_MIN)
+        return call_refuse(call, "ERR decrement would overflow");
+    return add(call, -amount);
+}

@@ -1,0 +1,273 @@
+/*
+ * Health checks need no token and are cheap, because load balancers send them often. Starting a
+ * flush or compaction may block, so a worker does it even if the client does not wait for
+ * completion.
+ */
+#include "service/routes/admin.h"
+
+#include <jansson.h>
+
+#include <varve/db.h>
+
+#include "base/slice.h"
+#include "service/http/exchange.h"
+#include "service/http/wire.h"
+#include "service/message/headers.h"
+#include "service/metrics/health.h"
+#include "service/metrics/metrics.h"
+#include "service/routes/openapi.h"
+#include "json/json_writer.h"
+
+static const char *const no_params[] = {NULL};
+
+static const char *json_media_type(void)
+{
+    return representation_types[REPRESENTATION_JSON];
+}
+
+/* Sets the response to {"status":…,"reason":…}; `reason` may be NULL. */
+static enum exchange_step response_status(struct exchange *exchange, unsigned code,
+                                          const char *status, const char *reason)
+{
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_text(&w, "status", status);
+    if (reason != NULL)
+        json_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
+    json_write_object_end(&w);
+    enum varve_status written = json_writer_status(&w);
+    return written == VARVE_OK ? exchange_respond(exchange, code, json_media_type())
+                               : exchange_fail(exchange, written);
+}
+
+#define HEALTH_RETRY_S 1u
+
+static enum exchange_step handle_health(struct exchange *exchange)
+{
+    struct service *service = exchange->loop->service;
+    struct varve_stats stats = {0};
+    struct health health;
+    if (service_state(service) == SERVICE_READY)
+        varve_stats_read(service_db(service), &stats);
+    health_read(service, &stats, &health);
+    if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING)
+        exchange->response.retry_after_s = HEALTH_RETRY_S;
+    return response_status(
+        exchange, health_state_serves(health.state) ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
+        health_state_name(health.state), health.reason[0] != '\0' ? health.reason : NULL);
+}
+
+const struct route admin_health_route = {
+    .meter = METER_HEALTH,
+    .is_open = true,
+    .params = no_params,
+    .handle = handle_health,
+};
+
+static enum exchange_step handle_live(struct exchange *exchange)
+{
+    return response_status(exchange, HTTP_OK, "ok", NULL);
+}
+
+const struct route admin_live_route = {
+    .meter = METER_HEALTH,
+    .is_open = true,
+    .params = no_params,
+    .handle = handle_live,
+};
+
+/* /stats and /metrics */
+
+static enum exchange_step respond_metrics(struct exchange *exchange, bool as_text)
+{
+    struct metrics *metrics = NULL;
+    enum varve_status status = metrics_collect(exchange->loop->service, &metrics);
+    if (status == VARVE_OK)
+        status = as_text ? metrics_write_text(metrics, &exchange->response.body)
+                         : metrics_write_json(metrics, &exchange->response.body);
+    metrics_free(metrics);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    return exchange_respond(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : json_media_type());
+}
+
+static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_text)
+{
+    const struct query_param *format = query_find(&exchange->target.query, "format");
+    if (format != NULL) {
+        *ret_text = slice_is(format->value, "prometheus");
+        if (*ret_text || slice_is(format->value, "json"))
+            return VARVE_OK;
+        return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
+                           "\"format\" must be json or prometheus");
+    }
+    static const char *const offers[] = {"application/json", "text/plain"};
+    size_t choice = 0;
+    enum varve_status status =
+        exchange_choose_type(exchange, offers, sizeof offers / sizeof offers[0], &choice);
+    if (status == VARVE_OK)
+        *ret_text = choice == 1;
+    return status;
+}
+
+static enum exchange_step handle_stats(struct exchange *exchange)
+{
+    bool as_text = false;
+    if (choose_stats_form(exchange, &as_text) != VARVE_OK)
+        return exchange_refuse(exchange);
+    return respond_metrics(exchange, as_text);
+}
+
+static const char *const stats_params[] = {"format", NULL};
+const struct route admin_stats_route = {
+    .meter = METER_STATS,
+    .scopes = TOKEN_READ,
+    .params = stats_params,
+    .handle = handle_stats,
+};
+
+static enum exchange_step handle_metrics(struct exchange *exchange)
+{
+    return respond_metrics(exchange, true);
+}
+
+const struct route admin_metrics_route = {
+    .meter = METER_METRICS,
+    .scopes = TOKEN_READ,
+    .params = no_params,
+    .handle = handle_metrics,
+};
+
+/* /version and /openapi.json */
+
+static enum exchange_step handle_version(struct exchange *exchange)
+{
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_text(&w, "name", "varve");
+    json_member_text(&w, "version", varve_version());
+    json_member_uint(&w, "format_version", varve_format_version());
+    json_write_name(&w, "build");
+    json_write_object_begin(&w);
+    json_member_text(&w, "compiler", __VERSION__);
+    json_member_text(&w, "libmicrohttpd", wire_library_version());
+    json_member_text(&w, "jansson", jansson_version_str());
+    json_write_object_end(&w);
+    json_write_object_end(&w);
+    enum varve_status status = json_writer_status(&w);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
+                              : exchange_fail(exchange, status);
+}
+
+const struct route admin_version_route = {
+    .meter = METER_VERSION,
+    .scopes = TOKEN_SCOPES_ALL,
+    .params = no_params,
+    .handle = handle_version,
+};
+
+static enum exchange_step handle_openapi(struct exchange *exchange)
+{
+    enum varve_status status =
+        buf_append(&exchange->response.body, openapi_json, openapi_json_size);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
+                              : exchange_fail(exchange, status);
+}
+
+const struct route admin_openapi_route = {
+    .meter = METER_OPENAPI,
+    .scopes = TOKEN_SCOPES_ALL,
+    .params = no_params,
+    .handle = handle_openapi,
+};
+
+/* /admin/flush and /admin/compact */
+
+static enum varve_status prepare_job(struct exchange *exchange)
+{
+    return query_get_bool(&exchange->target.query, "wait", &exchange->waits_for_job,
+                          &exchange->problem);
+}
+
+static enum varve_status prepare_compact(struct exchange *exchange)
+{
+    struct problem *problem = &exchange->problem;
+    struct query *query = &exchange->target.query;
+    bool given = false;
+    enum varve_status status = prepare_job(exchange);
+    if (status == VARVE_OK)
+        status = query_get_bound(query, "start", "start64", &exchange->job_start, &given, problem);
+    if (status == VARVE_OK)
+        status = query_get_bound(query, "end", "end64", &exchange->job_end, &given, problem);
+    if (status == VARVE_OK && exchange->job_end.size > 0 &&
+        varve_slice_compare(exchange->job_start, exchange->job_end) >= 0)
+        return problem_set(problem, PROBLEM_INVALID_PARAMETER,
+                           "\"start\" must be less than \"end\"");
+    return status;
+}
+
+/* run_flush and run_compact run on a worker thread. */
+static void run_flush(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    exchange_job_done(exchange, varve_flush(exchange->db, exchange->waits_for_job));
+}
+
+static void run_compact(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    exchange_job_done(exchange, varve_compact_range(exchange->db, exchange->job_start,
+                                                    exchange->job_end, exchange->waits_for_job));
+}
+
+static enum exchange_step finish_job(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_CLOSED) {
+        (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
+                          "the server is shutting down and stopped waiting for this operation");
+        return exchange_refuse(exchange);
+    }
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (exchange->waits_for_job)
+        return response_status(exchange, HTTP_OK, "done", NULL);
+    return response_status(exchange, HTTP_ACCEPTED, "started", NULL);
+}
+
+static enum exchange_step start_job(struct exchange *exchange, void (*run)(struct thread_job *job))
+{
+    return exchange_work(exchange, exchange->waits_for_job ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run,
+                         finish_job);
+}
+
+static enum exchange_step handle_flush(struct exchange *exchange)
+{
+    return start_job(exchange, run_flush);
+}
+
+static enum exchange_step handle_compact(struct exchange *exchange)
+{
+    return start_job(exchange, run_compact);
+}
+
+static const char *const flush_params[] = {"wait", NULL};
+const struct route admin_flush_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = flush_params,
+    .prepare = prepare_job,
+    .handle = handle_flush,
+};
+
+static const char *const compact_params[] = {"wait", "start", "start64", "end", "end64", NULL};
+const struct route admin_compact_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = compact_params,
+    .prepare = prepare_compact,
+    .handle = handle_compact,
+};

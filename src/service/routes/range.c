@@ -1,0 +1,184 @@
+/*
+ * A page is read from one iterator, so it shows one snapshot. It ends after `limit` items, or
+ * before the item that would exceed the byte limit. Pages are read by scanner threads, because
+ * there may be any number of deleted keys between two items. Most pages need only one step. A page
+ * that needs more occupies one of the slots for long scans, and the part that is ready is charged
+ * to the budget for responses.
+ *
+ * Long scans take turns. They end early when the client disconnects, when they exceed their time
+ * limit, or when the server drains.
+ */
+#include "service/routes/range.h"
+
+#include "service/body/json_response.h"
+#include "service/config/settings.h"
+#include "service/http/exchange.h"
+#include "service/http/stream.h"
+#include "service/message/headers.h"
+#include "service/scan/range_query.h"
+#include "service/scan/scan.h"
+
+static enum varve_status prepare_range(struct exchange *exchange)
+{
+    static const enum representation forms[] = {REPRESENTATION_JSON, REPRESENTATION_NDJSON};
+    const char *const types[] = {representation_types[forms[0]], representation_types[forms[1]]};
+    size_t choice = 0;
+    bool counts = false;
+    enum varve_status status =
+        query_get_bool(&exchange->target.query, "count_only", &counts, &exchange->problem);
+    if (status != VARVE_OK)
+        return status;
+    status = exchange_choose_type(exchange, types, counts ? 1 : 2, &choice);
+    exchange->range_form = counts                                   ? RANGE_COUNT
+                           : forms[choice] == REPRESENTATION_NDJSON ? RANGE_STREAM
+                                                                    : RANGE_PAGE;
+    return status;
+}
+
+/* Acquires a slot for long scans. On failure the problem is set. Only the thread that currently
+ * uses the exchange may call this. */
+static enum varve_status take_slot(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    bool is_stream = exchange->range_form == RANGE_STREAM;
+    if (!scan->is_slotted && !service_begin_scan(exchange->loop->service, is_stream, scan->slots))
+        return problem_set(&exchange->problem, PROBLEM_BUSY, "the limit of %zu %s is reached",
+                           scan->slots, is_stream ? "streams" : "long scans");
+    scan->is_slotted = true;
+    return VARVE_OK;
+}
+
+/* Creates the exchange's scan. On failure the problem is set. */
+static enum varve_status begin_scan(struct exchange *exchange)
+{
+    enum varve_status status = scan_new(exchange->db, &exchange->scan);
+    if (status != VARVE_OK)
+        return problem_set_status(&exchange->problem, status);
+    exchange->scan->slots = exchange->loop->settings->config.max_streams;
+    if (exchange->range_form != RANGE_PAGE)
+        status = take_slot(exchange);
+    return status == VARVE_OK ? range_query_parse(&exchange->scan->range, &exchange->target.query,
+                                                  exchange->range_form, &exchange->problem)
+                              : status;
+}
+
+static void run_again(struct exchange *exchange)
+{
+    thread_pool_submit(exchange->loop->service->scanners, &exchange->job);
+}
+
+static void run_count(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    enum varve_status status = scan_count(exchange->scan);
+    if (status == VARVE_OK)
+        run_again(exchange);
+    else
+        exchange_job_done(exchange, status);
+}
+
+/* Prepares a page that needs more than one step: acquires a slot and charges its memory. On failure
+ * the problem is set. */
+static enum varve_status hold_page(struct exchange *exchange)
+{
+    enum varve_status status = take_slot(exchange);
+    if (status == VARVE_OK)
+        status = exchange_reserve_response(exchange, exchange->response.body.size);
+    if (status != VARVE_OK) {
+        scan_close(exchange->scan);
+        exchange_refuse(exchange);
+    }
+    return status;
+}
+
+static void run_page(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
+    if (status == VARVE_OK)
+        status = hold_page(exchange);
+    if (status == VARVE_OK)
+        run_again(exchange);
+    else
+        exchange_job_done(exchange, status);
+}
+
+/* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
+ * content, so writes outside the page do not change it. */
+static enum exchange_step respond_page(struct exchange *exchange)
+{
+    const char *type = representation_types[REPRESENTATION_JSON];
+    struct response *response = &exchange->response;
+    response->has_revision = true;
+    response->revision = exchange->scan->revision;
+    response->has_tag = true;
+    response->tag_form = ENTITY_PAGE;
+    response->page_hash = exchange->scan->page_hash;
+    enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
+    if (status == VARVE_OK)
+        return exchange_respond(exchange, HTTP_OK, type);
+    if (status != VARVE_CONFLICT)
+        return exchange_refuse(exchange);
+    buf_clear(&response->body);
+    return exchange_respond(exchange, HTTP_NOT_MODIFIED, type);
+}
+
+/* Continues a count or page request on the event loop after its scan has ended. */
+static enum exchange_step finish_scan(struct exchange *exchange, enum varve_status status)
+{
+    struct scan *scan = exchange->scan;
+    enum scan_cut cut = scan_cut_reason(scan);
+    exchange->peer->scan = NULL;
+    if (scan->is_slotted) { /* release the slot now; the response has its own budget */
+        service_end_scan(exchange->loop->service, false);
+        scan->is_slotted = false;
+    }
+    if (exchange->has_problem)
+        return EXCHANGE_DONE;
+    if (status == VARVE_CLOSED && cut != SCAN_RUNS)
+        meter_add(&exchange->loop->meter.scans_cut[cut], 1);
+    if (status == VARVE_CLOSED && cut == SCAN_CLIENT_GONE)
+        return EXCHANGE_DROPS;
+    if (status == VARVE_END)
+        status = exchange->range_form == RANGE_COUNT
+                     ? json_response_count(&exchange->response.body, scan->count, scan->revision)
+                     : VARVE_OK;
+    if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
+        return respond_page(exchange);
+    if (status == VARVE_OK)
+        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    (void)scan_explain(scan, status, &exchange->problem);
+    return exchange_refuse(exchange);
+}
+
+/* Responds to HEAD for a count or stream. The range is not scanned, so the length is unknown. */
+static enum exchange_step respond_head(struct exchange *exchange)
+{
+    bool is_stream = exchange->range_form == RANGE_STREAM;
+    exchange->response.is_length_only = true;
+    exchange->response.length = RESPONSE_LENGTH_UNKNOWN;
+    return exchange_respond(
+        exchange, HTTP_OK,
+        representation_types[is_stream ? REPRESENTATION_NDJSON : REPRESENTATION_JSON]);
+}
+
+static enum exchange_step handle_range(struct exchange *exchange)
+{
+    if (begin_scan(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    if (exchange->range_form == RANGE_PAGE)
+        return exchange_scan(exchange, run_page, finish_scan);
+    if (exchange->method == METHOD_HEAD)
+        return respond_head(exchange);
+    if (exchange->range_form == RANGE_COUNT)
+        return exchange_scan(exchange, run_count, finish_scan);
+    return stream_begin(exchange);
+}
+
+const struct route range_route = {
+    .meter = METER_RANGE,
+    .scopes = TOKEN_READ,
+    .needs_store = true,
+    .prepare = prepare_range,
+    .handle = handle_range,
+};

@@ -1,0 +1,65 @@
+/*
+ * service/scan/range_query.h: the parameters of a scan: bounds, direction, limits and the position
+ * to continue from. It reads no keys. On any status other than VARVE_OK `ret_problem` is set. Not
+ * thread safe.
+ */
+#ifndef SERVICE_SCAN_RANGE_QUERY_H
+#define SERVICE_SCAN_RANGE_QUERY_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "service/message/problem.h"
+#include "service/message/query.h"
+
+/* The form of the response. It decides which values of the parameter "limit" are valid. */
+enum range_form {
+    RANGE_PAGE,
+    RANGE_STREAM, /* the whole range, or up to a limit of any size */
+    RANGE_COUNT,  /* only the number of keys: no limit, no cursor */
+};
+
+struct range_query {
+    /* The remaining range. With a cursor, it begins after the last key of the previous page. */
+    struct varve_slice start; /* inclusive; empty: no bound */
+    struct varve_slice end;   /* exclusive; empty: no bound */
+    bool none;                /* the bounds exclude every key, so nothing is read */
+    bool reverse;
+    bool keys_only;
+    enum value_encoding encoding;
+    bool skip_damaged;            /* streams only */
+    struct varve_slice delimiter; /* pages only; empty: none */
+    size_t level;                 /* length of the prefix; delimiters within it are ignored */
+    uint64_t limit;
+    uint64_t behind_hash;                  /* for cursors: hash of the bound where the scan began */
+    struct buf bound, after, cursor_bytes; /* owned: memory that the slices may point to */
+};
+
+/* Reads all parameters, including the cursor, and refuses unknown ones. The slices in `ret_range`
+ * are valid until it or `query` is deinited. `ret_range` must be zeroed; deinit it even after a
+ * failure. */
+MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, struct query *query,
+                                               enum range_form form, struct problem *ret_problem);
+void range_query_deinit(struct range_query *range); /* accepts a zeroed struct */
+
+/* Returns the part of the key up to and including the first delimiter after the requested prefix.
+ * All keys that begin with that part are listed as one item. Returns an empty slice if there is no
+ * such delimiter; the key is then listed on its own. */
+struct varve_slice range_query_group(const struct range_query *range, struct varve_slice key);
+/* Sets `ret` to the key at which the scan continues after all keys with this prefix. In reverse it
+ * is the greatest key before them. `ret` is empty if there is no such key. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_query_pass_group(const struct range_query *range,
+                                                    struct varve_slice prefix, struct buf *ret);
+
+/* Appends the cursor of the next page, which begins after `last_key`. If `is_prefix` is set, the
+ * page begins after all keys with that prefix. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_query_next_cursor(const struct range_query *range,
+                                                     struct varve_slice last_key, bool is_prefix,
+                                                     struct buf *out);
+
+#endif

@@ -1,0 +1,312 @@
+/*
+ * Between two steps the iterator is on the next item, or paused on the way to it, because there may
+ * be any number of deleted keys in between. Scanners also create and free the iterator, because
+ * both may wait for the disk. While a large item is sent in parts, the iterator stays on it.
+ *
+ * Whether more items follow a page or a limited stream is known only when the iterator is on the
+ * first item that is left out. So the key of the last item is copied before the iterator moves on.
+ */
+#include "service/scan/scan.h"
+
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "service/config/limits.h"
+
+enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan)
+{
+    struct scan *scan = calloc(1, sizeof *scan);
+    if (scan == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    scan->db = db;
+    *ret_scan = scan;
+    return VARVE_OK;
+}
+
+void scan_free(struct scan *scan)
+{
+    if (scan == NULL)
+        return;
+    varve_iterator_free(scan->iterator);
+    range_query_deinit(&scan->range);
+    buf_deinit(&scan->last_key);
+    buf_deinit(&scan->target);
+    free(scan);
+}
+
+void scan_cut(struct scan *scan, enum scan_cut cut)
+{
+    int runs = SCAN_RUNS;
+    atomic_compare_exchange_strong_explicit(&scan->cut, &runs, cut, memory_order_relaxed,
+                                            memory_order_relaxed);
+}
+
+enum scan_cut scan_cut_reason(const struct scan *scan)
+{
+    return (enum scan_cut)atomic_load_explicit(&scan->cut, memory_order_relaxed);
+}
+
+enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
+                               struct problem *ret_problem)
+{
+    if (status == VARVE_CLOSED && scan_cut_reason(scan) == SCAN_TIMED_OUT)
+        (void)problem_set(ret_problem, PROBLEM_BUSY, "the scan exceeded its time limit");
+    else
+        (void)problem_set_status(ret_problem, status);
+    return status;
+}
+
+/* Records whether the iterator has paused. Returns `status`. */
+static enum varve_status note_pause(struct scan *scan, enum varve_status status)
+{
+    scan->paused = status == VARVE_BUSY;
+    return status;
+}
+
+/* Creates the iterator and seeks to the first item. Streams and counts read each block once, so
+ * they do not fill the block cache. Pages do, because they may be requested again. */
+static enum varve_status begin(struct scan *scan, bool is_page)
+{
+    const struct range_query *range = &scan->range;
+    struct varve_iterator_options options = {
+        .start = range->start,
+        .end = range->end,
+        .fill_cache = is_page,
+        .hidden_max = LIMIT_SCAN_STEP_HIDDEN,
+        .skip_damaged = range->skip_damaged,
+    };
+    enum varve_status status = varve_iterator_new(scan->db, &options, &scan->iterator);
+    if (status != VARVE_OK) /* replace VARVE_BUSY: to the caller it means "run another step" */
+        return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+    scan->revision = varve_iterator_view_revision(scan->iterator);
+    if (range->none)
+        return VARVE_END;
+    return note_pause(scan, range->reverse ? varve_iterator_seek_last(scan->iterator)
+                                           : varve_iterator_seek_first(scan->iterator));
+}
+
+/* Begins a step. Returns VARVE_OK if the iterator is on an item, VARVE_END if the range is
+ * exhausted, and VARVE_BUSY if reaching the next item needs another step. */
+static enum varve_status begin_step(struct scan *scan, bool is_page)
+{
+    scan->step_bytes = 0;
+    if (scan_cut_reason(scan) != SCAN_RUNS)
+        return VARVE_CLOSED;
+    if (scan->iterator == NULL)
+        return begin(scan, is_page);
+    return scan->paused ? note_pause(scan, varve_iterator_resume(scan->iterator)) : VARVE_OK;
+}
+
+static enum varve_status move_on(struct scan *scan)
+{
+    if (scan_cut_reason(scan) != SCAN_RUNS)
+        return VARVE_CLOSED;
+    scan->step_bytes += varve_iterator_value(scan->iterator).size;
+    return note_pause(scan, scan->range.reverse ? varve_iterator_prev(scan->iterator)
+                                                : varve_iterator_next(scan->iterator));
+}
+
+/* Returns whether other scans should have their turn. */
+static bool step_is_over(const struct scan *scan)
+{
+    return scan->step_bytes >= LIMIT_SCAN_STEP_BYTES;
+}
+
+void scan_close(struct scan *scan)
+{
+    varve_iterator_free(scan->iterator);
+    scan->iterator = NULL;
+}
+
+/* Frees the iterator after the last step. Returns `status`. */
+static enum varve_status end(struct scan *scan, enum varve_status status)
+{
+    scan_close(scan);
+    return status;
+}
+
+enum varve_status scan_count(struct scan *scan)
+{
+    enum varve_status status = begin_step(scan, false);
+    for (size_t i = 0; status == VARVE_OK && i < LIMIT_SCAN_STEP_ITEMS && !step_is_over(scan);
+         i++) {
+        scan->count++;
+        status = move_on(scan);
+    }
+    if (status == VARVE_OK || status == VARVE_BUSY)
+        return VARVE_OK;
+    return end(scan, status);
+}
+
+static struct json_stamp stamp_of(const struct varve_iterator *iterator)
+{
+    return (struct json_stamp){
+        .revision = varve_iterator_revision(iterator),
+        .expires_at = varve_iterator_expires_at(iterator),
+    };
+}
+
+static enum varve_status add_part(struct scan *scan, struct buf *out, size_t room)
+{
+    /* Fetch the key and the value again, because a pause may have moved them in memory. */
+    scan->item.key = varve_iterator_key(scan->iterator);
+    scan->item.value = varve_iterator_value(scan->iterator);
+    enum varve_status status = json_item_parts_write(&scan->item, out, room);
+    scan->in_item = !scan->item.complete;
+    return status;
+}
+
+/* Appends the current item to the chunk `out`. Sets `ret_full` if it does not fit. The item then
+ * goes into the next chunk, or is written in parts if it may be larger than a whole chunk. */
+static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_full)
+{
+    const struct range_query *range = &scan->range;
+    size_t room = LIMIT_SCAN_CHUNK_BYTES > out->size ? LIMIT_SCAN_CHUNK_BYTES - out->size : 0;
+    struct varve_slice key = varve_iterator_key(scan->iterator);
+    struct varve_slice value = varve_iterator_value(scan->iterator);
+    struct json_stamp stamp = stamp_of(scan->iterator);
+    size_t bytes_max = json_response_item_bytes_max(
+        key, range->keys_only ? (struct varve_slice){0} : value, range->encoding);
+    enum varve_status status = VARVE_OK;
+    if (!scan->in_item && bytes_max <= room) {
+        status = range->keys_only ? json_response_key(out, key, value.size, stamp)
+                                  : json_response_item(out, key, value, range->encoding, stamp);
+    } else if (!scan->in_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
+        *ret_full = true;
+    } else if (room < JSON_ITEM_PART_BYTES_MIN) {
+        *ret_full = true;
+    } else {
+        if (!scan->in_item)
+            json_item_parts_init(&scan->item, key, value, range->encoding, stamp);
+        status = add_part(scan, out, room);
+        *ret_full = scan->in_item;
+    }
+    return status == VARVE_OK && !*ret_full ? buf_append_byte(out, '\n') : status;
+}
+
+/* Counts the current item, saves its key for the cursor if the limit is reached, and moves to the
+ * next item. Returns VARVE_END if the range is exhausted. */
+static enum varve_status leave_item(struct scan *scan)
+{
+    enum varve_status status = VARVE_OK;
+    if (++scan->count == scan->range.limit)
+        status = buf_assign(&scan->last_key, varve_iterator_key(scan->iterator));
+    return status == VARVE_OK ? move_on(scan) : status;
+}
+
+/* Appends the cursor with which a client continues after last_key. */
+static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
+{
+    return range_query_next_cursor(&scan->range, buf_slice(&scan->last_key), scan->is_last_prefix,
+                                   out);
+}
+
+static enum varve_status end_stream(const struct scan *scan, bool has_more, struct buf *out)
+{
+    struct buf cursor = {0};
+    enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = json_response_stream_end(out, scan->count, scan->revision, buf_slice(&cursor),
+                                          varve_iterator_skipped(scan->iterator));
+    if (status == VARVE_OK)
+        status = buf_append_byte(out, '\n');
+    buf_deinit(&cursor);
+    return status == VARVE_OK ? VARVE_END : status;
+}
+
+enum varve_status scan_fill(struct scan *scan, struct buf *out)
+{
+    bool full = false, has_more = false;
+    enum varve_status status = VARVE_OK;
+    if (out->size < LIMIT_SCAN_CHUNK_BYTES)
+        status = buf_reserve(out, LIMIT_SCAN_CHUNK_BYTES - out->size);
+    if (status == VARVE_OK)
+        status = begin_step(scan, false);
+    while (status == VARVE_OK && !full && !has_more && !step_is_over(scan)) {
+        has_more = scan->count == scan->range.limit;
+        if (!has_more)
+            status = add_item(scan, out, &full);
+        if (status == VARVE_OK && !full && !has_more)
+            status = leave_item(scan);
+    }
+    if (status == VARVE_OK && full) { /* pause until the client has received the chunk */
+        varve_iterator_pause(scan->iterator);
+        scan->paused = true;
+    }
+    if (status == VARVE_OK && !full && !has_more)
+        return VARVE_BUSY;
+    if (status == VARVE_END || has_more)
+        status = end_stream(scan, has_more, out);
+    return status == VARVE_OK || status == VARVE_BUSY ? status : end(scan, status);
+}
+
+/* Seeks past all keys that begin with last_key, because there may be any number of them. */
+static enum varve_status pass_group(struct scan *scan)
+{
+    enum varve_status status =
+        range_query_pass_group(&scan->range, buf_slice(&scan->last_key), &scan->target);
+    struct varve_slice target = buf_slice(&scan->target);
+    if (status != VARVE_OK || target.size == 0)
+        return status != VARVE_OK ? status : VARVE_END;
+    if (scan_cut_reason(scan) != SCAN_RUNS)
+        return VARVE_CLOSED;
+    return note_pause(scan, scan->range.reverse
+                                ? varve_iterator_seek_for_prev(scan->iterator, target)
+                                : varve_iterator_seek(scan->iterator, target));
+}
+
+/* Adds the current key to the page, or instead its common prefix `group` if that is not empty.
+ * Returns VARVE_END if the item does not fit into the page. */
+static enum varve_status add_page_item(struct scan *scan, struct varve_slice group)
+{
+    const struct range_query *range = &scan->range;
+    if (scan->page.count == range->limit)
+        return VARVE_END;
+    if (group.size > 0)
+        return json_page_add_prefix(&scan->page, group);
+    struct varve_slice key = varve_iterator_key(scan->iterator);
+    struct varve_slice value = varve_iterator_value(scan->iterator);
+    struct json_stamp stamp = stamp_of(scan->iterator);
+    if (range->keys_only)
+        return json_page_add_key(&scan->page, key, value.size, stamp);
+    return json_page_add(&scan->page, key, value, range->encoding, stamp);
+}
+
+static enum varve_status end_page(struct scan *scan, bool has_more)
+{
+    struct buf cursor = {0};
+    enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
+    const struct json_page *page = &scan->page;
+    scan->page_hash = hash_mix(hash_bytes(page->out->data, page->out->size) + has_more);
+    if (status == VARVE_OK)
+        status = json_page_end(&scan->page, buf_slice(&cursor), scan->revision);
+    buf_deinit(&cursor);
+    return status == VARVE_OK ? VARVE_END : status;
+}
+
+enum varve_status scan_page(struct scan *scan, struct buf *out)
+{
+    bool has_more = false;
+    enum varve_status status =
+        scan->page.out == NULL ? json_page_begin(&scan->page, out) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = begin_step(scan, true);
+    while (status == VARVE_OK && !has_more && !step_is_over(scan)) {
+        struct varve_slice key = varve_iterator_key(scan->iterator);
+        struct varve_slice group = range_query_group(&scan->range, key);
+        enum varve_status added = add_page_item(scan, group);
+        has_more = added == VARVE_END;
+        status = has_more ? VARVE_OK : added;
+        if (status != VARVE_OK || has_more)
+            break;
+        scan->is_last_prefix = group.size > 0;
+        status = buf_assign(&scan->last_key, scan->is_last_prefix ? group : key);
+        if (status == VARVE_OK)
+            status = scan->is_last_prefix ? pass_group(scan) : move_on(scan);
+    }
+    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more))
+        return VARVE_OK;
+    if (status == VARVE_OK || status == VARVE_END)
+        status = end_page(scan, has_more);
+    return end(scan, status);
+}

@@ -1,0 +1,76 @@
+/*
+ * service/scan/scan.h: a scan over a range for a page, a count or a stream. Scanners (the threads
+ * of a pool) run it in steps, so that many scans share them. A scan accesses the store, but not the
+ * request. One thread at a time may use a scan; scan_cut and scan_cut_reason are thread safe.
+ */
+#ifndef SERVICE_SCAN_SCAN_H
+#define SERVICE_SCAN_SCAN_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/db.h>
+#include <varve/iterator.h>
+
+#include "base/buf.h"
+#include "base/status.h"
+#include "service/body/json_response.h"
+#include "service/core/meter.h"
+#include "service/message/problem.h"
+#include "service/scan/range_query.h"
+
+struct scan {
+    struct range_query range;        /* owned */
+    struct varve_db *db;             /* borrowed */
+    struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
+    bool paused;                     /* the iterator is paused; the next step must resume it */
+    size_t step_bytes;               /* bytes of values read in this step */
+    size_t slots;                    /* limit on concurrent long scans (max_streams) */
+    bool is_slotted;                 /* this scan counts towards that limit */
+    uint64_t revision;               /* the snapshot's revision; set when the iterator is created */
+    uint64_t count;                  /* items counted or streamed so far */
+    struct buf last_key;             /* owned: last key returned, for the next cursor */
+    bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
+    struct buf target;           /* owned: seek target that skips the keys with that prefix */
+    uint64_t page_hash;          /* hash of a page's content, without the snapshot's revision */
+    struct json_page page;       /* zeroed before the page begins */
+    struct json_item_parts item; /* the large item that a stream is sending in parts */
+    bool in_item;
+    _Atomic int cut; /* enum scan_cut */
+};
+
+/* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
+MUST_CHECK enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan);
+void scan_free(struct scan *scan); /* accepts NULL */
+/* Frees the iterator. Call it to abandon a scan before its last step. */
+void scan_close(struct scan *scan);
+
+/* Cancels the scan at its next item or pause. The first reason is kept. */
+void scan_cut(struct scan *scan, enum scan_cut cut);
+enum scan_cut scan_cut_reason(const struct scan *scan);
+/* Sets the problem for the status of a failed step. Returns `status`. */
+enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
+                               struct problem *ret_problem);
+
+/* A step skips at most LIMIT_SCAN_STEP_HIDDEN deleted or expired keys, and ends after
+ * LIMIT_SCAN_STEP_BYTES of values. Values count even if only keys are wanted, because their blocks
+ * must be read and decompressed. */
+
+/* Runs a step of a count. VARVE_OK: another step is needed. VARVE_END: `count` is complete.
+ * VARVE_CLOSED: the scan was cancelled. Other statuses are failures of the store. The iterator is
+ * freed unless another step is needed. */
+MUST_CHECK enum varve_status scan_count(struct scan *scan);
+
+/* Runs a step of a page, with the statuses of scan_count. Appends to `out`, which must be the same
+ * buffer in all steps; after VARVE_END it contains the whole page. */
+MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
+
+/* Runs a step of a stream. Fills the chunk `out` with lines, up to LIMIT_SCAN_CHUNK_BYTES and a
+ * little more for the last line. An item may continue in the next chunk. VARVE_OK: the chunk is
+ * full. VARVE_BUSY: it is not full, and needs another step. VARVE_END: the last line was written.
+ * VARVE_CLOSED: the scan was cancelled. Other statuses are failures. */
+MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
+
+#endif

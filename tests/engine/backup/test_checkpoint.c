@@ -1,0 +1,459 @@
+/*
+ * A checkpoint contains exactly the store at the revision that it reports, whatever happens
+ * meanwhile. Failures and power cuts during a checkpoint do no harm.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "budget.h"
+#include "copy_rig.h"
+#include "crash_env.h"
+#include "engine/compaction/flush.h"
+#include "engine/core/core.h"
+#include "engine/recovery/verify.h"
+#include "fault_env.h"
+#include "must.h"
+#include "store_rig.h"
+#include "suite.h"
+#include "tmpdir.h"
+
+#define COPY "/copy"
+#define PARTIAL "/copy.partial"
+#define CHANGES                                                                                    \
+    (FAULT_OPEN | FAULT_WRITE | FAULT_SYNC | FAULT_TRUNCATE | FAULT_MAKE_DIR | FAULT_REMOVE_DIR |  \
+     FAULT_SYNC_DIR | FAULT_RENAME | FAULT_REMOVE | FAULT_LINK | FAULT_LOCK)
+
+/* Rotates the WAL and makes the active memtable immutable, but does not flush it yet. */
+static void rotate_without_flush(struct copy_fixture *f)
+{
+    mutex_lock(&f->db->wal.lock);
+    ck_assert_int_eq(write_room_rotate_locked(&f->db->room), VARVE_OK);
+    mutex_unlock(&f->db->wal.lock);
+}
+
+/* Puts data in tables on two levels, in two immutable memtables and in the active memtable. */
+static void fill_everywhere(struct copy_fixture *f)
+{
+    copy_fixture_fill(f, 600);
+    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+    copy_fixture_fill(f, 100);
+    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+    copy_fixture_fill(f, 50);
+    rotate_without_flush(f);
+    copy_fixture_fill(f, 40);
+    rotate_without_flush(f);
+    copy_fixture_fill(f, 30);
+    ck_assert_uint_eq(atomic_load(&f->db->core.figures.waiting_memtables), 2);
+}
+
+TEST(test_equals_the_store)
+{
+    struct copy_fixture f;
+    struct model then = {0};
+    uint64_t revision = 0;
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
+    ck_assert_uint_eq(revision, f.revision);
+    ck_assert(!copy_exists(f.env, PARTIAL));
+    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".wal"), 3);
+    ck_assert_uint_gt(copy_count_files(f.env, COPY, ".sst"), 1);
+    model_clone(&f.model, &then);
+
+    copy_fixture_fill(&f, 300);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+    copy_expect(f.env, COPY, &then, revision);
+    rig_expect_model(f.db, NULL, &f.model, true);
+    model_deinit(&then);
+    copy_fixture_deinit(&f);
+}
+
+TEST(test_of_an_empty_store)
+{
+    struct copy_fixture f;
+    uint64_t revision = 1;
+    copy_fixture_init(&f);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY "/", &revision), VARVE_OK);
+    ck_assert_uint_eq(revision, 0);
+    copy_expect(f.env, COPY, &f.model, 0);
+    copy_fixture_deinit(&f);
+}
+
+/* Hook that flushes all immutable memtables before the checkpoint selects its files. */
+static void flush_now(void *context)
+{
+    struct copy_fixture *f = context;
+    bool flushed = true;
+    while (flushed)
+        ck_assert_int_eq(flush_oldest(&f->db->room, &f->db->sweep, &flushed), VARVE_OK);
+}
+
+TEST(test_without_a_live_segment)
+{
+    struct copy_fixture f;
+    uint64_t revision = 0;
+    copy_fixture_init(&f);
+    copy_fixture_fill(&f, 50);
+    rotate_without_flush(&f);
+    copy_fixture_fill(&f, 20);
+    /*
+     * The hook runs when the second segment is closed. Each close follows the edit that seals the
+     * segment: first for the rotation above, then for the checkpoint's own rotation.
+     */
+    const struct fault_rule rule = {.operations = FAULT_CLOSE,
+                                    .pattern = "*.wal",
+                                    .at = 2,
+                                    .status = VARVE_OK,
+                                    .hook = flush_now,
+                                    .context = &f};
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".wal"), 0);
+    ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+    copy_expect(f.env, COPY, &f.model, revision);
+    copy_fixture_deinit(&f);
+}
+
+/* Writes, flushes and compacts until the version contains none of the previous tables. */
+static void replace_all_tables(void *context)
+{
+    struct copy_fixture *f = context;
+    copy_fixture_fill(f, 200);
+    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+}
+
+TEST(test_tables_stay_until_they_are_linked)
+{
+    struct copy_fixture f;
+    struct model then = {0};
+    uint64_t revision = 0;
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    model_clone(&f.model, &then);
+    unsigned before = copy_count_files(f.env, RIG_STORE, ".sst");
+    const struct fault_rule rule = {.operations = FAULT_LINK,
+                                    .pattern = "*.sst",
+                                    .at = 1,
+                                    .status = VARVE_OK,
+                                    .hook = replace_all_tables,
+                                    .context = &f};
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
+    ck_assert_uint_eq(fault_env_chosen(f.fault), 1);
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".sst"), before);
+    ck_assert_uint_lt(revision, f.revision);
+    copy_expect(f.env, COPY, &then, revision);
+    /* Now that the checkpoint has linked the replaced tables, the store has removed them. */
+    struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(copy_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
+    rig_expect_model(f.db, NULL, &f.model, true);
+    model_deinit(&then);
+    copy_fixture_deinit(&f);
+}
+
+TEST(test_is_independent_of_recycled_segments)
+{
+    struct copy_fixture f;
+    struct model then = {0};
+    uint64_t revision = 0;
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
+    model_clone(&f.model, &then);
+    uint64_t last_segment = f.db->wal.writer.segment_id;
+
+    for (int i = 0; i < 12; i++) {
+        copy_fixture_fill(&f, 40);
+        ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+    }
+    struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_gt(stats.wal_segments_recycled, 6);
+    ck_assert_uint_gt(f.db->versions.manifest.mu.state.first_live_segment, last_segment + 6);
+    ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+    copy_expect(f.env, COPY, &then, revision);
+    rig_expect_model(f.db, NULL, &f.model, true);
+    model_deinit(&then);
+    copy_fixture_deinit(&f);
+}
+
+/* store_verify distinguishes damage from the traces of a crash, which the next open repairs. */
+TEST(test_verify_distinguishes_a_crash_from_damage)
+{
+    struct copy_fixture f;
+    struct varve_verify_report report = {0};
+    struct varve_error error = {0};
+    char path[FILENAME_BYTES_MAX];
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    rotate_without_flush(&f);
+    rig_put(f.db, "last", "write", VARVE_SYNC_OFF);
+    uint64_t segment = f.db->wal.writer.segment_id, end = f.db->wal.writer.offset;
+    db_abandon(f.db); /* simulates a crash, but the queued job still flushes one memtable */
+    f.db = NULL;
+    uint64_t first = segment - 2;
+    struct env *env = crash_env_env(f.crash);
+    ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_OK);
+    ck_assert_uint_eq(report.revision, f.revision + 1);
+    ck_assert_uint_eq(report.segments, 3);
+    ck_assert_uint_eq(report.unfinished, 0);
+
+    must_ok(filename_path(path, RIG_STORE, FILE_WAL, segment));
+    ck_assert(crash_env_flip_byte(f.crash, path, end - 8, 1));
+    ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_OK);
+    ck_assert_uint_eq(report.revision, f.revision);
+    ck_assert_uint_eq(report.unfinished, 1);
+
+    /* A flipped bit in a sealed segment is damage, and so is a missing segment. Both count. */
+    must_ok(filename_path(path, RIG_STORE, FILE_WAL, first));
+    ck_assert(crash_env_flip_byte(f.crash, path, 5000, 1));
+    ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, &error), VARVE_CORRUPT);
+    ck_assert_str_eq(error.path, path);
+    ck_assert_uint_eq(report.problems, 1);
+    must_ok(filename_path(path, RIG_STORE, FILE_WAL, first + 1));
+    must_ok(env_remove(env, path));
+    ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_CORRUPT);
+    ck_assert_uint_eq(report.problems, 2);
+
+    must_ok(env_remove(env, RIG_STORE "/CURRENT"));
+    ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_CORRUPT);
+    must_ok(env_make_dir(env, "/empty"));
+    ck_assert_int_eq(store_verify(env, "/empty", NULL, NULL, NULL, NULL), VARVE_NOT_FOUND);
+    copy_fixture_deinit(&f);
+}
+
+static void checkpoint_refused(struct copy_fixture *f, const char *path, enum varve_status expected)
+{
+    uint64_t revision = 77;
+    ck_assert_int_eq(varve_checkpoint(f->db, path, &revision), expected);
+    ck_assert_uint_eq(revision, 77);
+}
+
+TEST(test_rejects_an_existing_name)
+{
+    struct copy_fixture f;
+    struct env_lock *lock = NULL;
+    struct env_file *file = NULL;
+    copy_fixture_init(&f);
+    copy_fixture_fill(&f, 10);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
+    checkpoint_refused(&f, COPY, VARVE_EXISTS);
+    checkpoint_refused(&f, RIG_STORE, VARVE_EXISTS);
+    checkpoint_refused(&f, "", VARVE_INVALID);
+    checkpoint_refused(&f, "/nowhere/copy", VARVE_NOT_FOUND);
+
+    /* Another process is creating this checkpoint. */
+    must_ok(env_make_dir(f.env, "/other.partial"));
+    must_ok(env_lock_file(f.env, "/other.partial/LOCK", &lock));
+    checkpoint_refused(&f, "/other", VARVE_LOCKED);
+    ck_assert(copy_exists(f.env, "/other.partial/LOCK"));
+    env_unlock_file(f.env, lock);
+
+    /* The next checkpoint removes the remains of a crashed checkpoint, but no unrelated files. */
+    must_ok(env_open(f.env, "/other.partial/000007.sst", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
+    must_ok(env_file_close(file));
+    must_ok(env_open(f.env, "/other.partial/letter", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
+    must_ok(env_file_close(file));
+    checkpoint_refused(&f, "/other", VARVE_EXISTS);
+    ck_assert(copy_exists(f.env, "/other.partial/letter"));
+    must_ok(env_remove(f.env, "/other.partial/letter"));
+    ck_assert_int_eq(varve_checkpoint(f.db, "/other", NULL), VARVE_OK);
+    ck_assert(!copy_exists(f.env, "/other/000007.sst"));
+    copy_expect(f.env, "/other", &f.model, f.revision);
+    copy_fixture_deinit(&f);
+}
+
+TEST(test_copies_where_it_cannot_link)
+{
+    struct copy_fixture f;
+    struct model then = {0};
+    struct env_file_info info = {0};
+    uint64_t revision = 0;
+    const struct fault_rule rule = {
+        .operations = FAULT_LINK, .at = 1, .for_good = true, .status = VARVE_UNSUPPORTED};
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
+    fault_env_set_rule(f.fault, NULL);
+    model_clone(&f.model, &then);
+    char path[FILENAME_BYTES_MAX];
+    const struct level *level = &f.db->versions.manifest.mu.state.version->levels[0];
+    ck_assert_uint_gt(level->run_count, 0);
+    must_ok(filename_path(path, COPY, FILE_TABLE, level->runs[0].tables[0]->meta.file_id));
+    must_ok(env_info(f.env, path, &info));
+    ck_assert_uint_eq(info.link_count, 1);
+
+    copy_fixture_fill(&f, 200);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+    copy_expect(f.env, COPY, &then, revision);
+    model_deinit(&then);
+    copy_fixture_deinit(&f);
+}
+
+/*
+ * Fails file operation number `at` of a checkpoint. A failed checkpoint must leave no files. The
+ * store continues, or becomes read-only if its own log failed.
+ */
+static bool fail_call(uint64_t at, enum varve_status failure)
+{
+    struct copy_fixture f;
+    const struct fault_rule rule = {.operations = CHANGES, .at = at, .status = failure};
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    fault_env_set_rule(f.fault, &rule);
+    enum varve_status status = varve_checkpoint(f.db, COPY, NULL);
+    bool reached = fault_env_chosen(f.fault) > 0;
+    fault_env_set_rule(f.fault, NULL);
+
+    if (status == VARVE_OK) {
+        copy_expect(f.env, COPY, &f.model, f.revision);
+    } else {
+        ck_assert_msg(!copy_exists(f.env, COPY) && !copy_exists(f.env, PARTIAL),
+                      "call %" PRIu64 ": parts of the checkpoint remain", at);
+        if (core_state(&f.db->core) == VARVE_STATE_OK)
+            ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
+    }
+    rig_expect_model(f.db, NULL, &f.model, true);
+    db_abandon(f.db);
+    f.db = rig_open(f.env, &f.options);
+    rig_expect_model(f.db, NULL, &f.model, true);
+    copy_fixture_deinit(&f);
+    return reached;
+}
+
+TEST_LOOP(test_failure_leaves_no_files, 0, 2)
+{
+    const enum varve_status failures[] = {VARVE_IO, VARVE_NO_SPACE};
+    const uint64_t stride = budget_choose(6, 1, 1);
+    uint64_t at = 1 + budget_offset(stride);
+    while (fail_call(at, failures[_i]))
+        at += stride;
+    ck_assert_uint_gt(at, 20);
+}
+
+/* Context of the checks after a power cut. */
+struct cut_check {
+    struct copy_fixture *f;
+    struct prng prng;
+    uint64_t revision, images, found;
+};
+
+static void image_store_expect(struct copy_fixture *f, struct env *env)
+{
+    struct varve_db *db = rig_open(env, &f->options);
+    rig_expect_model(db, NULL, &f->model, true);
+    db_abandon(db);
+}
+
+/* If the .partial directory opens as a store, its content must be complete. */
+static void image_partial_expect(struct cut_check *check, struct env *env)
+{
+    struct varve_options options = check->f->options;
+    struct varve_db *db = NULL;
+    options.create_if_missing = false;
+    if (db_open(PARTIAL, &options, env, true, &db, NULL) != VARVE_OK)
+        return;
+    rig_expect_model(db, NULL, &check->f->model, true);
+    db_abandon(db);
+}
+
+static void image_check(struct cut_check *check, enum crash_cut mode, bool must_be_there)
+{
+    struct copy_fixture *f = check->f;
+    struct crash_env *image = crash_env_cut(f->crash, prng_next(&check->prng), mode);
+    struct env *env = crash_env_env(image);
+    check->images++;
+    bool there = copy_exists(env, COPY);
+    ck_assert(there || !must_be_there);
+    if (there) {
+        check->found++;
+        ck_assert_int_eq(store_verify(env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+        copy_expect(env, COPY, &f->model, check->revision);
+    }
+    image_store_expect(f, env);
+    if (check->images % 2 == 0) {
+        image_partial_expect(check, env);
+    } else if (!there) {
+        struct varve_db *db = rig_open(env, &f->options);
+        ck_assert_int_eq(varve_checkpoint(db, COPY, NULL), VARVE_OK);
+        db_abandon(db);
+        ck_assert(!copy_exists(env, PARTIAL));
+        ck_assert_int_eq(store_verify(env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
+    }
+    crash_env_free(image);
+}
+
+static void cut_hook(void *context)
+{
+    struct cut_check *check = context;
+    image_check(check, CRASH_CUT_NONE, false);
+    image_check(check, CRASH_CUT_ALL, false);
+    for (uint64_t i = budget_choose(2, 3, 3); i > 0; i--)
+        image_check(check, CRASH_CUT_RANDOM, false);
+}
+
+TEST(test_power_cuts)
+{
+    struct copy_fixture f;
+    copy_fixture_init(&f);
+    fill_everywhere(&f);
+    rig_put(f.db, "last", "durable", VARVE_SYNC_ON);
+    model_put(&f.model, varve_slice_str("last"), varve_slice_str("durable"), ++f.revision);
+    struct cut_check check = {.f = &f, .prng = prng_make(5), .revision = f.revision};
+    const struct fault_rule rule = {.operations = CHANGES,
+                                    .at = 1,
+                                    .for_good = true,
+                                    .status = VARVE_OK,
+                                    .hook = cut_hook,
+                                    .context = &check};
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
+    fault_env_set_rule(f.fault, NULL);
+    image_check(&check, CRASH_CUT_NONE, true);
+    image_check(&check, CRASH_CUT_RANDOM, true);
+    ck_assert_uint_gt(check.images, 100);
+    ck_assert_uint_gt(check.found, 2);
+    copy_fixture_deinit(&f);
+}
+
+#define LOAD_CHECKPOINTS 10
+
+TEST(test_under_load)
+{
+    struct tmpdir dir;
+    struct varve_options options;
+    struct varve_db *db = NULL;
+    uint64_t revisions[LOAD_CHECKPOINTS] = {0};
+    char path[LOAD_CHECKPOINTS][TMPDIR_PATH_BYTES + 16];
+
+    tmpdir_make(&dir);
+    rig_options(&options);
+    must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
+    struct copy_load *load = copy_load_start(db, 11);
+    for (int i = 0; i < LOAD_CHECKPOINTS; i++) {
+        snprintf(path[i], sizeof path[i], "%s/copy-%d", dir.path, i);
+        copy_load_advance(load, 700);
+        ck_assert_int_eq(varve_checkpoint(db, path[i], &revisions[i]), VARVE_OK);
+    }
+    copy_load_advance(load, 3000);
+    copy_load_stop(load);
+    struct varve_stats stats = rig_stats(db);
+    ck_assert_uint_gt(stats.flushes, 10);
+    for (int i = 0; i < LOAD_CHECKPOINTS; i++) {
+        struct model model = {0};
+        ck_assert(i == 0 || revisions[i] > revisions[i - 1]);
+        copy_load_model(load, revisions[i], &model);
+        ck_assert_int_eq(varve_verify(path[i], NULL, NULL, NULL, NULL), VARVE_OK);
+        copy_expect(env_posix(), path[i], &model, revisions[i]);
+        model_deinit(&model);
+    }
+    copy_load_free(load);
+    ck_assert_int_eq(varve_close(db), VARVE_OK);
+    tmpdir_remove(&dir);
+}

@@ -1,0 +1,610 @@
+/*
+ * Tables that are partly or completely unreadable. Writes are never refused, the rest of the store
+ * is compacted, and each read returns the correct value or reports the damage.
+ */
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "budget.h"
+#include "crash_env.h"
+#include "engine/core/core.h"
+#include "engine/plan/units.h"
+#include "fault_env.h"
+#include "must.h"
+#include "store_rig.h"
+#include "suite.h"
+#include "tmpdir.h"
+
+#define KEYS 1500u
+#define FLUSHES 40u
+
+struct fixture {
+    struct crash_env *crash;
+    struct fault_env *fault;
+    struct varve_options options;
+    struct varve_db *db;
+    struct prng prng;
+    struct model model, then;
+    const struct varve_snapshot *snapshot; /* its expected content is `then` */
+    bool fresh[KEYS];                      /* keys written since the damage */
+    unsigned logged;                       /* number of log lines that report found damage */
+    unsigned unreadable; /* number of log lines that report a temporary read failure */
+};
+
+static void log_count(void *context, enum varve_log_level level, const char *line)
+{
+    struct fixture *f = context;
+    (void)level;
+    f->logged += strstr(line, "reads of the affected keys fail") != NULL;
+    f->unreadable += strstr(line, "fail until") != NULL;
+}
+
+static void fixture_init(struct fixture *f, uint64_t seed, enum varve_compaction style)
+{
+    *f = (struct fixture){.crash = crash_env_new(seed), .prng = prng_make(seed)};
+    f->fault = fault_env_new(crash_env_env(f->crash));
+    rig_options(&f->options);
+    f->options.compaction = style;
+    f->options.level0_stop = 6;
+    f->options.level_multiplier = 3;
+    f->options.log = log_count;
+    f->options.log_context = f;
+    f->db = rig_open(fault_env_env(f->fault), &f->options);
+}
+
+static void fixture_deinit(struct fixture *f)
+{
+    varve_snapshot_release(f->db, f->snapshot);
+    if (f->db != NULL)
+        db_abandon(f->db);
+    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    model_deinit(&f->model);
+    model_deinit(&f->then);
+    fault_env_free(f->fault);
+    crash_env_free(f->crash);
+}
+
+static struct varve_slice key_of(unsigned number, char key[16])
+{
+    snprintf(key, 16, "key-%04u", number);
+    return varve_slice_str(key);
+}
+
+/* Writes random keys and flushes. No write may be refused. */
+static void write_and_flush(struct fixture *f, unsigned writes)
+{
+    uint8_t value[400];
+    char text[16];
+    uint64_t revision = 0;
+    for (unsigned i = 0; i < writes; i++) {
+        unsigned number = (unsigned)prng_below(&f->prng, KEYS);
+        struct varve_slice key = key_of(number, text);
+        f->fresh[number] = true;
+        if (prng_chance(&f->prng, 25)) {
+            ck_assert_int_eq(varve_delete(f->db, key, VARVE_SYNC_OFF, &revision), VARVE_OK);
+            (void)model_delete(&f->model, key);
+            continue;
+        }
+        prng_bytes(&f->prng, value, sizeof value);
+        struct varve_slice bytes = varve_slice_of(value, prng_below(&f->prng, sizeof value));
+        ck_assert_int_eq(varve_put(f->db, key, bytes, VARVE_SYNC_OFF, &revision), VARVE_OK);
+        model_put(&f->model, key, bytes, revision);
+    }
+    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+}
+
+/* Checks the value of a key. Returns false if the key is damaged. */
+static bool key_is_read(struct fixture *f, unsigned number, const struct varve_snapshot *snapshot,
+                        const struct model *model)
+{
+    char text[16];
+    struct varve_value value = {0};
+    struct varve_slice key = key_of(number, text);
+    const struct model_entry *entry = model_get(model, key);
+    enum varve_status status = varve_get(f->db, key, snapshot, &value);
+    if (status == VARVE_CORRUPT || status == VARVE_IO)
+        return false;
+    ck_assert_msg(status == (entry != NULL ? VARVE_OK : VARVE_NOT_FOUND), "%s gives %s", text,
+                  varve_status_name(status));
+    if (entry == NULL)
+        return true;
+    ck_assert_uint_eq(value.revision, entry->revision);
+    ck_assert_int_eq(varve_slice_compare(value.data, entry->value), 0);
+    varve_value_release(&value);
+    return true;
+}
+
+/* A scan that skips damage must return exactly the keys that a get can read. */
+static void expect_salvage(struct fixture *f, bool backward)
+{
+    const struct varve_iterator_options options = {.skip_damaged = true};
+    struct varve_iterator *it = NULL;
+    char text[16];
+    unsigned lost = 0;
+    must_ok(varve_iterator_new(f->db, &options, &it));
+    enum varve_status status =
+        backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    for (unsigned k = 0; k < KEYS; k++) {
+        struct varve_value value = {0};
+        struct varve_slice key = key_of(backward ? KEYS - 1 - k : k, text);
+        enum varve_status got = varve_get(f->db, key, NULL, &value);
+        lost += got != VARVE_OK && got != VARVE_NOT_FOUND;
+        if (got != VARVE_OK)
+            continue;
+        ck_assert_msg(status == VARVE_OK, "%s is omitted: %s", text, varve_status_name(status));
+        ck_assert_int_eq(varve_slice_compare(varve_iterator_key(it), key), 0);
+        ck_assert_uint_eq(varve_iterator_revision(it), value.revision);
+        varve_value_release(&value);
+        status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
+    }
+    ck_assert_int_eq(status, VARVE_END);
+    ck_assert(lost == 0 || varve_iterator_skipped(it) > 0);
+    varve_iterator_free(it);
+}
+
+/*
+ * Checks gets and scans against the model, and returns the number of unreadable keys. Keys written
+ * since the damage must be readable.
+ */
+static unsigned expect_reads(struct fixture *f)
+{
+    unsigned failed = 0;
+    for (unsigned k = 0; k < KEYS; k++) {
+        bool read = key_is_read(f, k, NULL, &f->model);
+        ck_assert_msg(read || !f->fresh[k], "key %u is unreadable", k);
+        failed += !read;
+        if (f->snapshot != NULL)
+            (void)key_is_read(f, k, f->snapshot, &f->then);
+    }
+    struct model scanned = {0};
+    enum varve_status status = rig_try_read(f->db, NULL, &scanned);
+    ck_assert(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_IO);
+    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->model, true));
+    for (size_t i = 0; i < scanned.count; i++)
+        ck_assert_int_eq(varve_slice_compare(scanned.entries[i]->key, f->model.entries[i]->key), 0);
+    model_deinit(&scanned);
+    expect_salvage(f, false);
+    expect_salvage(f, true);
+    return failed;
+}
+
+static size_t quarantined_count(struct fixture *f)
+{
+    return f->db->versions.manifest.mu.state.version->quarantined_count;
+}
+
+/* A random table of the current version, of any level or only of level 0. */
+static const struct table *pick_table(struct fixture *f, bool level0)
+{
+    const struct version *version = f->db->versions.manifest.mu.state.version;
+    const struct table *picked = NULL;
+    uint64_t seen = 0;
+    for (size_t l = 0; l < (level0 ? 1 : VARVE_LEVELS_MAX); l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++)
+            for (size_t t = 0; t < version->levels[l].runs[r].table_count; t++)
+                if (prng_below(&f->prng, ++seen) == 0)
+                    picked = version->levels[l].runs[r].tables[t];
+    ck_assert_ptr_nonnull(picked);
+    return picked;
+}
+
+static void fill(struct fixture *f)
+{
+    uint64_t rounds = prng_between(&f->prng, 8, 25);
+    for (uint64_t i = 0; i < rounds; i++)
+        write_and_flush(f, 150);
+    must_ok(varve_snapshot_acquire(f->db, &f->snapshot));
+    model_clone(&f->model, &f->then);
+    write_and_flush(f, 20);
+    memset(f->fresh, 0, sizeof f->fresh);
+}
+
+/* Flushes far more runs than level 0 can hold, and checks that compactions keep up. */
+static void flush_many_times(struct fixture *f)
+{
+    for (unsigned i = 0; i < FLUSHES; i++)
+        write_and_flush(f, 30);
+    rig_run_jobs(f->db);
+    ck_assert_uint_le(atomic_load(&f->db->core.figures.level0_runs),
+                      f->options.level0_trigger + quarantined_count(f));
+}
+
+/*
+ * Abandons the store and opens it again. Returns false if the open fails, as it may if the footer
+ * of a table is damaged.
+ */
+static bool reopen(struct fixture *f)
+{
+    varve_snapshot_release(f->db, f->snapshot);
+    f->snapshot = NULL;
+    db_abandon(f->db);
+    f->db = NULL;
+    return rig_try_open(fault_env_env(f->fault), &f->options, &f->db, NULL) == VARVE_OK;
+}
+
+static void expect_manual_compaction(struct fixture *f)
+{
+    enum varve_status status = varve_compact(f->db, true);
+    ck_assert_int_eq(status, quarantined_count(f) > 0 ? VARVE_CORRUPT : VARVE_OK);
+}
+
+/* Changes a byte of a table or removes its file. */
+static void damage(struct fixture *f)
+{
+    char path[FILENAME_BYTES_MAX];
+    const struct table *table = pick_table(f, prng_chance(&f->prng, 50));
+    uint64_t offset = prng_below(&f->prng, table->meta.file_bytes);
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
+    if (prng_chance(&f->prng, 10))
+        (void)!env_remove(crash_env_env(f->crash), path); /* may be removed already */
+    else
+        (void)crash_env_flip_byte(f->crash, path, offset, 4);
+}
+
+/*
+ * Damages some tables, then continues to write, read, compact and reopen. Returns true if a table
+ * was quarantined during the first series of flushes and reads.
+ */
+static bool live_with_damage(uint64_t seed, enum varve_compaction style)
+{
+    struct fixture f;
+    fixture_init(&f, seed, style);
+    fill(&f);
+    for (uint64_t count = prng_between(&f.prng, 1, 3); count > 0; count--)
+        damage(&f);
+    flush_many_times(&f);
+    (void)expect_reads(&f);
+    bool found = quarantined_count(&f) > 0;
+    ck_assert_uint_eq(f.logged, quarantined_count(&f));
+    if (prng_chance(&f.prng, 50))
+        expect_manual_compaction(&f);
+    if (reopen(&f)) {
+        ck_assert(!found || quarantined_count(&f) > 0);
+        flush_many_times(&f);
+        (void)expect_reads(&f);
+        expect_manual_compaction(&f);
+        (void)expect_reads(&f);
+    }
+    fixture_deinit(&f);
+    return found;
+}
+
+static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
+
+TEST_LOOP(test_any_damage, 0, 2)
+{
+    uint64_t seed = budget_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
+    unsigned found = 0;
+    for (uint64_t i = 0; i < count; i++)
+        found += live_with_damage(seed + i, styles[_i]);
+    printf("%u of %" PRIu64 " stores had damage that a compaction found\n", found, count);
+    ck_assert_uint_gt(found, count / 4);
+}
+
+/* One block is damaged: its keys cannot be read, all others can. */
+TEST_LOOP(test_one_block, 0, 2)
+{
+    struct fixture f;
+    char path[FILENAME_BYTES_MAX];
+    fixture_init(&f, 1, styles[_i]);
+    fill(&f);
+    const struct table *table = pick_table(&f, true);
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
+    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    flush_many_times(&f);
+    ck_assert_uint_eq(quarantined_count(&f), 1);
+    ck_assert_uint_lt(expect_reads(&f), 20);
+    fixture_deinit(&f);
+}
+
+static void remove_tables(struct fixture *f)
+{
+    char path[FILENAME_BYTES_MAX];
+    (void)expect_reads(f); /* opens all tables */
+    for (unsigned i = 0; i < 5; i++) {
+        must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(f, i == 0)->meta.file_id));
+        (void)!env_remove(crash_env_env(f->crash), path); /* may be removed already */
+    }
+}
+
+/*
+ * Table files are deleted from under an open store. The store rewrites them from its open
+ * descriptors, at the latest when it closes.
+ */
+TEST_LOOP(test_removed_tables, 0, 2)
+{
+    struct fixture f;
+    fixture_init(&f, 1, styles[_i]);
+    fill(&f);
+    remove_tables(&f);
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+    ck_assert(reopen(&f));
+    write_and_flush(&f, 20);
+    remove_tables(&f);
+    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
+    f.db = rig_open(fault_env_env(f.fault), &f.options);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    fixture_deinit(&f);
+}
+
+/* Reads find damage that no compaction would read. The table is quarantined soon after. */
+static void find_by_reading(enum varve_compaction style, bool scans)
+{
+    struct fixture f;
+    char path[FILENAME_BYTES_MAX];
+    struct model scanned = {0};
+    fixture_init(&f, 1, style);
+    fill(&f);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_run_jobs(f.db);
+    const struct table *table = pick_table(&f, false);
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
+    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    if (scans)
+        ck_assert_int_eq(rig_try_read(f.db, NULL, &scanned), VARVE_CORRUPT);
+    else
+        ck_assert_uint_gt(expect_reads(&f), 0);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(quarantined_count(&f), 1);
+    ck_assert_uint_eq(f.logged, 1);
+    (void)expect_reads(&f); /* known damage is not reported again */
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(f.logged, 1);
+    model_deinit(&scanned);
+    fixture_deinit(&f);
+}
+
+TEST_LOOP(test_found_by_reads, 0, 2)
+{
+    find_by_reading(styles[_i], false);
+    find_by_reading(styles[_i], true);
+}
+
+/* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
+TEST_LOOP(test_filter, 0, 2)
+{
+    struct fixture f;
+    char path[FILENAME_BYTES_MAX];
+    struct sstable_footer footer = {0};
+    struct env_file *file = NULL;
+    fixture_init(&f, 1, styles[_i]);
+    fill(&f);
+    const struct table *table = pick_table(&f, true);
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
+    must_ok(env_open(crash_env_env(f.crash), path, ENV_OPEN_READ, &file));
+    must_ok(sstable_footer_read(file, path, table->meta.file_id, table->meta.file_bytes, &footer,
+                                NULL));
+    must_ok(env_file_close(file));
+    ck_assert(crash_env_flip_byte(f.crash, path, footer.filter.offset + 3, 1));
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    fixture_deinit(&f);
+}
+
+/* Reads of a table fail for a while, and then succeed again. */
+TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
+{
+    struct fixture f;
+    char name[32];
+    fixture_init(&f, 1, styles[_i]);
+    fill(&f);
+    struct table *table = f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
+    snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
+    const struct fault_rule rule = {
+        .operations = FAULT_READ, .pattern = name, .at = 1, .for_good = true, .status = VARVE_IO};
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_IO);
+    ck_assert_uint_eq(f.unreadable, 1);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+    ck_assert_int_eq(core_state(&f.db->core), VARVE_STATE_OK);
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+
+    /*
+     * Read failures that last more than ten seconds count as damage. The test backdates the first
+     * failure instead of waiting.
+     */
+    write_and_flush(&f, 30);
+    table = f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
+    snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
+    fault_env_set_rule(f.fault, &rule);
+    atomic_store(&table->unreadable_since_us, 1);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
+    ck_assert_uint_eq(quarantined_count(&f), 1);
+    flush_many_times(&f);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    ck_assert_uint_eq(quarantined_count(&f), 1);
+
+    /* Now the table is readable again, and a manual compaction detects that. */
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    flush_many_times(&f);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    fixture_deinit(&f);
+}
+
+/*
+ * Fails each open of an input or output table during a compaction, one at a time. The inputs are
+ * kept, and the next compaction succeeds without duplicate entries.
+ */
+TEST_LOOP(test_opens_that_fail, 0, 2)
+{
+    static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
+    struct fixture f;
+    struct fault_rule rule = {.operations = FAULT_OPEN, .pattern = "*.sst", .at = 1};
+    fixture_init(&f, 1, styles[_i]);
+    for (size_t i = 0; i < sizeof failures / sizeof failures[0]; i++) {
+        rule.status = failures[i];
+        rule.at = 1;
+        for (bool failed = true; failed; rule.at++) {
+            write_and_flush(&f, 30);
+            write_and_flush(&f, 30);
+            fault_env_set_rule(f.fault, &rule);
+            enum varve_status status = varve_compact(f.db, true);
+            failed = fault_env_chosen(f.fault) > 0;
+            ck_assert(status == VARVE_OK || failed);
+            fault_env_set_rule(f.fault, NULL);
+            ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+            ck_assert_uint_eq(expect_reads(&f), 0);
+        }
+        ck_assert_uint_gt(rule.at, 3);
+    }
+    fixture_deinit(&f);
+}
+
+/*
+ * Makes a store with one table by putting "key" `commits` times and flushing. Writes the path of
+ * the table to `ret_path`.
+ */
+static void make_small_store(const struct tmpdir *dir, const char *name, const char *value,
+                             unsigned commits, char ret_path[FILENAME_BYTES_MAX])
+{
+    struct varve_db *db = NULL;
+    uint64_t sequence = 0;
+    must_ok(varve_open(tmpdir_path(dir, name), NULL, &db, NULL));
+    for (unsigned i = 0; i < commits; i++)
+        rig_put(db, "key", value, VARVE_SYNC_OFF);
+    must_ok(varve_flush(db, true));
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    const struct table *table = read_state->version->levels[0].runs[0].tables[0];
+    must_ok(filename_path(ret_path, tmpdir_path(dir, name), FILE_TABLE, table->meta.file_id));
+    read_state_unref(read_state);
+    must_ok(varve_close(db));
+}
+
+/*
+ * A table file is replaced by one from another store, with the same file number and size. Both
+ * varve_verify and a get must report damage.
+ */
+TEST(test_table_of_another_store)
+{
+    struct tmpdir dir;
+    char ours[FILENAME_BYTES_MAX], theirs[FILENAME_BYTES_MAX];
+    struct varve_db *db = NULL;
+    struct varve_value value = {0};
+    struct varve_verify_report report = {0};
+    struct varve_error error = {0};
+    tmpdir_make(&dir);
+    make_small_store(&dir, "ours", "this", 1, ours);
+    make_small_store(&dir, "theirs", "that", 2, theirs);
+    ck_assert_str_eq(strrchr(ours, '/'), strrchr(theirs, '/'));
+    ck_assert_int_eq(rename(theirs, ours), 0);
+    ck_assert_int_eq(varve_verify(tmpdir_path(&dir, "ours"), NULL, NULL, &report, &error),
+                     VARVE_CORRUPT);
+    ck_assert_ptr_nonnull(strstr(error.text, "another store"));
+    must_ok(varve_open(tmpdir_path(&dir, "ours"), NULL, &db, NULL));
+    ck_assert_int_eq(varve_get(db, varve_slice_str("key"), NULL, &value), VARVE_CORRUPT);
+    (void)varve_close(db);
+    tmpdir_remove(&dir);
+}
+
+/* Threads write their own keys while tables are damaged. */
+#define WRITERS 3u
+#define WRITER_KEYS 500u
+#define WRITER_WRITES 6000u
+
+struct writer {
+    pthread_t thread;
+    struct varve_db *db;
+    unsigned number;
+    uint64_t revisions[WRITER_KEYS];
+};
+
+static struct varve_slice writer_key(const struct writer *writer, unsigned key, char text[32])
+{
+    snprintf(text, 32, "%03u-of-%u", key, writer->number);
+    return varve_slice_str(text);
+}
+
+static void *writer_run(void *context)
+{
+    struct writer *writer = context;
+    struct prng prng = prng_make(writer->number + 1);
+    char text[32], value[200] = "";
+    for (unsigned i = 0; i < WRITER_WRITES; i++) {
+        unsigned key = (unsigned)prng_below(&prng, WRITER_KEYS);
+        must_ok(varve_put(writer->db, writer_key(writer, key, text),
+                          varve_slice_of(value, sizeof value), VARVE_SYNC_OFF,
+                          &writer->revisions[key]));
+    }
+    return NULL;
+}
+
+/*
+ * Overwrites a random byte of a table in level 0 or 6. Does nothing if the chosen level is empty.
+ */
+static void damage_file(struct varve_db *db, struct prng *prng)
+{
+    char path[FILENAME_BYTES_MAX];
+    uint64_t sequence = 0;
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    const struct level *level = &read_state->version->levels[prng_chance(prng, 50) ? 0 : 6];
+    if (level->run_count > 0) {
+        const struct manifest_table *meta = &level->runs[0].tables[0]->meta;
+        must_ok(filename_path(path, db->core.dir, FILE_TABLE, meta->file_id));
+        FILE *file = fopen(path, "r+b");
+        must(file != NULL);
+        must(fseek(file, (long)prng_below(prng, meta->file_bytes / 2), SEEK_SET) == 0);
+        must(fputc((int)prng_below(prng, 256), file) != EOF);
+        must(fclose(file) == 0);
+    }
+    read_state_unref(read_state);
+}
+
+static void expect_writer(const struct writer *writer)
+{
+    char text[32];
+    for (unsigned key = 0; key < WRITER_KEYS; key++) {
+        struct varve_value value = {0};
+        enum varve_status status =
+            varve_get(writer->db, writer_key(writer, key, text), NULL, &value);
+        if (status == VARVE_CORRUPT)
+            continue;
+        ck_assert_int_eq(status, writer->revisions[key] != 0 ? VARVE_OK : VARVE_NOT_FOUND);
+        ck_assert_uint_eq(value.revision, writer->revisions[key]);
+        if (status == VARVE_OK)
+            varve_value_release(&value);
+    }
+}
+
+TEST_LOOP(test_damage_under_load, 0, 2)
+{
+    struct tmpdir dir;
+    struct varve_options options;
+    struct writer writers[WRITERS] = {0};
+    struct prng prng = prng_make(3);
+    struct varve_db *db = NULL;
+    tmpdir_make(&dir);
+    rig_options(&options);
+    options.compaction = styles[_i];
+    options.level0_stop = 8;
+    must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
+    for (unsigned i = 0; i < WRITERS; i++) {
+        writers[i].db = db;
+        writers[i].number = i;
+        must(pthread_create(&writers[i].thread, NULL, writer_run, &writers[i]) == 0);
+    }
+    for (uint64_t done = 0; done < WRITERS * WRITER_WRITES * 3 / 4;) {
+        uint64_t before = done;
+        for (; done < before + WRITER_WRITES / 4;
+             done = atomic_load(&db->versions.read_state.visible))
+            sleep_us(100);
+        damage_file(db, &prng);
+    }
+    for (unsigned i = 0; i < WRITERS; i++)
+        must(pthread_join(writers[i].thread, NULL) == 0);
+    for (unsigned i = 0; i < WRITERS; i++)
+        expect_writer(&writers[i]);
+    ck_assert_int_eq(varve_close(db), VARVE_OK);
+    tmpdir_remove(&dir);
+}

@@ -1,0 +1,113 @@
+/*
+ * A sweep removes only entries that no snapshot can see, and is safe against power cuts.
+ */
+#include <stdio.h>
+
+#include "engine/compaction/manual.h"
+#include "must.h"
+#include "recovery_rig.h"
+#include "suite.h"
+
+static const enum varve_compaction policies[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
+
+/* A sweep keeps the entries that a snapshot sees. Within one table it drops older versions by the
+ * same rules as a compaction. */
+TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
+{
+    struct fixture f;
+    const struct varve_snapshot *snapshot = NULL;
+    struct model before = {0}, after = {0};
+    uint64_t segment_id = 0;
+    fixture_init(&f);
+    f.options.compaction = policies[_i];
+    die(&f);
+    reopen(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
+    rig_put(f.db, "b", "1", VARVE_SYNC_OFF);
+    must_ok(varve_flush(f.db, true));
+    rig_put(f.db, "a", "2", VARVE_SYNC_OFF);
+    must_ok(varve_snapshot_acquire(f.db, &snapshot));
+    must_ok(rig_try_read(f.db, snapshot, &before));
+    must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
+    rig_put(f.db, "a", "3", VARVE_SYNC_OFF);
+    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes only the first "a" */
+    rig_expect_model(f.db, snapshot, &before, true);
+    varve_snapshot_release(f.db, snapshot);
+    must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
+    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* no snapshot sees "b" now */
+    must_ok(rig_try_read(f.db, NULL, &after));
+    ck_assert_uint_eq(after.count, 1);
+    rig_expect(f.db, "a", "3");
+    model_deinit(&before);
+    model_deinit(&after);
+    fixture_deinit(&f);
+}
+
+/* The files of small tables consist mostly of metadata. A sweep must not keep rewriting such tables
+ * when all their entries are visible. */
+TEST_LOOP(sweep_ends, 0, 2)
+{
+    struct fixture f;
+    struct varve_stats before = {0}, after = {0};
+    uint64_t segment_id = 0;
+    fixture_init(&f);
+    f.options.compaction = policies[_i];
+    f.options.level0_trigger = 60;
+    f.options.level0_stop = 100;
+    die(&f);
+    reopen(&f);
+    for (unsigned i = 0; i < 20; i++) {
+        char key[32];
+        snprintf(key, sizeof key, "key-%06u", i);
+        rig_put(f.db, key, "v", VARVE_SYNC_OFF);
+        rig_put(f.db, "shared", "v", VARVE_SYNC_OFF);
+        must_ok(varve_flush(f.db, true));
+    }
+    rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
+    rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
+    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    varve_stats_read(f.db, &before);
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes old versions of "shared" */
+    varve_stats_read(f.db, &after);
+    ck_assert_uint_eq(after.levels[0].entries, before.levels[0].entries - 19);
+    ck_assert(!sweep_free_space(&f.db->sweep, UINT64_MAX));
+
+    must_ok(varve_delete(f.db, varve_slice_str("key-000007"), VARVE_SYNC_OFF, NULL));
+    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* the unflushed delete frees a table */
+    varve_stats_read(f.db, &before);
+    ck_assert_uint_eq(before.levels[0].tables, after.levels[0].tables - 1);
+    die(&f);
+    reopen(&f);
+    rig_expect(f.db, "key-000006", "v");
+    rig_expect(f.db, "key-000007", NULL);
+    rig_expect(f.db, "shared", "v");
+    fixture_deinit(&f);
+}
+
+/* The delete must be durable before the entry that it hides is removed. Otherwise a power cut
+ * could lose both the delete and the write before it. */
+TEST_LOOP(sweep_waits_for_the_log, 0, 2)
+{
+    struct fixture f;
+    uint64_t segment_id = 0;
+    fixture_init(&f);
+    f.options.compaction = policies[_i];
+    die(&f);
+    reopen(&f);
+    rig_put(f.db, "a", "old", VARVE_SYNC_ON);
+    must_ok(varve_flush(f.db, true));
+    rig_put(f.db, "b", "new", VARVE_SYNC_OFF);
+    must_ok(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_OFF, NULL));
+    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX));
+    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
+    struct varve_db *db = rig_open(crash_env_env(image), &f.options);
+    rig_expect(db, "a", NULL);
+    rig_expect(db, "b", "new");
+    db_abandon(db);
+    crash_env_free(image);
+    fixture_deinit(&f);
+}

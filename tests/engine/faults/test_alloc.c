@@ -1,0 +1,369 @@
+/*
+ * Fails each allocation of a script, one per run. The linker replaces the allocator with the
+ * functions below. Each run executes the same script on a new store, and the k-th allocation within
+ * calls of the store fails. The call that needed the memory must return the failure. No data may be
+ * lost, invented or leaked, and the same call must succeed when it is repeated.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "budget.h"
+#include "engine/repair/repair.h"
+#include "fake_clock.h"
+#include "must.h"
+#include "store_rig.h"
+#include "suite.h"
+#include "tmpdir.h"
+
+static struct {
+    bool armed;
+    uint64_t calls, fail_at, failed;
+} allocations;
+
+static bool allocation_fails(void)
+{
+    if (!allocations.armed || ++allocations.calls != allocations.fail_at)
+        return false;
+    allocations.failed++;
+    return true;
+}
+
+void *__real_malloc(size_t size);
+void *__real_calloc(size_t count, size_t size);
+void *__real_realloc(void *memory, size_t size);
+void *__real_aligned_alloc(size_t alignment, size_t size);
+char *__real_strdup(const char *text);
+void *__wrap_malloc(size_t size);
+void *__wrap_calloc(size_t count, size_t size);
+void *__wrap_realloc(void *memory, size_t size);
+void *__wrap_aligned_alloc(size_t alignment, size_t size);
+char *__wrap_strdup(const char *text);
+
+void *__wrap_malloc(size_t size)
+{
+    return allocation_fails() ? NULL : __real_malloc(size);
+}
+void *__wrap_calloc(size_t count, size_t size)
+{
+    return allocation_fails() ? NULL : __real_calloc(count, size);
+}
+void *__wrap_realloc(void *memory, size_t size)
+{
+    return allocation_fails() ? NULL : __real_realloc(memory, size);
+}
+void *__wrap_aligned_alloc(size_t alignment, size_t size)
+{
+    return allocation_fails() ? NULL : __real_aligned_alloc(alignment, size);
+}
+char *__wrap_strdup(const char *text)
+{
+    return allocation_fails() ? NULL : __real_strdup(text);
+}
+
+struct script {
+    struct env env;
+    char path[256];
+    struct varve_db *db;
+    struct model model;
+    enum varve_recovery_mode recovery_mode;
+    bool accept_data_loss;
+};
+
+/* Runs `call` with allocation failure injection enabled. If the call fails, checks that the
+ * injected failure caused it, and retries. */
+#define TRY(call)                                                                                  \
+    do {                                                                                           \
+        for (int tries_ = 0;; tries_++) {                                                          \
+            uint64_t failed_ = allocations.failed;                                                 \
+            allocations.armed = true;                                                              \
+            enum varve_status status_ = (call);                                                    \
+            allocations.armed = false;                                                             \
+            if (status_ == VARVE_OK)                                                               \
+                break;                                                                             \
+            ck_assert_msg(tries_ == 0 && allocations.failed == 1,                                  \
+                          "allocation %" PRIu64 ": line %d: %s returns %s again",                  \
+                          allocations.fail_at, __LINE__, #call, varve_status_name(status_));       \
+            ck_assert_msg(status_ == VARVE_NO_MEMORY || (failed_ == 1 && status_ == VARVE_BUSY),   \
+                          "allocation %" PRIu64 ": line %d: %s returns %s", allocations.fail_at,   \
+                          __LINE__, #call, varve_status_name(status_));                            \
+            settle(script);                                                                        \
+        }                                                                                          \
+    } while (0)
+
+/* Lets failed background jobs retry. */
+static void settle(struct script *script)
+{
+    clock_us += 10000000;
+    if (script->db == NULL)
+        return;
+    db_idle(script->db);
+    rig_run_jobs(script->db);
+}
+
+static void script_put(struct script *script, unsigned number)
+{
+    char key[32];
+    uint8_t value[200];
+    memset(value, (int)(number * 31 % 256), sizeof value);
+    struct varve_slice k =
+        varve_slice_of(key, (size_t)snprintf(key, sizeof key, "key-%03u", number % 50));
+    struct varve_slice v = varve_slice_of(value, 20 + number % 180);
+    TRY(varve_put(script->db, k, v, number % 5 == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF, NULL));
+    model_put(&script->model, k, v, 0);
+}
+
+static void script_batch(struct script *script, unsigned number)
+{
+    struct varve_batch *batch = NULL;
+    char key[32];
+    TRY(varve_batch_new(&batch));
+    for (unsigned i = 0; i < 8; i++) {
+        struct varve_slice k = varve_slice_of(
+            key, (size_t)snprintf(key, sizeof key, "key-%03u", (number + i % 6) % 50));
+        if (i % 3 == 2) {
+            TRY(varve_batch_delete(batch, k));
+            (void)model_delete(&script->model, k);
+        } else {
+            TRY(varve_batch_put(batch, k, varve_slice_str("of a batch")));
+            model_put(&script->model, k, varve_slice_str("of a batch"), 0);
+        }
+    }
+    TRY(varve_write(script->db, batch, VARVE_SYNC_ON, NULL));
+    varve_batch_free(batch);
+}
+
+/* Scans all keys once, forwards or backwards. After a failure, TRY repeats the whole scan. */
+static enum varve_status scan_once(struct script *script, bool backwards)
+{
+    struct varve_iterator *it = NULL;
+    const struct varve_iterator_options options = {
+        .fill_cache = backwards, .start = varve_slice_str("a"), .end = varve_slice_str("z")};
+    size_t count = 0;
+    enum varve_status status = varve_iterator_new(script->db, &options, &it);
+    if (status != VARVE_OK)
+        return status;
+    status = backwards ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    for (; status == VARVE_OK; count++)
+        status = backwards ? varve_iterator_prev(it) : varve_iterator_next(it);
+    varve_iterator_free(it);
+    if (status != VARVE_END)
+        return status;
+    must(count == script->model.count);
+    return VARVE_OK;
+}
+
+static enum varve_status gets_once(struct script *script)
+{
+    for (size_t i = 0; i < script->model.count; i++) {
+        struct varve_value value = {0};
+        enum varve_status status =
+            varve_get(script->db, script->model.entries[i]->key, NULL, &value);
+        if (status != VARVE_OK)
+            return status;
+        must(varve_slice_compare(value.data, script->model.entries[i]->value) == 0);
+        varve_value_release(&value);
+    }
+    return VARVE_OK;
+}
+
+static void script_read(struct script *script)
+{
+    const struct varve_snapshot *snapshot = NULL;
+    TRY(varve_snapshot_acquire(script->db, &snapshot));
+    TRY(gets_once(script));
+    TRY(scan_once(script, false));
+    TRY(scan_once(script, true));
+    varve_snapshot_release(script->db, snapshot);
+}
+
+static enum varve_status script_open(struct script *script)
+{
+    struct varve_options options;
+    struct varve_error error = {0};
+    rig_options(&options);
+    options.wal_segments_spare = 1;
+    options.recovery_mode = script->recovery_mode;
+    options.accept_data_loss = script->accept_data_loss;
+    return db_open(script->path, &options, &script->env, true, &script->db, &error);
+}
+
+static void script_run(struct script *script)
+{
+    TRY(script_open(script));
+    for (unsigned round = 0; round < 4; round++) {
+        for (unsigned i = 0; i < 12; i++)
+            script_put(script, round * 17 + i);
+        script_batch(script, round * 11);
+        if (round < 3)
+            TRY(varve_flush(script->db, true));
+        script_read(script);
+    }
+    TRY(varve_compact(script->db, true));
+    script_read(script);
+    script_put(script, 49);
+    db_abandon(script->db);
+    script->db = NULL;
+    TRY(script_open(script));
+    script_read(script);
+    script_put(script, 48);
+
+    /* A close that fails still closes the store, and loses nothing durable. */
+    uint64_t failed = allocations.failed;
+    allocations.armed = true;
+    enum varve_status status = varve_close(script->db);
+    allocations.armed = false;
+    script->db = NULL;
+    ck_assert_msg(status == VARVE_OK || allocations.failed > failed,
+                  "allocation %" PRIu64 ": the close returns %s", allocations.fail_at,
+                  varve_status_name(status));
+    allocations.fail_at = 0;
+    TRY(script_open(script));
+    rig_expect_model(script->db, NULL, &script->model, false);
+    ck_assert_int_eq(varve_close(script->db), VARVE_OK);
+}
+
+static void file_damage(struct script *script, enum file_kind kind, uint64_t id, long offset)
+{
+    char path[FILENAME_BYTES_MAX];
+    must_ok(filename_path(path, script->path, kind, id));
+    FILE *file = fopen(path, "r+b");
+    must(file != NULL);
+    must(fseek(file, offset, SEEK_SET) == 0);
+    must(fputc(0xff, file) != EOF);
+    must(fclose(file) == 0);
+}
+
+/* Runs the pending background jobs, whose allocations can fail like those of any call. */
+static void script_step(struct script *script)
+{
+    allocations.armed = true;
+    rig_run_jobs(script->db);
+    allocations.armed = false;
+    if (allocations.failed > 0)
+        settle(script);
+}
+
+/* A damaged table is quarantined, moved down, and skipped by compactions. */
+static void script_run_damaged(struct script *script)
+{
+    TRY(script_open(script));
+    for (unsigned round = 0; round < 14; round++) {
+        for (unsigned i = 0; i < 10; i++)
+            script_put(script, round * 17 + i);
+        TRY(varve_flush(script->db, true));
+        const struct version *version = script->db->versions.manifest.mu.state.version;
+        if (round == 3)
+            file_damage(script, FILE_TABLE, version->levels[0].runs[0].tables[0]->meta.file_id, 0);
+        else
+            script_step(script);
+    }
+    script_step(script);
+    const struct version *version = script->db->versions.manifest.mu.state.version;
+    ck_assert_uint_eq(version->quarantined_count, 1);
+    ck_assert_uint_lt(version->levels[0].run_count, 3);
+    for (size_t i = 0; i < script->model.count; i++) {
+        struct varve_value value = {0};
+        const struct model_entry *entry = script->model.entries[i];
+        enum varve_status status = varve_get(script->db, entry->key, NULL, &value);
+        ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
+        if (status == VARVE_OK)
+            ck_assert_int_eq(varve_slice_compare(value.data, entry->value), 0);
+        varve_value_release(&value);
+    }
+    db_abandon(script->db);
+}
+
+/*
+ * The first write in the WAL is damaged. Salvage opens the store without that write: first
+ * read-only, then with accept_data_loss.
+ */
+static void script_run_salvaged(struct script *script)
+{
+    TRY(script_open(script));
+    for (unsigned i = 0; i < 20; i++)
+        TRY(varve_put(script->db, varve_slice_of(&i, 1), varve_slice_str("v"), VARVE_SYNC_ON,
+                      NULL));
+    uint64_t segment_id = script->db->wal.writer.segment_id;
+    db_abandon(script->db);
+    file_damage(script, FILE_WAL, segment_id, WAL_HEADER_BLOCK_BYTES + 50);
+    script->recovery_mode = VARVE_RECOVERY_SALVAGE;
+    for (int i = 0; i < 2; i++) {
+        struct varve_value value = {0};
+        script->accept_data_loss = i == 1;
+        script->db = NULL;
+        TRY(script_open(script));
+        TRY(varve_get(script->db, varve_slice_str("\x13"), NULL, &value));
+        varve_value_release(&value);
+        ck_assert_uint_eq(script->db->core.recovery.entries, 19);
+        db_abandon(script->db);
+    }
+}
+
+static void finding_skip(void *context, const struct repair_finding *finding, const char *line)
+{
+    (void)context;
+    (void)finding;
+    (void)line;
+}
+
+/* The manifest's first record and a table's footer are damaged. The repair loses no entry. */
+static void script_run_repaired(struct script *script)
+{
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = finding_skip};
+    struct repair_result result;
+    uint64_t fail_at = allocations.fail_at;
+    allocations.fail_at = 0;
+    must_ok(script_open(script));
+    for (unsigned i = 1; i < 60; i++) {
+        script_put(script, i);
+        if (i % 20 == 0)
+            must_ok(varve_flush(script->db, true));
+    }
+    const struct manifest *manifest = &script->db->versions.manifest;
+    const struct manifest_table *table = &manifest->mu.state.version->by_id.tables[0]->meta;
+    file_damage(script, FILE_TABLE, table->file_id, (long)table->file_bytes - 1);
+    file_damage(script, FILE_MANIFEST, manifest->mu.writer.manifest_id, MANIFEST_HEADER_BYTES + 8);
+    db_abandon(script->db);
+    script->db = NULL;
+    allocations.calls = 0;
+    allocations.fail_at = fail_at;
+    TRY(store_repair(&script->env, script->path, &options, &result, NULL));
+    must_ok(script_open(script));
+    rig_expect_model(script->db, NULL, &script->model, false);
+    must_ok(varve_close(script->db));
+}
+
+/* Executes one run and returns the number of its allocations. */
+static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
+{
+    struct tmpdir dir = {0};
+    struct script script = {0};
+    tmpdir_make(&dir);
+    script.env.ops = env_posix()->ops;
+    struct env_ops *ops = fake_clock_install(&script.env, 1000);
+    ops->hold_dir = NULL; /* hold_dir would return an env with the real clock */
+    snprintf(script.path, sizeof script.path, "%s", tmpdir_path(&dir, "store"));
+    allocations.calls = allocations.failed = 0;
+    allocations.fail_at = fail_at;
+    run(&script);
+    model_deinit(&script.model);
+    tmpdir_remove(&dir);
+    return allocations.calls;
+}
+
+TEST_LOOP(every_allocation_fails_once, 0, 4)
+{
+    static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
+                                                       script_run_salvaged, script_run_repaired};
+    uint64_t calls = run_once(scripts[_i], UINT64_MAX);
+    uint64_t runs = budget_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
+    if (_i > 0) /* fewer runs: most calls are the same as in the first script */
+        runs = runs / 4 + 1;
+    uint64_t stride = calls / runs + 1, done = 0;
+    for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride, done++)
+        run_once(scripts[_i], k);
+    printf("%" PRIu64 " of %" PRIu64 " allocations failed\n", done, calls);
+    ck_assert_uint_gt(calls, 100);
+}

@@ -1,0 +1,512 @@
+/*
+ * Which compaction the planner selects.
+ *
+ * Each script has a version, a policy and the expected plan as text (plan_text.h).
+ *
+ * Simulated stores (plan_sim.h) are compacted until no compaction is due, also with several
+ * compactions at a time that end in any order.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "budget.h"
+#include "engine/plan/pick.h"
+#include "must.h"
+#include "plan_sim.h"
+#include "plan_text.h"
+#include "store_rig.h"
+#include "suite.h"
+
+struct script {
+    const char *name, *version, *policy, *plan;
+};
+
+static void script_check(const struct script *script)
+{
+    char *words = must_strdup(script->policy);
+    struct compaction_policy policy = plan_text_policy(words);
+    struct version *version = plan_text_version(script->version);
+    struct compaction_plan plan = {0};
+    struct buf text = {0};
+    ck_assert_int_eq(compaction_plan_make(version, &policy, &plan), VARVE_OK);
+    plan_text_print(&plan, &text);
+    ck_assert_msg(strcmp((const char *)text.data, script->plan) == 0,
+                  "%s: \"%s\" under \"%s\" gives\n  %s\nnot\n  %s", script->name, script->version,
+                  script->policy, (const char *)text.data, script->plan);
+    buf_deinit(&text);
+    compaction_plan_deinit(&plan);
+    version_unref(version);
+    free(words);
+}
+
+static bool sim_is_all_in_one_run(const struct sim *sim)
+{
+    size_t runs = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        runs += sim->version->levels[l].run_count;
+    return runs <= 1;
+}
+
+/* Clears the policy's key range. For a manual compaction, may then set a random one. */
+static void sim_pick_range(struct sim *sim)
+{
+    struct compaction_policy *policy = &sim->policy;
+    policy->start = policy->end = (struct varve_slice){0};
+    if (policy->mode == COMPACTION_ON_REQUEST && prng_chance(&sim->prng, 60)) {
+        unsigned first = (unsigned)prng_below(&sim->prng, SIM_KEYS - 1);
+        unsigned end = (unsigned)prng_between(&sim->prng, first + 1, SIM_KEYS - 1);
+        if (prng_chance(&sim->prng, 80))
+            policy->start = sim_key(first);
+        if (prng_chance(&sim->prng, 80))
+            policy->end = sim_key(end);
+    }
+}
+
+static void sim_pick_policy(struct sim *sim)
+{
+    struct compaction_policy *policy = &sim->policy;
+    policy->style =
+        prng_chance(&sim->prng, 50) ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
+    policy->level0_trigger = prng_between(&sim->prng, 2, 5);
+    policy->max_levels = prng_between(&sim->prng, 2, VARVE_LEVELS_MAX);
+    policy->level_multiplier = prng_between(&sim->prng, 2, 4);
+    policy->memtable_bytes = SIM_ENTRY_BYTES * prng_between(&sim->prng, 1, 8);
+    policy->table_bytes = SIM_ENTRY_BYTES * prng_between(&sim->prng, 1, 12);
+    policy->mode = (enum compaction_mode)prng_below(&sim->prng, COMPACTION_ON_REQUEST + 1);
+    policy->keep.sequence =
+        prng_chance(&sim->prng, 70) ? UINT64_MAX : prng_below(&sim->prng, sim->sequence + 1);
+    policy->compression_bottom = prng_chance(&sim->prng, 50) ? COMPRESSION_LZ4 : COMPRESSION_NONE;
+    sim_pick_range(sim);
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) /* resets the cursors, as a reopen does */
+        policy->cursors[l] = (struct varve_slice){0};
+}
+
+enum sim_history { SIM_ORDINARY, SIM_ANY_SHAPE, SIM_DAMAGED };
+
+static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, uint64_t *moves)
+{
+    bool any_shape = history != SIM_ORDINARY;
+    struct sim sim;
+    sim_init(&sim, seed);
+    sim_pick_policy(&sim);
+    for (uint32_t l = VARVE_LEVELS_MAX; any_shape && l-- > 0;)
+        for (uint64_t runs = prng_below(&sim.prng, 4); runs > 0; runs--)
+            sim_add_run(&sim, l);
+    for (unsigned round = 0; round < 12; round++) {
+        for (uint64_t runs = prng_below(&sim.prng, 6); runs > 0; runs--)
+            sim_add_run(&sim, 0);
+        sim.policy.keep.time_ms += 1000 * prng_below(&sim.prng, 8);
+        if (prng_chance(&sim.prng, 25))
+            sim_pick_policy(&sim);
+        if (history == SIM_DAMAGED && prng_chance(&sim.prng, 25))
+            sim_damage(&sim);
+        sim_compact_all(&sim);
+        if (!any_shape && sim.policy.mode == COMPACTION_ON_REQUEST && round == 0 &&
+            policy_wants_all(&sim.policy))
+            SIM_EXPECT(&sim, NULL, sim_is_all_in_one_run(&sim));
+    }
+    *plans += sim.plans;
+    *moves += sim.moves;
+    sim_deinit(&sim);
+}
+
+static void sims(enum sim_history history)
+{
+    uint64_t seed = budget_number("VARVE_SEED", 20240229), plans = 0, moves = 0;
+    unsigned count = (unsigned)budget_choose(30, 200, 20000);
+    for (unsigned i = 0; i < count; i++)
+        sim_whole(seed + i, history, &plans, &moves);
+    printf("%u stores from seed %" PRIu64 ", %" PRIu64 " plans, %" PRIu64 " moves\n", count, seed,
+           plans, moves);
+    ck_assert_uint_gt(plans, 10 * count);
+    ck_assert_uint_gt(moves, 0);
+}
+
+TEST(simulated_stores_with_any_history)
+{
+    sims(SIM_ORDINARY);
+}
+
+TEST(simulated_stores_of_any_shape)
+{
+    sims(SIM_ANY_SHAPE);
+}
+
+TEST(simulated_stores_with_damaged_tables)
+{
+    sims(SIM_DAMAGED);
+}
+
+/* The maximum number of simulated compactions that run at the same time. */
+#define SIM_COMPACTIONS 3u
+
+struct walk {
+    struct sim sim;
+    struct sim_compaction merges[SIM_COMPACTIONS];
+    const struct compaction_plan *running[SIM_COMPACTIONS];
+    /* Numbers of compactions that started while another was running: in total, and with overlapping
+     * key ranges. */
+    uint64_t beside, over_one_another;
+};
+
+static void walk_begin(struct walk *walk)
+{
+    struct sim *sim = &walk->sim;
+    size_t count = sim->policy.running_count;
+    if (count == SIM_COMPACTIONS)
+        return;
+    uint64_t mode = prng_below(&sim->prng, 10);
+    sim->policy.mode = mode < 7   ? COMPACTION_DUE
+                       : mode < 9 ? COMPACTION_WHEN_IDLE
+                                  : COMPACTION_ON_REQUEST;
+    sim_pick_range(sim);
+    if (!sim_compaction_begin(sim, &walk->merges[count]))
+        return;
+    const struct compaction_plan *plan = &walk->merges[count].plan;
+    bool over = false;
+    for (size_t i = 0; i < count; i++)
+        over = over || !key_ranges_are_apart(&walk->merges[i].plan.range, &plan->range);
+    walk->beside += count > 0;
+    walk->over_one_another += over;
+    walk->running[count] = plan;
+    sim->policy.running_count++;
+}
+
+static void walk_end(struct walk *walk)
+{
+    struct sim *sim = &walk->sim;
+    size_t count = sim->policy.running_count;
+    if (count == 0)
+        return;
+    size_t i = prng_below(&sim->prng, count);
+    sim_compaction_end(sim, &walk->merges[i]);
+    walk->merges[i] = walk->merges[count - 1];
+    sim->policy.running_count--;
+}
+
+static void walk_run(uint64_t seed, bool damaged, struct walk *total)
+{
+    struct walk walk = {0};
+    struct sim *sim = &walk.sim;
+    sim_init(sim, seed);
+    sim_pick_policy(sim);
+    for (unsigned step = 0; step < 150; step++) {
+        sim->policy.running = walk.running;
+        uint64_t roll = prng_below(&sim->prng, 100);
+        if (damaged && sim->policy.running_count == 0 && prng_chance(&sim->prng, 20))
+            sim_damage(sim); /* no running compaction can use the damaged table */
+        if (roll < 35)
+            sim_add_run(sim, 0);
+        else if (roll < 75)
+            walk_begin(&walk);
+        else
+            walk_end(&walk);
+        sim->policy.keep.time_ms += 100 * prng_below(&sim->prng, 8);
+    }
+    while (sim->policy.running_count > 0)
+        walk_end(&walk);
+    sim_compact_all(sim);
+    total->beside += walk.beside;
+    total->over_one_another += walk.over_one_another;
+    sim_deinit(sim);
+}
+
+static void walks(bool damaged)
+{
+    uint64_t seed = budget_number("VARVE_SEED", 20240301);
+    unsigned count = (unsigned)budget_choose(60, 400, 20000);
+    struct walk total = {0};
+    for (unsigned i = 0; i < count; i++)
+        walk_run(seed + i, damaged, &total);
+    printf("%u walks from seed %" PRIu64 ", %" PRIu64 " compactions started beside others, %" PRIu64
+           " with overlapping key ranges\n",
+           count, seed, total.beside, total.over_one_another);
+    ck_assert_uint_gt(total.beside, count);
+    ck_assert_uint_gt(total.over_one_another, count / 10);
+}
+
+TEST(concurrent_compactions)
+{
+    walks(false);
+}
+
+TEST(concurrent_compactions_with_damage)
+{
+    walks(true);
+}
+
+/* Each script expects two plans: the first compaction, and the one chosen while the first runs. */
+static const struct script beside[] = {
+    {"level 0 beside a unit below it", "L0 r9 a-f:64 | r8 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100",
+     "trigger=2",
+     "share: L1 r6 a-f | L6 r1 a-f -> L6 r1 54; "
+     "level0: L0 r9 a-f | L0 r8 a-f -> L1 new 256 boundaries f 8"},
+    {"two atomic units", "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "",
+     "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41; share: L1 r5 e-f | L6 r1 d-f -> L6 r1 46"},
+    {"not the same unit twice", "L1 r5 a-b:30 | L6 r1 a-c:50", "",
+     "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41; nothing"},
+    {"not level 0 twice", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64", "trigger=2",
+     "level0: L0 r4 a-b | L0 r3 e-f -> L1 new 256 boundaries d 8; nothing"},
+    {"two tables with garbage", "L6 r1 a-c:64(t5) d-f:64(t5)", "",
+     "garbage: L6 r1 a-c -> L6 r1 128; garbage: L6 r1 d-f -> L6 r1 128"},
+    {"two compactions with one new output run", "L1 r5 a-b:30 e-f:30", "",
+     "share move: L1 r5 a-b -> L6 new 31; share move: L1 r5 e-f -> L6 r100 31"},
+    {"leveled: two tables", "L1 r5 a-b:64 c-d:64 | L2 r4 a-b:64 c-d:64", "leveled trigger=2",
+     "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64; size: L1 r5 c-d | L2 r4 c-d -> L2 r4 64"},
+    {"leveled: not with the same table below", "L1 r5 a-b:64 c-d:64 | L2 r4 a-d:64",
+     "leveled trigger=2", "size: L1 r5 a-b | L2 r4 a-d -> L2 r4 64; nothing"},
+    {"leveled: two levels at a time", "L1 r5 a-b:260 | L2 r4 a-b:640 c-d:1920 | L3 r3 c-d:64",
+     "leveled trigger=2",
+     "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64; size: L2 r4 c-d | L3 r3 c-d -> L3 r3 64"},
+};
+
+static void beside_check(const struct script *script)
+{
+    char *words = must_strdup(script->policy);
+    struct compaction_policy policy = plan_text_policy(words);
+    struct version *version = plan_text_version(script->version);
+    struct compaction_plan first = {0}, second = {0};
+    const struct compaction_plan *running[] = {&first};
+    struct buf text = {0};
+    ck_assert_int_eq(compaction_plan_make(version, &policy, &first), VARVE_OK);
+    plan_text_print(&first, &text);
+    if (first.output_run_id == 0)
+        first.output_run_id = 100;
+    policy.running = running;
+    policy.running_count = 1;
+    ck_assert_int_eq(compaction_plan_make(version, &policy, &second), VARVE_OK);
+    must_ok(buf_append_format(&text, "; "));
+    plan_text_print(&second, &text);
+    ck_assert_msg(strcmp((const char *)text.data, script->plan) == 0,
+                  "%s: \"%s\" under \"%s\" gives\n  %s\nnot\n  %s", script->name, script->version,
+                  script->policy, (const char *)text.data, script->plan);
+    buf_deinit(&text);
+    compaction_plan_deinit(&first);
+    compaction_plan_deinit(&second);
+    version_unref(version);
+    free(words);
+}
+
+TEST(plans_beside_a_running_compaction)
+{
+    for (size_t i = 0; i < sizeof beside / sizeof beside[0]; i++)
+        beside_check(&beside[i]);
+}
+
+static const struct script scripts[] = {
+    {"an empty store", "", "", "nothing"},
+    {"below the trigger", "L0 r3 a-f:64 | r2 a-f:64 | r1 a-f:64", "", "nothing"},
+    {"level 0 is compacted into an empty last level",
+     "L0 r4 a-f:64 | r3 c-d:64 | r2 a-f:64 | r1 a-b:64", "",
+     "level0: L0 r4 a-f | L0 r3 c-d | L0 r2 a-f | L0 r1 a-b -> L6 new 64"},
+    {"level 0 joins a last level without overlap", "L0 r4 e-f:64 | r3 e-e:64 | L6 r1 a-c:64",
+     "trigger=2", "level0: L0 r4 e-f | L0 r3 e-e -> L6 r1 64"},
+    {"disjoint runs of level 0 are only moved", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 g-h:64",
+     "trigger=2", "level0 move: L0 r4 a-b | L0 r3 e-f -> L6 r1 64"},
+    {"not with tombstones", "L0 r4 a-b:64(t1) | r3 e-f:64 | L6 r1 g-h:64", "trigger=2",
+     "level0: L0 r4 a-b | L0 r3 e-f -> L6 r1 64"},
+    {"not around a table of the last level", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64", "trigger=2",
+     "level0: L0 r4 a-b | L0 r3 e-f -> L1 new 256 boundaries d 8"},
+    {"level 0 into the first tier, with the boundaries of the last level",
+     "L0 r4 a-f:64 | r3 a-f:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "level0: L0 r4 a-f | L0 r3 a-f -> L1 new 256 boundaries cf 8"},
+    {"the output joins the newest run of a tier if they do not overlap",
+     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 e-f:64 | r4 a-b:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "level0: L0 r9 a-b | L0 r8 a-b -> L1 r5 256 boundaries c 8"},
+    {"else it is a new run", "L0 r9 a-e:64 | r8 a-b:64 | L1 r5 e-f:64 | L6 r1 a-c:640 d-f:640",
+     "trigger=2", "level0: L0 r9 a-e | L0 r8 a-b -> L1 new 256 boundaries cf 8"},
+    {"two levels only", "L0 r9 b-c:64 | r8 c-c:64 | L1 r5 a-b:64 d-f:64", "trigger=2 levels=2",
+     "level0: L0 r9 b-c | L0 r8 c-c | L1 r5 a-b -> L1 r5 64"},
+    {"two levels only, several runs in the last one",
+     "L0 r9 b-b:64 | r8 b-b:64 | L1 r5 c-d:64 | r4 b-c:64", "trigger=2 levels=2",
+     "level0: L0 r9 b-b | L0 r8 b-b | L1 r5 c-d | L1 r4 b-c -> L1 r5 64"},
+    {"tiers below their share", "L1 r5 a-f:24 | L6 r1 a-f:100", "", "nothing"},
+    {"tiers at their share", "L1 r5 a-f:25 | L6 r1 a-f:100", "",
+     "share: L1 r5 a-f | L6 r1 a-f -> L6 r1 63"},
+    {"the unit with the most new bytes first", "L1 r5 a-b:10 e-f:40 | L6 r1 a-c:100 d-f:30", "",
+     "share: L1 r5 e-f | L6 r1 d-f -> L6 r1 36"},
+    {"then the one with the least old bytes", "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "",
+     "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41"},
+    {"a unit contains tables that overlap indirectly",
+     "L1 r5 a-c:40 | r4 c-e:40 | L6 r1 a-b:20 d-f:20 g-h:50", "",
+     "share: L1 r5 a-c | L1 r4 c-e | L6 r1 a-b d-f -> L6 r1 61"},
+    {"the deepest tier first, because it is the oldest",
+     "L1 r6 a-f:64 | L2 r5 a-f:64 | L6 r1 a-f:64", "", "share: L2 r5 a-f | L6 r1 a-f -> L6 r1 65"},
+    {"a unit that overlaps nothing is moved", "L1 r6 a-b:64 | L6 r1 c-f:64", "",
+     "share move: L1 r6 a-b -> L6 r1 65"},
+    {"outputs of equal size", "L1 r6 a-f:40 | L6 r1 a-c:60 d-f:60", "",
+     "share: L1 r6 a-f | L6 r1 a-c d-f -> L6 r1 54"},
+    {"level 0 before the tiers", "L0 r8 a-f:64 | r7 a-f:64 | L1 r6 a-f:30 | L6 r1 a-f:100",
+     "trigger=2", "level0: L0 r8 a-f | L0 r7 a-f -> L1 new 256 boundaries f 8"},
+    {"the tiers first if they are far above their share",
+     "L0 r8 a-f:64 | r7 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100", "trigger=2",
+     "share: L1 r6 a-f | L6 r1 a-f -> L6 r1 54"},
+    {"level 0 first if it is far above its trigger too",
+     "L0 r9 a-f:64 | r8 a-f:64 | r7 a-f:64 | r5 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100", "trigger=2",
+     "level0: L0 r9 a-f | L0 r8 a-f | L0 r7 a-f | L0 r5 a-f -> L1 new 256 boundaries f 8"},
+    {"a tier with many runs is compacted into the next one",
+     "L1 r8 a-c:10 | r7 a-b:10 | r6 e-f:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "runs: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
+    {"only if that many overlap", "L1 r8 a-b:10 | r7 c-d:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "nothing"},
+    {"idle: two runs are enough", "L1 r8 a-c:10 | r7 a-b:10 | L6 r1 a-c:640 d-f:640", "idle",
+     "idle: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
+    {"idle: two runs of level 0", "L0 r8 a-c:10 | r7 a-b:10 | L6 r1 a-f:640", "idle",
+     "idle: L0 r8 a-c | L0 r7 a-b -> L1 new 256 boundaries f 8"},
+    {"idle: a single run stays", "L0 r8 a-c:10 | L1 r7 a-b:10 | L6 r1 a-f:640(n110)", "idle",
+     "nothing"},
+    {"idle: a single run with a fifth of the entries below it, which may hide as many",
+     "L0 r8 a-f:1(n20) | L6 r1 a-f:640(n100)", "idle",
+     "idle: L0 r8 a-f -> L1 new 256 boundaries f 8"},
+    {"idle: then into the last level", "L1 r8 a-f:1(n20) | L6 r1 a-f:640(n100)", "idle",
+     "idle: L1 r8 a-f | L6 r1 a-f -> L6 r1 59"},
+    {"idle: not with fewer entries", "L1 r8 a-f:1(n19) | L6 r1 a-f:640(n100)", "idle", "nothing"},
+    {"idle: not if a snapshot needs the entries below",
+     "L1 r8 a-f:1(n20,s70) | L6 r1 a-f:640(n100)", "idle keep=69", "nothing"},
+    {"not while the store is busy", "L1 r8 a-f:1(n20) | L6 r1 a-f:640(n100)", "", "nothing"},
+    {"idle: only entries in the same key range count",
+     "L1 r8 a-b:1(n20) | L6 r1 a-c:64(n100) d-f:640(n900)", "idle",
+     "idle: L1 r8 a-b | L6 r1 a-c -> L6 r1 33"},
+    {"idle: overlapping runs add up", "L1 r8 a-f:1(n10) | L2 r7 a-f:1(n10) | L6 r1 a-f:640(n90)",
+     "idle", "idle: L2 r7 a-f | L6 r1 a-f -> L6 r1 59"},
+    {"idle: a smaller share of the tiers is enough", "L1 r7 a-b:32 | L6 r1 a-f:640", "idle",
+     "idle: L1 r7 a-b | L6 r1 a-f -> L6 r1 62"},
+    {"manual: level 0", "L0 r8 a-c:10 | L6 r1 a-f:640", "manual",
+     "manual: L0 r8 a-c -> L1 new 256 boundaries f 8"},
+    {"manual: a tier", "L1 r8 a-c:10 | L6 r1 a-f:640", "manual",
+     "manual: L1 r8 a-c | L6 r1 a-f -> L6 r1 60"},
+    {"manual: nothing to do", "L6 r1 a-f:640", "manual", "nothing"},
+    {"manual: a single tombstone", "L6 r1 a-c:64 d-f:64(t1)", "manual",
+     "manual: L6 r1 d-f -> L6 r1 128"},
+    {"range: only tables that overlap it",
+     "L1 r8 a-b:10 c-d:10 e-f:10 | L6 r1 a-b:64 c-d:64 e-f:64", "manual from=c to=e",
+     "manual: L1 r8 c-d | L6 r1 c-d -> L6 r1 38"},
+    {"range: the end is exclusive", "L1 r8 a-b:10 e-f:10 | L6 r1 a-b:64 e-f:64",
+     "manual from=c to=e", "nothing"},
+    {"range: the start is inclusive", "L1 r8 a-c:10 e-f:10 | L6 r1 a-b:64 e-f:64",
+     "manual from=c to=e", "manual: L1 r8 a-c | L6 r1 a-b -> L6 r1 38"},
+    {"range without an end", "L1 r8 a-c:10 e-f:10 | L6 r1 a-b:64 e-f:64", "manual from=e",
+     "manual: L1 r8 e-f | L6 r1 e-f -> L6 r1 38"},
+    {"range without a start", "L1 r8 a-c:10 e-f:10 | L6 r1 a-b:64 e-f:64", "manual to=e",
+     "manual: L1 r8 a-c | L6 r1 a-b -> L6 r1 38"},
+    {"range: a table of level 0, and those that overlap it there",
+     "L0 r9 d-f:64 | r8 c-d:64 | r7 a-b:64 | L6 r1 a-f:640", "manual from=c to=d",
+     "manual: L0 r9 d-f | L0 r8 c-d -> L1 new 256 boundaries f 8"},
+    {"range: a deeper tier first", "L1 r8 b-e:10 | L3 r5 d-e:10 | L6 r1 a-f:64",
+     "manual from=b to=c", "manual: L3 r5 d-e | L6 r1 a-f -> L6 r1 38"},
+    {"range: garbage", "L6 r1 a-c:64(t4) d-f:64(t5)", "manual from=a to=b",
+     "manual: L6 r1 a-c -> L6 r1 128"},
+    {"leveled: range", "L1 r5 a-b:1 d-e:1 | L2 r4 a-e:1 | L3 r3 a-e:1",
+     "leveled manual from=d to=e", "manual: L1 r5 d-e | L2 r4 a-e -> L2 r4 64"},
+    {"leveled: range, nothing to do", "L1 r5 a-b:1 | L2 r4 a-c:1 | L3 r3 d-e:1",
+     "leveled manual from=d to=e", "nothing"},
+    {"another compression than the last level's: not while busy", "L6 r1 a-c:64 d-f:64(z)",
+     "bottom=lz4", "nothing"},
+    {"another compression than the last level's: idle", "L6 r1 a-c:64(z) d-f:64", "idle bottom=lz4",
+     "idle: L6 r1 d-f -> L6 r1 128"},
+    {"another compression than the last level's: manual", "L6 r1 a-c:64 d-f:64(z)",
+     "manual bottom=lz4", "manual: L6 r1 a-c -> L6 r1 128"},
+    {"another compression than the last level's: range", "L6 r1 a-c:64 d-f:64",
+     "manual bottom=lz4 from=d", "manual: L6 r1 d-f -> L6 r1 128"},
+    {"compression of an earlier setting: not when idle", "L6 r1 a-c:64(zs)", "idle bottom=lz4",
+     "nothing"},
+    {"compression of an earlier setting: manual", "L6 r1 a-c:64(zs)", "manual bottom=lz4",
+     "manual: L6 r1 a-c -> L6 r1 128"},
+    {"idle: several runs before compression", "L1 r7 a-b:32 | L6 r1 a-f:640", "idle bottom=lz4",
+     "idle: L1 r7 a-b | L6 r1 a-f -> L6 r1 62"},
+    {"garbage: half of a table", "L6 r1 a-c:64(t4) d-f:64(t5)", "",
+     "garbage: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: not if a snapshot needs it", "L6 r1 d-f:64(t5,s70)", "keep=69", "nothing"},
+    {"garbage: all entries expired", "L6 r1 d-f:64(x5@10..20)", "now_ms=20000",
+     "garbage: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: half of the entries expired", "L6 r1 d-f:64(x10@11..20)", "now_ms=15000",
+     "garbage: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: less than half of the entries expired", "L6 r1 d-f:64(x10@11..20)", "now_ms=14999",
+     "nothing"},
+    {"manual: a single expired entry", "L6 r1 d-f:64(x5@10..1000000)", "now_ms=10000 manual",
+     "manual: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: old versions that no snapshot needs any more", "L6 r1 d-f:64(o5@60..69)", "keep=69",
+     "garbage: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: not old versions for an existing snapshot", "L6 r1 d-f:64(o5@60..69)", "keep=67",
+     "nothing"},
+    {"manual: a single old version", "L6 r1 d-f:64(o5@60..1000)", "keep=60 manual",
+     "manual: L6 r1 d-f -> L6 r1 128"},
+    {"manual: only old versions that a snapshot needs", "L6 r1 d-f:64(o5@60..1000)",
+     "keep=59 manual", "nothing"},
+    {"garbage: a fifth of a table is enough when idle", "L6 r1 d-f:64(t2)", "idle",
+     "idle: L6 r1 d-f -> L6 r1 128"},
+    {"garbage: not above the deepest level", "L1 r2 a-b:10(t9) | L6 r1 a-f:640", "", "nothing"},
+
+    {"leveled: below the trigger", "L0 r3 a-f:64 | r2 a-f:64 | r1 a-f:64", "leveled", "nothing"},
+    {"leveled: level 0 with overlapping tables",
+     "L0 r9 b-c:64 | r8 c-d:64 | L1 r5 a-b:10 d-e:10 f-g:10", "leveled trigger=2",
+     "level0: L0 r9 b-c | L0 r8 c-d | L1 r5 a-b d-e -> L1 r5 64"},
+    {"leveled: level 1 first if it exceeds its size by more",
+     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 a-b:320 | L2 r4 a-b:1", "leveled trigger=2",
+     "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64"},
+    {"leveled: level 0 first if writes wait for it",
+     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 a-b:250 | L2 r4 a-b:1", "leveled trigger=2 stop=2",
+     "level0: L0 r9 a-b | L0 r8 a-b | L1 r5 a-b -> L1 r5 64"},
+    {"leveled: not into a level 1 that is far too large",
+     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 a-b:320 | L2 r4 a-b:1", "leveled trigger=2 stop=2",
+     "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64"},
+    {"leveled: level 0 is moved", "L0 r9 b-c:64 | r8 d-e:64 | L1 r5 f-g:64", "leveled trigger=2",
+     "level0 move: L0 r9 b-c | L0 r8 d-e -> L1 r5 64"},
+    {"leveled: level 1 within its size", "L1 r5 a-b:64 c-d:63 | L2 r4 a-d:64", "leveled trigger=2",
+     "nothing"},
+    {"leveled: level 1 at its size", "L1 r5 a-b:64 c-d:64 | L2 r4 a-d:64", "leveled trigger=2",
+     "size: L1 r5 a-b | L2 r4 a-d -> L2 r4 64"},
+    {"leveled: after the cursor", "L1 r5 a-b:64 c-d:64 | L2 r4 a-d:64",
+     "leveled trigger=2 cursor1=b", "size: L1 r5 c-d | L2 r4 a-d -> L2 r4 64"},
+    {"leveled: from the start again", "L1 r5 a-b:64 c-d:64 | L2 r4 a-d:64",
+     "leveled trigger=2 cursor1=d", "size: L1 r5 a-b | L2 r4 a-d -> L2 r4 64"},
+    {"leveled: a table is moved", "L1 r5 a-b:64 c-d:64 | L2 r4 d-e:64", "leveled trigger=2",
+     "size move: L1 r5 a-b -> L2 r4 64"},
+    {"leveled: level 2 below its size", "L2 r4 a-e:1279", "leveled trigger=2", "nothing"},
+    {"leveled: the most overfull level first", "L1 r5 a-b:130 | L2 r4 a-e:2560",
+     "leveled trigger=2", "size move: L2 r4 a-e -> L3 new 64"},
+    {"leveled: the last level has no size", "L2 r4 a-e:99999", "leveled trigger=2 levels=3",
+     "nothing"},
+    {"leveled: manual, from the top", "L0 r9 a-b:1 | L1 r5 a-b:1 | L2 r4 a-e:1", "leveled manual",
+     "manual: L0 r9 a-b | L1 r5 a-b -> L1 r5 64"},
+    {"leveled: manual, to the deepest level", "L1 r5 a-b:1 d-e:1 | L2 r4 a-e:1", "leveled manual",
+     "manual: L1 r5 a-b | L2 r4 a-e -> L2 r4 64"},
+    {"leveled: manual, nothing to do", "L2 r4 a-e:1", "leveled manual", "nothing"},
+    {"leveled: several runs of a tiered store",
+     "L1 r5 a-b:64 | r4 b-c:64 | r3 e-f:64 | L2 r2 c-d:64 | r1 d-e:64", "leveled trigger=2",
+     "size: L1 r5 a-b | L1 r4 b-c | L2 r2 c-d | L2 r1 d-e -> L2 r2 64"},
+    {"leveled: idle, a run with many entries of those below it",
+     "L0 r8 a-f:1(n20) | L1 r5 a-c:1(n50) d-f:1(n50)", "leveled idle",
+     "idle: L0 r8 a-f | L1 r5 a-c d-f -> L1 r5 64"},
+    {"leveled: idle, a table with many entries of those below it",
+     "L1 r5 a-b:1(n10) d-e:1(n20) | L2 r4 a-c:1(n100) d-f:1(n100)", "leveled idle",
+     "idle: L1 r5 d-e | L2 r4 d-f -> L2 r4 64"},
+    {"damaged table in level 0: first older runs move down",
+     "L0 r4 a-f:64 | r3 a-f:64(q) | r2 a-f:64 | L6 r1 a-f:640", "trigger=2",
+     "runs: L0 r2 a-f -> L1 new 256 boundaries f 8"},
+    {"damaged table in level 0: then the table itself",
+     "L0 r5 a-f:64 | r4 a-f:64 | r3 a-f:64(q) | L1 r2 a-f:64 | L6 r1 a-f:640", "trigger=2",
+     "runs move: L0 r3 a-f -> L1 new 64"},
+    {"damaged table in level 1: level 0 is compacted",
+     "L0 r5 a-f:64 | r4 a-f:64 | L1 r3 a-f:64(q) | r2 a-f:64 | L6 r1 a-f:640", "trigger=2",
+     "level0: L0 r5 a-f | L0 r4 a-f -> L1 new 256 boundaries f 8"},
+    {"damaged table without overlap: it is ignored",
+     "L0 r4 a-b:64 | r3 e-f:64(q) | r2 a-b:64 | L6 r1 a-f:640", "trigger=2",
+     "level0: L0 r4 a-b | L0 r2 a-b -> L1 new 256 boundaries f 8"},
+    {"damaged table in the last level: outputs are above it",
+     "L1 r9 a-f:64 | L6 r5 c-d:64(q) | r1 a-f:64", "", "share: L1 r9 a-f | L6 r1 a-f -> L6 new 65"},
+    {"damaged table in the last level: outputs join the run above it",
+     "L1 r9 a-f:64 | L6 r6 a-f:64 | r5 c-d:64(q)", "", "share: L1 r9 a-f | L6 r6 a-f -> L6 r6 65"},
+    {"leveled: outputs above a damaged table", "L0 r9 a-f:64 | r8 a-f:64 | L1 r5 a-c:64(q) d-f:64",
+     "leveled trigger=2", "level0: L0 r9 a-f | L0 r8 a-f | L1 r5 d-f -> L1 new 64"},
+    {"leveled: garbage", "L2 r1 a-c:64(t4) d-f:64(t5)", "leveled",
+     "garbage: L2 r1 d-f -> L2 r1 128"},
+};
+
+TEST(all_scripts)
+{
+    for (size_t i = 0; i < sizeof scripts / sizeof scripts[0]; i++)
+        script_check(&scripts[i]);
+}

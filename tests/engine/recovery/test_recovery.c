@@ -1,0 +1,589 @@
+/*
+ * Tests which WALs recovery accepts or rejects, and which files it leaves. There is one case for
+ * each rule on segments, revisions and time under "Recovery" in DESIGN.md.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/coding.h"
+#include "base/crc32c.h"
+#include "engine/core/core.h"
+#include "fault_env.h"
+#include "format/wal_writer.h"
+#include "must.h"
+#include "recovery_rig.h"
+#include "suite.h"
+
+TEST(torn_tail_is_saved_and_removed)
+{
+    struct fixture f;
+    struct search lost = {0};
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
+    rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
+    die(&f);
+    struct wal_frame frame = frame_find(&f, id, 1), after = frame_find(&f, id, 2);
+    ck_assert(crash_env_flip_byte(f.crash, segment_path(id), frame.offset + 50, 1));
+
+    f.options.recovery_mode = VARVE_RECOVERY_STRICT;
+    expect_refused(&f, VARVE_CORRUPT, segment_path(id), frame.offset);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", "", NULL), 0);
+
+    f.options.recovery_mode = VARVE_RECOVERY_TAIL;
+    reopen(&f);
+    rig_expect(f.db, "a", "1");
+    rig_expect(f.db, "b", NULL);
+    rig_expect(f.db, "c", NULL);
+    struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(stats.recovery_truncated_frames, 1);
+    ck_assert_uint_eq(stats.recovery_truncated_bytes, after.end_offset - frame.offset);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", &lost), 1);
+    ck_assert_uint_eq(lost.content.size, after.end_offset - frame.offset);
+    buf_deinit(&lost.content);
+    fixture_deinit(&f);
+}
+
+TEST_LOOP(failed_copy_of_a_torn_tail_is_removed, 0, 3)
+{
+    static const unsigned operations[] = {FAULT_WRITE, FAULT_SYNC, FAULT_CLOSE};
+    const struct fault_rule rule = {
+        .operations = operations[_i], .pattern = "*.wal-*", .at = 1, .status = VARVE_IO};
+    struct fixture f;
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
+    rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
+    die(&f);
+    frame_damage(&f, id, 1);
+
+    struct fault_env *fault = fault_env_new(f.env);
+    fault_env_set_rule(fault, &rule);
+    ck_assert_int_eq(rig_try_open(fault_env_env(fault), &f.options, &f.db, NULL), VARVE_IO);
+    fault_env_free(fault);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+    reopen(&f);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 1);
+    fixture_deinit(&f);
+}
+
+TEST(damage_of_synced_frames_is_rejected)
+{
+    struct fixture f;
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "b", "2", VARVE_SYNC_ON);
+    die(&f);
+    uint64_t offset = frame_find(&f, id, 0).offset;
+    ck_assert(crash_env_flip_byte(f.crash, segment_path(id), offset + 50, 1));
+    expect_refused(&f, VARVE_CORRUPT, segment_path(id), offset);
+    ck_assert(crash_env_flip_byte(f.crash, segment_path(id), offset + 50, 1));
+    reopen(&f);
+    rig_expect(f.db, "a", "1");
+    rig_expect(f.db, "b", "2");
+    fixture_deinit(&f);
+}
+
+/* Damage to the last frame looks like a torn tail, unless a sync marker after it proves that the
+ * frame was synced. */
+TEST(sync_marker_proves_damage_at_the_end)
+{
+    for (int marked = 0; marked < 2; marked++) {
+        struct fixture f;
+        fixture_init(&f);
+        uint64_t id = active_segment(&f);
+        rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+        rig_put(f.db, "b", "2", VARVE_SYNC_ON);
+        if (marked) {
+            db_idle(f.db);
+            db_idle(f.db); /* writes no second marker */
+            ck_assert_uint_eq(frame_find(&f, id, 2).batch_count, 0);
+        }
+        die(&f);
+        struct wal_frame frame = frame_find(&f, id, 1);
+        ck_assert(crash_env_flip_byte(f.crash, segment_path(id), frame.offset + 50, 1));
+        if (marked) {
+            expect_refused(&f, VARVE_CORRUPT, segment_path(id), frame.offset);
+        } else {
+            reopen(&f);
+            rig_expect(f.db, "b", NULL);
+        }
+        fixture_deinit(&f);
+    }
+}
+
+/*
+ * A segment that is truncated at the end of a frame looks as if the log ended there. Recovery
+ * detects the truncation because the file is shorter than any newly created segment.
+ */
+TEST(truncated_segment_is_rejected)
+{
+    struct fixture f;
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "b", "2", VARVE_SYNC_ON);
+    die(&f);
+    uint64_t end = frame_find(&f, id, 0).end_offset;
+    ck_assert(crash_env_cut_file(f.crash, segment_path(id), end));
+    expect_refused(&f, VARVE_CORRUPT, segment_path(id), end);
+    fixture_deinit(&f);
+}
+
+/* Recovery handles small and large values differently. The test writes enough of both that recovery
+ * reads several segments and writes several tables. */
+TEST(values_of_all_sizes_are_recovered)
+{
+    static char value[8000];
+    struct fixture f;
+    char key[16];
+    fixture_init(&f);
+    uint64_t first = active_segment(&f);
+    for (size_t i = 0; i < 60; i++) {
+        snprintf(key, sizeof key, "key-%03zu", i * 7 % 60);
+        memset(value, 'a' + (int)(i % 26), i * 120);
+        value[i * 120] = '\0';
+        rig_put(f.db, key, value, VARVE_SYNC_OFF);
+    }
+    ck_assert_uint_gt(active_segment(&f), first);
+    die(&f);
+    reopen(&f);
+    for (size_t i = 0; i < 60; i++) {
+        snprintf(key, sizeof key, "key-%03zu", i * 7 % 60);
+        memset(value, 'a' + (int)(i % 26), i * 120);
+        value[i * 120] = '\0';
+        rig_expect(f.db, key, value);
+    }
+    struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_gt(stats.recovery_segments, 1);
+    ck_assert_uint_gt(stats.levels[0].tables, 1);
+    fixture_deinit(&f);
+}
+
+/* Creates an open store with three live segments: two sealed, one active. Returns the id of the
+ * first. */
+static uint64_t three_segments(struct fixture *f)
+{
+    fixture_init(f);
+    uint64_t first = active_segment(f);
+    rig_put(f->db, "a", "1", VARVE_SYNC_OFF);
+    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    rig_put(f->db, "b", "2", VARVE_SYNC_OFF);
+    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    rig_put(f->db, "c", "3", VARVE_SYNC_ON);
+    ck_assert_uint_eq(active_segment(f), first + 2);
+    return first;
+}
+
+TEST(missing_segment_is_rejected)
+{
+    for (uint64_t i = 0; i < 3; i++) {
+        struct fixture f;
+        uint64_t first = three_segments(&f);
+        /* A close would flush, so the test opens an image of the files while the segments are
+         * live. */
+        struct fixture g = fixture_image(&f, CRASH_CUT_ALL);
+        char text[32];
+        must_ok(env_remove(g.env, segment_path(first + i)));
+        snprintf(text, sizeof text, "segment %" PRIu64, first + i);
+        expect_refused(&g, VARVE_CORRUPT, text, 0);
+        fixture_deinit(&g);
+        fixture_deinit(&f);
+    }
+}
+
+TEST(sealed_segment_must_be_complete)
+{
+    for (int cut = 0; cut < 2; cut++) {
+        struct fixture f;
+        uint64_t first = three_segments(&f);
+        struct fixture g = fixture_image(&f, CRASH_CUT_ALL);
+        struct wal_frame frame = frame_find(&g, first + 1, 0);
+        if (cut)
+            ck_assert(crash_env_cut_file(g.crash, segment_path(first + 1), frame.offset + 8));
+        else
+            ck_assert(crash_env_flip_byte(g.crash, segment_path(first + 1), frame.offset + 50, 1));
+        expect_refused(&g, VARVE_CORRUPT, segment_path(first + 1), 0);
+        fixture_deinit(&g);
+        fixture_deinit(&f);
+    }
+}
+
+enum damage { FRAME_DAMAGED, HEADER_DAMAGED, SEGMENT_MISSING, LAST_SEGMENT_DAMAGED, DAMAGES };
+
+/* Creates the files of a store that crashed after writing a, b and c. Then damages b's frame or
+ * segment, as `damage` selects. */
+static void second_write_damage(struct fixture *f, enum damage damage)
+{
+    struct fixture live;
+    uint64_t first = 0;
+    if (damage == LAST_SEGMENT_DAMAGED) {
+        fixture_init(&live);
+        first = active_segment(&live);
+        for (const char *key = "abc"; *key != '\0'; key++)
+            rig_put(live.db, (const char[]){*key, '\0'}, "1", VARVE_SYNC_ON);
+    } else {
+        first = three_segments(&live);
+    }
+    *f = fixture_image(&live, CRASH_CUT_ALL);
+    fixture_deinit(&live);
+    if (damage == LAST_SEGMENT_DAMAGED)
+        frame_damage(f, first, 1);
+    else if (damage == SEGMENT_MISSING)
+        must_ok(env_remove(f->env, segment_path(first + 1)));
+    else
+        ck_assert(crash_env_flip_byte(
+            f->crash, segment_path(first + 1),
+            damage == HEADER_DAMAGED ? 9 : frame_find(f, first + 1, 0).offset + 50, 1));
+}
+
+static void expect_rest(struct fixture *f, enum damage damage, enum varve_state state)
+{
+    struct varve_value value = {0};
+    bool has_c = f->options.recovery_mode == VARVE_RECOVERY_SALVAGE;
+    struct varve_stats stats = rig_stats(f->db);
+    ck_assert_uint_eq(stats.recovery_damaged_places, 1);
+    ck_assert_int_eq(stats.state, state);
+    ck_assert_int_eq(varve_get(f->db, varve_slice_str("a"), NULL, &value), VARVE_OK);
+    varve_value_release(&value);
+    ck_assert_int_eq(varve_get(f->db, varve_slice_str("b"), NULL, &value),
+                     has_c && damage == HEADER_DAMAGED ? VARVE_OK : VARVE_NOT_FOUND);
+    varve_value_release(&value);
+    ck_assert_int_eq(varve_get(f->db, varve_slice_str("c"), NULL, &value),
+                     has_c ? VARVE_OK : VARVE_NOT_FOUND);
+    varve_value_release(&value);
+}
+
+static void file_account(void *context, const char *path, struct varve_slice content)
+{
+    uint32_t *crc = context;
+    if (strstr(path, "/lost/") == NULL)
+        *crc = crc32c_extend(crc32c_extend(*crc, path, strlen(path)), content.data, content.size);
+}
+
+/*
+ * Salvage opens the store without the damaged write; point-in-time also drops the writes after it.
+ * Both modes open the store read-only, any number of times, until accept_data_loss makes the loss
+ * permanent. Recovery removes nothing without saving a copy.
+ */
+TEST_LOOP(damaged_log_can_be_salvaged, 0, 2 * DAMAGES)
+{
+    struct fixture f;
+    struct search report = {0};
+    enum damage damage = (enum damage)(_i % DAMAGES);
+    second_write_damage(&f, damage);
+    expect_refused(&f, VARVE_CORRUPT, "salvage", 0);
+    f.options.recovery_mode = _i < DAMAGES ? VARVE_RECOVERY_SALVAGE : VARVE_RECOVERY_POINT_IN_TIME;
+    uint32_t before = 0, after = 0;
+    must_ok(env_remove(f.env, RIG_STORE "/RESERVE")); /* as after a full disk */
+    crash_env_each_file(f.crash, file_account, &before);
+    for (int i = 0; i < 2; i++) {
+        reopen(&f);
+        expect_rest(&f, damage, VARVE_STATE_READ_ONLY);
+        ck_assert_int_eq(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_ON, NULL),
+                         VARVE_READ_ONLY);
+        ck_assert_int_eq(varve_close(f.db), VARVE_READ_ONLY);
+    }
+    crash_env_each_file(f.crash, file_account, &after);
+    ck_assert_uint_eq(after, before);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/loss-", ".txt", &report), 1);
+    must_ok(buf_append_byte(&report.content, 0));
+    ck_assert_ptr_nonnull(strstr((const char *)report.content.data,
+                                 damage == SEGMENT_MISSING ? "is missing" : ".wal, bytes"));
+    ck_assert_ptr_nonnull(strstr((const char *)report.content.data, "revision"));
+    buf_deinit(&report.content);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+
+    f.options.accept_data_loss = true;
+    reopen(&f);
+    expect_rest(&f, damage, VARVE_STATE_OK);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL) > 0,
+                      damage != SEGMENT_MISSING || _i >= DAMAGES);
+    rig_put(f.db, "b", "new", VARVE_SYNC_ON);
+    die(&f);
+    f.options.recovery_mode = VARVE_RECOVERY_TAIL;
+    reopen(&f);
+    rig_expect(f.db, "b", "new");
+    fixture_deinit(&f);
+}
+
+/*
+ * After a power cut at any point of a salvage or point-in-time recovery, the damaged part is still
+ * in the log or in lost/, and nothing else is lost.
+ */
+TEST_LOOP(salvage_survives_power_cuts, 0, 2)
+{
+    struct fixture base;
+    bool done = false;
+    second_write_damage(&base, FRAME_DAMAGED);
+    base.options.recovery_mode = _i == 0 ? VARVE_RECOVERY_SALVAGE : VARVE_RECOVERY_POINT_IN_TIME;
+    base.options.accept_data_loss = true;
+    for (uint64_t k = 0; !done; k++) {
+        struct varve_db *db = NULL;
+        struct crash_env *crash = crash_env_clone(base.crash);
+        crash_env_set_cut_after(crash, crash_env_operations(crash) + k);
+        if (rig_try_open(crash_env_env(crash), &base.options, &db, NULL) == VARVE_OK) {
+            done = !crash_env_is_cut(crash);
+            db_abandon(db);
+        }
+        for (int mode = CRASH_CUT_NONE; mode <= CRASH_CUT_RANDOM; mode++) {
+            struct fixture f = {.crash = crash_env_cut(crash, k + 1, (enum crash_cut)mode),
+                                .options = base.options};
+            f.env = crash_env_env(f.crash);
+            reopen(&f);
+            rig_expect(f.db, "a", "1");
+            rig_expect(f.db, "b", NULL);
+            rig_expect(f.db, "c", _i == 0 ? "3" : NULL);
+            ck_assert_uint_gt(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+            fixture_deinit(&f);
+        }
+        crash_env_free(crash);
+    }
+    fixture_deinit(&base);
+}
+
+/* Salvages a copy of `base` while `rule` makes a file operation fail or a read return a changed
+ * byte. The salvage may be read-only or permanent. If it fails, it must give an error text. In any
+ * case the next open must find all undamaged writes. */
+static void failure_try(const struct fixture *base, const struct fault_rule *rule, bool *ret_chosen)
+{
+    struct varve_db *db = NULL;
+    struct varve_error error = {0};
+    struct fixture f = {.crash = crash_env_clone(base->crash), .options = base->options};
+    struct fault_env *fault = fault_env_new(crash_env_env(f.crash));
+    fault_env_set_rule(fault, rule);
+    enum varve_status status = rig_try_open(fault_env_env(fault), &base->options, &db, &error);
+    *ret_chosen = fault_env_chosen(fault) > 0;
+    fault_env_set_rule(fault, NULL);
+    ck_assert(status == VARVE_OK || error.text[0] != '\0');
+    if (status == VARVE_OK)
+        db_abandon(db);
+    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    fault_env_free(fault);
+
+    f.env = crash_env_env(f.crash);
+    f.options.accept_data_loss = true;
+    reopen(&f);
+    rig_expect(f.db, "a", "1");
+    rig_expect(f.db, "b", NULL);
+    rig_expect(f.db, "c", "3");
+    ck_assert_uint_gt(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+    fixture_deinit(&f);
+}
+
+TEST_LOOP(salvage_survives_failures, 0, 2)
+{
+    static const struct fault_rule rules[] = {
+        {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_IO},
+        {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_NO_SPACE, .for_good = true},
+        {.operations = FAULT_READ, .read = FAULT_READ_DAMAGED}};
+    struct fixture base;
+    second_write_damage(&base, FRAME_DAMAGED);
+    base.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    base.options.accept_data_loss = _i == 1;
+    for (size_t i = 0; i < sizeof rules / sizeof rules[0]; i++) {
+        struct fault_rule rule = rules[i];
+        bool chosen = true;
+        for (rule.at = 1; chosen; rule.at++)
+            failure_try(&base, &rule, &chosen);
+    }
+    fixture_deinit(&base);
+}
+
+TEST(segments_are_replayed_in_order)
+{
+    struct fixture f;
+    three_segments(&f);
+    struct fixture g = fixture_image(&f, CRASH_CUT_NONE);
+    reopen(&g);
+    rig_expect(g.db, "a", "1");
+    rig_expect(g.db, "b", "2");
+    rig_expect(g.db, "c", "3");
+    struct varve_stats stats = rig_stats(g.db);
+    ck_assert_uint_eq(stats.recovery_segments, 3);
+    ck_assert_uint_eq(stats.recovery_entries, 3);
+    fixture_deinit(&g);
+    fixture_deinit(&f);
+}
+
+TEST(segments_after_the_next_must_be_empty)
+{
+    struct fixture f;
+    fixture_init(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    die(&f);
+    struct wal_writer writer = {0};
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, 8192));
+    wal_writer_close(&writer);
+    reopen(&f); /* the next segment was created ahead and has no frame */
+    rig_expect(f.db, "a", "1");
+    id = active_segment(&f);
+    die(&f);
+
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 2), id + 2, 1, 8192));
+    must_ok(wal_writer_begin(&writer, 100, 1));
+    must_ok(wal_writer_commit(&writer));
+    wal_writer_close(&writer);
+    char text[32];
+    snprintf(text, sizeof text, "segment %" PRIu64, id + 2);
+    expect_refused(&f, VARVE_CORRUPT, text, 0);
+    fixture_deinit(&f);
+}
+
+TEST(store_time_does_not_go_back)
+{
+    for (int clean = 0; clean < 2; clean++) {
+        struct crash_env *crash = crash_env_new(1);
+        struct fault_env *fault = fault_env_new(crash_env_env(crash));
+        struct env *env = fault_env_env(fault);
+        struct varve_db *db = rig_open(env, NULL);
+        fault_env_set_wall_offset_ms(fault, 3600000);
+        uint64_t then = core_store_time_ms(&db->core);
+        rig_put(db, "a", "1", VARVE_SYNC_ON);
+        fault_env_set_wall_offset_ms(fault, -3600000);
+        ck_assert_uint_ge(core_store_time_ms(&db->core), then);
+        if (clean)
+            ck_assert_int_eq(varve_close(db), VARVE_OK);
+        else
+            db_abandon(db);
+        for (int i = 0; i < 2; i++) {
+            db = rig_open(env, NULL);
+            ck_assert_uint_ge(core_store_time_ms(&db->core), then);
+            db_abandon(db);
+        }
+        fault_env_set_wall_offset_ms(fault, 7200000);
+        db = rig_open(env, NULL);
+        ck_assert_uint_gt(core_store_time_ms(&db->core), then);
+        db_abandon(db);
+        fault_env_free(fault);
+        crash_env_free(crash);
+    }
+}
+
+/* A checkpoint can have a hard link to the segment, so its content must not change. */
+TEST(linked_segment_is_not_recycled)
+{
+    struct fixture f;
+    struct search before = {0}, after = {0};
+    fixture_init(&f);
+    f.options.wal_segments_spare = 4;
+    shut(&f);
+    reopen(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "a", "precious", VARVE_SYNC_ON);
+    must_ok(env_link(f.env, segment_path(id), "/checkpoint.wal"));
+    ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK); /* ends the appends to the segment */
+    ck_assert_uint_eq(files_find(&f, "/checkpoint.wal", "", &before), 1);
+    for (int i = 0; i < 6; i++) {
+        rig_put(f.db, "b", "2", VARVE_SYNC_ON);
+        ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+    }
+    struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_gt(stats.wal_segments_recycled, 0);
+    ck_assert_uint_eq(files_find(&f, "/checkpoint.wal", "", &after), 1);
+    /* The segment that the checkpoint links still has its own frames. */
+    struct wal_reader reader = {0};
+    struct wal_frame frame = {0};
+    ck_assert_int_eq(wal_reader_open(&reader, f.env, "/checkpoint.wal", id, 0, NULL), VARVE_OK);
+    ck_assert_int_eq(wal_reader_next(&reader, &frame), VARVE_OK);
+    wal_reader_close(&reader);
+    ck_assert_uint_eq(after.content.size, before.content.size);
+    ck_assert_mem_eq(after.content.data, before.content.data, before.content.size);
+    ck_assert_int_eq(env_info(f.env, segment_path(id), &(struct env_file_info){0}),
+                     VARVE_NOT_FOUND);
+    buf_deinit(&before.content);
+    buf_deinit(&after.content);
+    fixture_deinit(&f);
+}
+
+/* A value contains a complete frame copied from an earlier segment. The frame that holds this value
+ * is torn, and recovery must not replay the embedded frame. */
+TEST(forged_frame_in_a_value_is_not_replayed)
+{
+    struct fixture f;
+    struct search segment = {0};
+    fixture_init(&f);
+    f.options.wal_segments_spare = 4;
+    shut(&f);
+    reopen(&f);
+    uint64_t id = active_segment(&f);
+    rig_put(f.db, "forged", "yes", VARVE_SYNC_ON);
+    struct wal_frame old = frame_find(&f, id, 0);
+    ck_assert_uint_eq(files_find(&f, segment_path(id), "", &segment), 1);
+    ck_assert_int_eq(varve_delete(f.db, varve_slice_str("forged"), VARVE_SYNC_ON, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+
+    uint64_t next = active_segment(&f);
+    /* A forged frame with the right segment id and a high sequence, but without the right salt. */
+    uint8_t *frame = segment.content.data + old.offset;
+    size_t size = (size_t)(old.end_offset - old.offset);
+    fixed64_encode(frame + WAL_FRAME_SEGMENT, next);
+    fixed64_encode(frame + WAL_FRAME_SEQUENCE, 1 << 30);
+    struct buf value = {0};
+    for (size_t shift = 0; shift < 8; shift++) {
+        must_ok(buf_append_zeros(&value, 1));
+        must_ok(buf_append_slice(&value, varve_slice_of(frame, size)));
+    }
+    ck_assert_int_eq(varve_put(f.db, varve_slice_str("v"), buf_slice(&value), VARVE_SYNC_OFF, NULL),
+                     VARVE_OK);
+    die(&f);
+    struct wal_frame outer = frame_find(&f, next, 0);
+    ck_assert(crash_env_flip_byte(f.crash, segment_path(next), outer.offset + 1, 1));
+    reopen(&f);
+    rig_expect(f.db, "forged", NULL);
+    rig_expect(f.db, "v", NULL);
+    buf_deinit(&value);
+    buf_deinit(&segment.content);
+    fixture_deinit(&f);
+}
+
+/* Readers may have seen frames that a power cut lost. Their revisions are not used again. */
+TEST(revisions_are_never_used_again)
+{
+    struct fixture f;
+    uint64_t seen = 0, revision = 0;
+    fixture_init(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    for (int i = 0; i < 900; i++)
+        ck_assert_int_eq(
+            varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, &seen),
+            VARVE_OK);
+    for (int i = 0; i < 3; i++) {
+        power_cut(&f, CRASH_CUT_NONE);
+        rig_options(&f.options);
+        reopen(&f);
+        if (i == 0)
+            rig_expect(f.db, "b", NULL);
+        ck_assert_int_eq(
+            varve_put(f.db, varve_slice_str("c"), varve_slice_str("3"), VARVE_SYNC_OFF, &revision),
+            VARVE_OK);
+        ck_assert_uint_gt(revision, seen);
+        seen = revision;
+    }
+    fixture_deinit(&f);
+}
+
+/* After a clean close there is no gap in the revisions. */
+TEST(revisions_are_contiguous_after_a_close)
+{
+    struct fixture f;
+    uint64_t before = 0, after = 0;
+    fixture_init(&f);
+    for (int i = 0; i < 3; i++) {
+        ck_assert_int_eq(
+            varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, &before),
+            VARVE_OK);
+        shut(&f);
+        reopen(&f);
+        ck_assert_int_eq(
+            varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, &after),
+            VARVE_OK);
+        ck_assert_uint_eq(after, before + 1);
+    }
+    fixture_deinit(&f);
+}

@@ -1,0 +1,646 @@
+/*
+ * Checks damaged stores against a model that knows which entries still have an intact block or
+ * frame. Both repair and recovery mode salvage must recover those entries, and must report the
+ * others as lost. VARVE_STORES sets the number of damaged stores.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/crc32c.h"
+#include "budget.h"
+#include "engine/recovery/verify.h"
+#include "engine/repair/repair.h"
+#include "fault_env.h"
+#include "format/wal.h"
+#include "must.h"
+#include "repair_rig.h"
+#include "suite.h"
+
+#define LOSSES_MAX 64u
+#define FILES_MAX 256u
+#define TRIALS_PER_SCENE 16u
+
+#define expect(t, condition)                                                                       \
+    ck_assert_msg(condition, "%s: not %s\n%s", (t)->name, #condition, (t)->report)
+
+struct loss {
+    struct scene_file file;
+    uint64_t first_revision, last_revision;
+    int first_key, last_key;
+};
+
+struct trial {
+    const struct scene *scene;
+    struct crash_env *disk;
+    struct env *env;
+    char name[200], report[8000];
+    struct scene_file harmed[3];
+    size_t harmed_count;
+    bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain;
+    bool is_lost[SCENE_WRITES]; /* indexed like scene->entries */
+    struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
+    size_t loss_count, doubt_count;
+};
+
+static struct {
+    unsigned damaged, unaffected, with_loss, salvaged, whole, lost, unnoticeable[2], old_manifests;
+    unsigned doubted, uncertain;
+} totals;
+
+static void trial_init(struct trial *t, const struct scene *scene, uint64_t seed)
+{
+    *t = (struct trial){.scene = scene, .disk = crash_env_clone(scene->disk)};
+    t->env = crash_env_env(t->disk);
+    snprintf(t->name, sizeof t->name, "seed %" PRIu64, seed);
+}
+
+static bool same_file(struct scene_file a, struct scene_file b)
+{
+    return a.kind == b.kind && a.id == b.id;
+}
+
+static void trial_note(struct trial *t, struct scene_file file)
+{
+    t->harmed[t->harmed_count++] = file;
+    t->lacks_manifest = t->lacks_manifest || file.kind == FILE_MANIFEST;
+    for (size_t i = 0; i < t->scene->entry_count; i++) {
+        const struct scene_entry *e = &t->scene->entries[i];
+        if (same_file(e->file, file))
+            t->is_lost[i] = !scene_is_whole(t->scene, t->env, file, e->offset, e->end_offset);
+    }
+}
+
+static void trial_harm(struct trial *t, enum file_kind kind, enum harm harm, struct prng *prng)
+{
+    struct scene_file file = scene_harm(t->scene, t->env, kind, harm, prng);
+    size_t at = strlen(t->name);
+    snprintf(t->name + at, sizeof t->name - at, ", harm %d to %s", harm, scene_path(file));
+    trial_note(t, file);
+}
+
+static bool is_harmed(const struct trial *t, struct scene_file file)
+{
+    for (size_t i = 0; i < t->harmed_count; i++)
+        if (same_file(t->harmed[i], file))
+            return true;
+    return false;
+}
+
+static void line_add(void *context, enum varve_log_level level, const char *line)
+{
+    struct trial *t = context;
+    size_t at = strlen(t->report);
+    if (level <= VARVE_LOG_WARNING)
+        snprintf(t->report + at, sizeof t->report - at, "%s\n", line);
+}
+
+static int key_number(struct varve_slice key, int unbounded)
+{
+    return key.size > 0 ? (int)strtol((const char *)key.data, NULL, 10) : unbounded;
+}
+
+static void finding_add(void *context, const struct repair_finding *found, const char *line)
+{
+    struct trial *t = context;
+    line_add(t, VARVE_LOG_ERROR, line);
+    const struct loss loss = {{found->kind, found->id},
+                              found->first_revision,
+                              found->last_revision,
+                              key_number(found->first_key, -1),
+                              key_number(found->last_key, SCENE_KEYS)};
+    must(t->loss_count < LOSSES_MAX && t->doubt_count < LOSSES_MAX);
+    if (found->is_loss)
+        t->losses[t->loss_count++] = loss;
+    if (found->is_doubt)
+        t->doubts[t->doubt_count++] = loss;
+}
+
+static enum varve_status repair(struct trial *t, struct env *env, enum repair_mode mode)
+{
+    const struct repair_options options = {.mode = mode, .found = finding_add, .context = t};
+    struct repair_result result;
+    t->loss_count = t->doubt_count = 0;
+    t->report[0] = '\0';
+    enum varve_status status = store_repair(env, RIG_STORE, &options, &result, NULL);
+    t->is_uncertain = result.is_uncertain;
+    return status;
+}
+
+/* True if the reported loss includes entry `e`. Segment ids are not compared: if several segments
+ * are lost together, the report names only one of them. */
+static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
+{
+    return loss->file.kind == e->file.kind &&
+           (e->file.kind == FILE_WAL || loss->file.id == e->file.id) &&
+           e->revision >= loss->first_revision && e->revision <= loss->last_revision &&
+           (int)e->key >= loss->first_key && (int)e->key <= loss->last_key;
+}
+
+/*
+ * True if no file shows that this lost entry ever existed. Either it was at the end of an unsealed
+ * segment, or its table is gone together with every record that names the table.
+ */
+static bool is_unnoticeable(const struct trial *t, size_t at)
+{
+    const struct scene *scene = t->scene;
+    struct scene_file file = scene->entries[at].file;
+    struct env_file_info info = {0};
+    for (size_t i = file.kind == FILE_WAL ? at : 0; i < scene->entry_count; i++)
+        if (!t->is_lost[i] && (file.kind == FILE_WAL || same_file(scene->entries[i].file, file)))
+            return false;
+    if (file.kind == FILE_TABLE)
+        return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
+    if (t->lacks_manifest) /* if the manifest's tail is lost too, it looks like an earlier crash */
+        return !t->is_uncertain;
+    return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
+           env_info(t->env, scene_path(file), &info) == VARVE_OK &&
+           info.size_bytes >= WAL_BYTES_LEAST;
+}
+
+/*
+ * Checks that the report names each lost entry that was the newest of its key, unless another file
+ * has a copy. With `is_exact` the report must name no intact entry.
+ */
+static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bool is_exact)
+{
+    for (size_t i = 0; i < t->scene->entry_count; i++) {
+        const struct scene_entry *e = &t->scene->entries[i];
+        bool is_named = false, is_newest = t->is_lost[i];
+        for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
+            bool is_bound = (int)e->key == loss->first_key || (int)e->key == loss->last_key;
+            is_named = is_named || loss_covers(loss, e);
+            expect(t, !is_exact || t->is_lost[i] || is_bound || !loss_covers(loss, e));
+        }
+        for (size_t j = 0; is_newest && j < t->scene->entry_count; j++)
+            is_newest =
+                t->scene->entries[j].key != e->key || t->scene->entries[j].revision <= e->revision;
+        if (is_newest && !is_named && !is_current[e->key]) {
+            for (size_t j = 0; j < t->doubt_count; j++)
+                is_named = is_named || loss_covers(&t->doubts[j], e);
+            expect(t, is_named || is_unnoticeable(t, i));
+            *(is_named ? &t->has_doubted_loss : &t->has_unnamed_loss) = true;
+        }
+    }
+}
+
+/*
+ * Checks that each reported loss is in a damaged file, or in a table that was unfinished when the
+ * store was killed.
+ */
+static void expect_no_false_loss(struct trial *t)
+{
+    for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
+        bool has_entry = false;
+        for (size_t i = 0; i < t->scene->entry_count; i++) {
+            struct scene_entry e = t->scene->entries[i];
+            if (t->lacks_manifest && loss->file.kind == FILE_WAL)
+                e.file = loss->file; /* it is unknown whether the segment was flushed */
+            has_entry = has_entry || (t->is_lost[i] && loss_covers(loss, &e));
+        }
+        bool is_unfinished = loss->file.kind == FILE_TABLE &&
+                             loss->file.id == t->scene->files.scan.id_max &&
+                             version_find(t->scene->state.version, loss->file.id) == NULL;
+        expect(t, has_entry || is_unfinished ||
+                      (is_harmed(t, loss->file) &&
+                       (loss->last_revision == UINT64_MAX || t->lacks_manifest)));
+    }
+}
+
+/* True if the store was killed after a compaction, before LIVE was updated, and then lost both its
+ * manifest and an input of that compaction. Repair then treats the remaining inputs as live, so
+ * keys that the lost input had deleted may come back. */
+static bool lacks_input(const struct trial *t)
+{
+    struct live_list live = {0};
+    struct buf bytes = {0};
+    bool lacks = false;
+    if (env_read_file(t->env, RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes) == VARVE_OK)
+        must_ok(live_list_decode(buf_slice(&bytes), &live));
+    for (const struct scene_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+        lacks = lacks || (file->kind == FILE_TABLE && file->id < t->scene->files.scan.id_max &&
+                          version_find(t->scene->state.version, file->id) == NULL &&
+                          !live_list_excludes(&live, file->id));
+    buf_deinit(&bytes);
+    return lacks;
+}
+
+/*
+ * Checks that the key reflects its last write. If that write is lost, an earlier one is allowed,
+ * but none older than the key's newest intact entry. Returns true if the key reflects its last
+ * write.
+ */
+static bool expect_key(struct trial *t, unsigned key, const struct varve_value *value)
+{
+    const struct scene *scene = t->scene;
+    uint64_t whole = 0, lost = 0;
+    for (size_t i = 0; i < scene->entry_count; i++) {
+        uint64_t *newest = t->is_lost[i] ? &lost : &whole;
+        if (scene->entries[i].key == key && *newest < scene->entries[i].revision)
+            *newest = scene->entries[i].revision;
+    }
+    bool is_last = value == NULL, is_earlier = value == NULL && whole == 0;
+    for (const struct scene_entry *w = scene->writes; w < scene->writes + scene->write_count; w++)
+        if (w->key == key) {
+            is_last = w->deletes ? value == NULL : value != NULL && value->revision == w->revision;
+            is_earlier = is_earlier || (is_last && w->revision >= whole);
+        }
+    expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
+    expect(t, value == NULL ||
+                  varve_slice_compare(value->data, scene_value(key, value->revision)) == 0);
+    expect(t, value == NULL || value->expires_at == scene_expiry(value->revision));
+    return is_last;
+}
+
+static bool is_in_harmed_table(const struct trial *t, unsigned key)
+{
+    for (size_t i = 0; i < t->harmed_count; i++) {
+        const struct table *table = version_find(t->scene->state.version, t->harmed[i].id);
+        if (t->harmed[i].kind == FILE_TABLE && table == NULL && t->lacks_manifest)
+            return true; /* a truncated manifest still names replaced tables */
+        if (t->harmed[i].kind == FILE_TABLE && table != NULL &&
+            (int)key >= key_number(table_smallest(table), 0) &&
+            (int)key <= key_number(table_largest(table), 0))
+            return true;
+    }
+    return false;
+}
+
+/* Checks all keys against the model, and that a new write gets a higher revision than all earlier
+ * ones. Then abandons `db`. A salvage keeps damaged tables, so reads of their keys may fail. */
+static void expect_content(struct trial *t, struct varve_db *db, bool salvaged,
+                           bool ret_is_current[SCENE_KEYS])
+{
+    uint64_t revision = 0;
+    for (unsigned key = 0; key < SCENE_KEYS; key++) {
+        struct varve_value value = {0};
+        enum varve_status status = varve_get(db, scene_key(key), NULL, &value);
+        bool refused = salvaged && status == VARVE_CORRUPT && is_in_harmed_table(t, key);
+        expect(t, refused || status == VARVE_OK || status == VARVE_NOT_FOUND);
+        ret_is_current[key] = refused || expect_key(t, key, status == VARVE_OK ? &value : NULL);
+        varve_value_release(&value);
+    }
+    must_ok(varve_delete(db, scene_key(0), VARVE_SYNC_OFF, &revision));
+    expect(t, revision > t->scene->writes[t->scene->write_count - 1].revision);
+    db_abandon(db);
+}
+
+struct sums {
+    uint32_t of[FILES_MAX];
+    size_t count;
+};
+
+static void sum_add(void *context, const char *path, struct varve_slice content)
+{
+    struct sums *sums = context;
+    must(sums->count < FILES_MAX);
+    if (strstr(path, ".tmp") == NULL)
+        sums->of[sums->count++] = crc32c_extend(0, content.data, content.size);
+}
+
+/* Repairs the store on `disk`, checks its files and keys after a power cut, and frees `disk`. The
+ * repair must preserve the content of each original file somewhere on the disk. */
+static void expect_repaired(struct trial *t, struct crash_env *disk, struct env *env,
+                            bool ret_is_current[SCENE_KEYS])
+{
+    struct sums before = {0}, after = {0};
+    expect(t, repair(t, env, REPAIR_ACCEPT_LOSS) == VARVE_OK);
+    expect(t, crash_env_handles(disk) == 0);
+    struct crash_env *durable = crash_env_cut(disk, 0, CRASH_CUT_NONE);
+    crash_env_each_file(t->disk, sum_add, &before);
+    crash_env_each_file(durable, sum_add, &after);
+    for (size_t i = 0; i < before.count; i++)
+        expect(t, memmem(after.of, sizeof after.of, &before.of[i], sizeof before.of[i]) != NULL);
+    expect(t, store_verify(crash_env_env(durable), RIG_STORE, NULL, NULL, NULL, NULL) == VARVE_OK);
+    expect_content(t, rig_open(crash_env_env(durable), NULL), false, ret_is_current);
+    crash_env_free(durable);
+    crash_env_free(disk);
+}
+
+/* Parses the lost revision ranges in a salvage report into `t->losses`. */
+static void salvage_report_parse(struct trial *t)
+{
+    t->loss_count = t->doubt_count = 0;
+    for (const char *at = t->report; (at = strstr(at, "; ")) != NULL; at++) {
+        struct loss loss = {{FILE_WAL, 0}, 0, UINT64_MAX, -1, SCENE_KEYS};
+        uint64_t *first = &loss.first_revision, *last = &loss.last_revision;
+        if (sscanf(at, "; revision %" SCNu64, first) == 1)
+            *last = *first;
+        else if (sscanf(at, "; revisions %" SCNu64 " to %" SCNu64, first, last) != 2 &&
+                 sscanf(at, "; revisions from %" SCNu64, first) != 1 &&
+                 sscanf(at, "; revisions before %" SCNu64, last) != 1 &&
+                 strncmp(at, "; it is unknown", 15) != 0)
+            continue;
+        t->losses[t->loss_count++] = loss;
+    }
+}
+
+static void expect_salvaged(struct trial *t, struct env *env)
+{
+    bool is_current[SCENE_KEYS];
+    struct varve_options options;
+    struct varve_error error = {0};
+    struct varve_db *db = NULL;
+    rig_options(&options);
+    options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    options.accept_data_loss = true;
+    options.log = line_add;
+    options.log_context = t;
+    snprintf(t->report, sizeof t->report, "salvage:\n");
+    if (rig_try_open(env, &options, &db, &error) != VARVE_OK) {
+        line_add(t, VARVE_LOG_ERROR, error.text);
+        expect(t, t->lacks_manifest || is_harmed(t, (struct scene_file){FILE_CURRENT, 0}));
+        expect(t, strstr(error.text, "varve-tool repair") != NULL);
+        return;
+    }
+    totals.salvaged++;
+    expect_content(t, db, true, is_current);
+    salvage_report_parse(t);
+    expect_report(t, is_current, false);
+}
+
+/* True if the manifest was truncated at the end of a record, so that it looks intact. */
+static bool has_old_manifest(const struct trial *t)
+{
+    const struct store_files files = {.env = t->env, .dir = RIG_STORE};
+    struct scene_file file = {FILE_MANIFEST, 0};
+    struct manifest_state state = {0};
+    struct manifest_replay replay = {.state = &state};
+    uint64_t torn_offset = 0;
+    must_ok(manifest_state_init(&state));
+    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
+    enum varve_status status = store_check_manifest(&files, file.id, &replay, &torn_offset, NULL);
+    manifest_replay_deinit(&replay);
+    manifest_state_deinit(&state);
+    return status == VARVE_OK && torn_offset == UINT64_MAX &&
+           !scene_is_whole(t->scene, t->env, file, 0, SCENE_VALUE_BYTES);
+}
+
+/*
+ * Repairs a store whose manifest was truncated at the end of a record, without the trial's other
+ * damage. Files replaced after that record look lost (see "Repair" in DESIGN.md), but all data must
+ * be there.
+ */
+static void old_manifest_run(struct trial *t)
+{
+    bool is_current[SCENE_KEYS];
+    struct crash_env *copy = crash_env_clone(t->scene->disk);
+    for (size_t i = 0; i < t->harmed_count; i++) {
+        struct env_file_info info = {0};
+        const char *path = scene_path(t->harmed[i]);
+        if (t->harmed[i].kind == FILE_MANIFEST && env_info(t->env, path, &info) == VARVE_OK)
+            crash_env_cut_file(copy, path, info.size_bytes);
+    }
+    crash_env_free(t->disk);
+    t->disk = crash_env_clone(copy);
+    memset(t->is_lost, 0, sizeof t->is_lost);
+    expect_repaired(t, copy, crash_env_env(copy), is_current);
+    totals.old_manifests++;
+}
+
+static void trial_run(struct trial *t)
+{
+    bool is_current[SCENE_KEYS];
+    struct sums before = {0}, after = {0};
+    crash_env_each_file(t->disk, sum_add, &before);
+    expect(t, repair(t, t->env, REPAIR_DRY_RUN) == VARVE_OK);
+    crash_env_each_file(t->disk, sum_add, &after);
+    expect(t, memcmp(&before, &after, sizeof before) == 0);
+    char *foretold = must_strdup(t->report);
+    struct crash_env *copy = crash_env_clone(t->disk);
+    expect_repaired(t, copy, crash_env_env(copy), is_current);
+    ck_assert_str_eq(t->report, foretold);
+    expect_report(t, is_current, true);
+    expect_no_false_loss(t);
+    totals.unnoticeable[t->lacks_manifest] += t->has_unnamed_loss;
+    totals.doubted += t->has_doubted_loss && !t->has_unnamed_loss;
+    totals.uncertain += t->is_uncertain;
+    expect(t, !t->is_uncertain || t->lacks_manifest);
+    *(foretold[0] != '\0' ? &totals.damaged : &totals.unaffected) += 1;
+    totals.with_loss += t->loss_count > 0;
+    for (size_t i = 0; i < t->scene->entry_count; i++)
+        *(t->is_lost[i] ? &totals.lost : &totals.whole) += 1;
+    free(foretold);
+
+    copy = crash_env_clone(t->disk);
+    expect_salvaged(t, crash_env_env(copy));
+    crash_env_free(copy);
+}
+
+static void scene_run(uint64_t seed)
+{
+    static const enum file_kind kinds[] = {FILE_TABLE, FILE_WAL,      FILE_MANIFEST, FILE_TABLE,
+                                           FILE_WAL,   FILE_MANIFEST, FILE_CURRENT,  FILE_LIVE};
+    struct scene *scene = scene_new(seed);
+    struct prng prng = prng_make(~seed);
+    for (unsigned i = 0; i < TRIALS_PER_SCENE; i++) {
+        struct trial t;
+        trial_init(&t, scene, seed);
+        enum file_kind kind = kinds[i % 8];
+        trial_harm(&t, kind, (enum harm)prng_below(&prng, HARM_COUNT), &prng);
+        /* LIVE and the manifest are never both damaged: only they say which files are obsolete. */
+        if (i >= 8)
+            trial_harm(&t, kinds[prng_below(&prng, kind == FILE_LIVE ? 2 : 7)],
+                       (enum harm)prng_below(&prng, HARM_COUNT), &prng);
+        if (has_old_manifest(&t))
+            old_manifest_run(&t);
+        else
+            trial_run(&t);
+        crash_env_free(t.disk);
+    }
+    scene_free(scene);
+}
+
+TEST(damaged_stores_match_the_model)
+{
+    uint64_t stores = budget_number("VARVE_STORES", budget_choose(30, 120, 20000));
+    for (uint64_t seed = budget_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
+        scene_run(seed);
+    printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened by "
+           "salvage\n"
+           "entries: %u whole, %u lost\n"
+           "loss without a trace: %u stores with a cut unsealed log, %u without their manifest\n",
+           totals.damaged, totals.with_loss, totals.unaffected, totals.salvaged, totals.whole,
+           totals.lost, totals.unnoticeable[0], totals.unnoticeable[1]);
+    printf("%u without a usable manifest; in %u of them a loss is named only as possible\n",
+           totals.uncertain, totals.doubted);
+    printf("%u more with a manifest cut after a record: only their content was compared\n",
+           totals.old_manifests);
+}
+
+/*
+ * The header of the damaged last frame is intact, so its sequence is known. The reported loss must
+ * include that frame, not end before it.
+ */
+TEST(a_damaged_last_frame_is_named)
+{
+    struct scene *scene = scene_new(2);
+    const struct scene_entry *last = &scene->entries[scene->entry_count - 1];
+    struct trial t;
+    while (last->file.id == scene->state.last_segment && last->file.kind == FILE_WAL)
+        last--;
+    must(last->file.kind == FILE_WAL);
+    trial_init(&t, scene, 2);
+    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset - 1, 1));
+    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset + WAL_FRAME_SEGMENT,
+                             1)); /* damages the sync marker after the frame */
+    trial_note(&t, last->file);
+    trial_run(&t);
+    expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
+    crash_env_free(t.disk);
+    scene_free(scene);
+}
+
+/*
+ * Interrupts a repair at each step with a power cut or a full disk. If `_i` is 1, the manifest is
+ * missing too.
+ */
+TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
+{
+    struct scene *scene = scene_new(2);
+    struct prng prng = prng_make(1);
+    bool is_current[SCENE_KEYS];
+    uint64_t stride = budget_choose(5, 1, 1);
+    struct trial t;
+    trial_init(&t, scene, 2);
+    must(crash_env_flip_byte(t.disk, scene_path(scene->entries[0].file), 9, 1));
+    trial_note(&t, scene->entries[0].file);
+    if (_i == 1)
+        trial_harm(&t, FILE_MANIFEST, HARM_REMOVE, &prng);
+    for (uint64_t k = budget_offset(stride), done = 0; !done; k += stride) {
+        struct crash_env *disk = crash_env_clone(t.disk);
+        crash_env_set_cut_after(disk, crash_env_operations(disk) + k);
+        done = repair(&t, crash_env_env(disk), REPAIR_ACCEPT_LOSS) == VARVE_OK;
+        expect(&t, done ? k > 20 : crash_env_is_cut(disk));
+        for (int cut = CRASH_CUT_ALL; cut <= CRASH_CUT_RANDOM; cut++) {
+            struct crash_env *image = crash_env_cut(disk, k, (enum crash_cut)cut);
+            expect_repaired(&t, image, crash_env_env(image), is_current);
+        }
+        crash_env_free(disk);
+
+        disk = crash_env_clone(t.disk);
+        struct fault_env *fault = fault_env_new(crash_env_env(disk));
+        const struct fault_rule full = {.operations = FAULT_WRITE | FAULT_SYNC | FAULT_MAKE_DIR |
+                                                      FAULT_RENAME,
+                                        .at = k + 1,
+                                        .for_good = true,
+                                        .status = VARVE_NO_SPACE,
+                                        .short_write = true};
+        fault_env_set_rule(fault, &full);
+        enum varve_status status = repair(&t, fault_env_env(fault), REPAIR_ACCEPT_LOSS);
+        expect(&t, status == (fault_env_chosen(fault) > 0 ? VARVE_NO_SPACE : VARVE_OK));
+        fault_env_free(fault);
+        expect_repaired(&t, disk, crash_env_env(disk), is_current);
+    }
+    crash_env_free(t.disk);
+    scene_free(scene);
+}
+
+/*
+ * A compaction drops a put and its tombstone, but the obsolete table with the put stays on disk, as
+ * if a reader pinned it. If LIVE is missing (`_i` is 1), the repair brings the key back, and its
+ * report must warn of that.
+ */
+TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
+{
+    struct crash_env *disk = crash_env_new(1);
+    struct varve_db *db = rig_open(crash_env_env(disk), NULL);
+    struct trial t = {.env = crash_env_env(disk)};
+    rig_put(db, "key", "value", VARVE_SYNC_ON);
+    must_ok(varve_flush(db, true));
+    must_ok(env_link(t.env, RIG_STORE "/000002.sst", "/kept"));
+    must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
+    must_ok(varve_compact(db, true));
+    db_abandon(db);
+    must_ok(env_link(t.env, "/kept", RIG_STORE "/000002.sst"));
+    must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
+    if (_i == 1)
+        must_ok(env_remove(t.env, RIG_STORE "/LIVE"));
+    ck_assert_int_eq(repair(&t, t.env, REPAIR_LOSSLESS), VARVE_OK);
+    db = rig_open(t.env, NULL);
+    rig_expect(db, "key", _i == 0 ? NULL : "value");
+    expect(&t, _i == 0 || strstr(t.report, "deleted keys") != NULL);
+    must_ok(varve_close(db));
+    crash_env_free(disk);
+}
+
+/*
+ * Store time is recorded in the manifest, in WAL frames and in table properties. If none of these
+ * is left, the repair uses the wall clock.
+ */
+TEST(keys_expire_if_no_file_tells_the_time)
+{
+    struct crash_env *disk = crash_env_new(1);
+    struct trial t = {.env = crash_env_env(disk)};
+    must_ok(varve_close(rig_open(t.env, NULL)));
+    must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
+    must_ok(repair(&t, t.env, REPAIR_LOSSLESS));
+    struct varve_db *db = rig_open(t.env, NULL);
+    ck_assert_uint_ge(db->versions.manifest.mu.state.store_time_ms, env_wall_ms(t.env));
+    must_ok(varve_close(db));
+    crash_env_free(disk);
+}
+
+/*
+ * When a compaction writes LIVE, a flush may have allocated a table id that is not in the manifest
+ * yet. LIVE must not mark that table as obsolete.
+ */
+TEST(a_table_that_is_being_written_is_live)
+{
+    struct crash_env *disk = crash_env_new(1);
+    struct varve_db *db = rig_open(crash_env_env(disk), NULL);
+    struct live_list list = {0};
+    struct buf bytes = {0};
+    uint64_t id = 0;
+    must_ok(live_files_new_table(&db->versions.live, &db->versions.manifest, &id));
+    must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
+    must_ok(varve_compact(db, true));
+    must_ok(varve_close(db));
+    must_ok(env_read_file(crash_env_env(disk), RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes));
+    must_ok(live_list_decode(buf_slice(&bytes), &list));
+    ck_assert(!live_list_excludes(&list, id) && live_list_excludes(&list, id + 1));
+    buf_deinit(&bytes);
+    crash_env_free(disk);
+}
+
+/* Makes each sector unreadable in turn: of a table if `_i` is 0, otherwise of a WAL segment. */
+TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
+{
+    struct scene *scene = scene_new(2);
+    struct scene_file file = scene->entries[_i == 0 ? 0 : scene->entry_count - 1].file;
+    char *name = must_strdup(strrchr(scene_path(file), '/') + 1);
+    struct env_file_info info = {0};
+    bool is_current[SCENE_KEYS];
+    must(file.kind == (_i == 0 ? FILE_TABLE : FILE_WAL));
+    must_ok(env_info(scene->files.env, scene_path(file), &info));
+    for (uint64_t at = 0; at < info.size_bytes; at += 4096) {
+        const struct fault_rule bad = {.operations = FAULT_READ,
+                                       .pattern = name,
+                                       .at = 1,
+                                       .for_good = true,
+                                       .status = VARVE_IO,
+                                       .offset = at,
+                                       .end_offset = at + 4096};
+        struct trial t;
+        trial_init(&t, scene, at);
+        struct crash_env *disks[] = {t.disk, crash_env_clone(t.disk), crash_env_clone(t.disk)};
+        struct fault_env *faults[3];
+        for (size_t i = 0; i < 3; i++) {
+            faults[i] = fault_env_new(crash_env_env(disks[i]));
+            fault_env_set_rule(faults[i], &bad);
+        }
+        t.env = fault_env_env(faults[0]);
+        trial_note(&t, file);
+        expect_repaired(&t, disks[1], fault_env_env(faults[1]), is_current);
+        expect_report(&t, is_current, true);
+        expect(&t, strstr(t.report, name) != NULL);
+        if (file.kind == FILE_WAL)
+            expect_salvaged(&t, fault_env_env(faults[2]));
+        expect(&t, strstr(t.report, name) != NULL);
+        for (size_t i = 0; i < 3; i++)
+            fault_env_free(faults[i]);
+        crash_env_free(disks[0]);
+        crash_env_free(disks[2]);
+    }
+    free(name);
+    scene_free(scene);
+}

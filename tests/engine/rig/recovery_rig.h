@@ -1,0 +1,64 @@
+/*
+ * tests/engine/rig/recovery_rig.h: a store in memory whose process dies, whose files are damaged,
+ * and that is opened again. Failures fail the test.
+ */
+#ifndef TESTS_ENGINE_RIG_RECOVERY_RIG_H
+#define TESTS_ENGINE_RIG_RECOVERY_RIG_H
+
+#include "base/buf.h"
+#include "crash_env.h"
+#include "format/wal_reader.h"
+#include "store_rig.h"
+
+struct fixture {
+    struct crash_env *crash;
+    struct env *env;
+    struct varve_db *db; /* NULL: not open */
+    struct varve_options options;
+};
+void fixture_init(struct fixture *f); /* opens a new store without spare WAL segments */
+void fixture_deinit(struct fixture *f);
+
+void die(struct fixture *f);  /* simulates the death of the process */
+void shut(struct fixture *f); /* closes the store */
+void reopen(struct fixture *f);
+
+/* A second fixture, not open, with the files that a power cut would leave now. */
+struct fixture fixture_image(const struct fixture *f, enum crash_cut cut);
+/*
+ * Replaces `f` with fixture_image(f, cut). CRASH_CUT_ALL keeps all unsynced data, as if the process
+ * were killed before it runs another job.
+ */
+void power_cut(struct fixture *f, enum crash_cut cut);
+
+/*
+ * Checks that opening the store fails with `status`. The error must contain `name` in its path or
+ * text, and must report `offset` unless that is 0. A second attempt must fail in the same way,
+ * which shows that the first one changed nothing that matters.
+ */
+void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset);
+
+uint64_t active_segment(struct fixture *f);
+/* Returns the path in a static buffer, which the fourth call after this one overwrites. */
+const char *segment_path(uint64_t id);
+/* The n-th frame of a segment, from 0, without its payload. */
+struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n);
+/* Damages the n-th frame of the segment, like a power cut that loses it. */
+void frame_damage(struct fixture *f, uint64_t segment, size_t n);
+
+struct search {
+    const char *prefix, *part;
+    size_t count;
+    char path[256];
+    struct buf content;
+};
+/*
+ * Counts the files whose path begins with `prefix` and contains `part`. Stores the path and content
+ * of the first one in `ret`. The caller frees the content with buf_deinit.
+ */
+size_t files_find(struct fixture *f, const char *prefix, const char *part,
+                  struct search *ret); /* `ret` may be NULL */
+
+void file_write(struct fixture *f, const char *path, const void *data, size_t size);
+
+#endif

@@ -1,0 +1,52 @@
+/*
+ * tests/engine/rig/store_rig.h: shared by the tests of whole stores: small options, opening a
+ * store, and reading it into a model in every possible way. Failures fail the test.
+ */
+#ifndef TESTS_ENGINE_RIG_STORE_RIG_H
+#define TESTS_ENGINE_RIG_STORE_RIG_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/varve.h>
+
+#include "engine/db.h"
+#include "model.h"
+#include "prng.h"
+
+#define RIG_STORE "/store"
+
+/* Options with small limits, so that a small amount of data creates many files. */
+void rig_options(struct varve_options *options);
+
+/*
+ * Opens RIG_STORE without background threads: the test runs the jobs step by step. Fails the test
+ * if the store does not open. If `options` is NULL, uses rig_options.
+ */
+struct varve_db *rig_open(struct env *env, const struct varve_options *options);
+
+/* Like rig_open, but returns the status. `ret_error` may be NULL. */
+enum varve_status rig_try_open(struct env *env, const struct varve_options *options,
+                               struct varve_db **ret_db, struct varve_error *ret_error);
+
+void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync);
+/* Checks that the key has this value, or that it is absent if `value` is NULL. */
+void rig_expect(struct varve_db *db, const char *key, const char *value);
+
+struct varve_stats rig_stats(struct varve_db *db);
+/* Runs background jobs until none is left. */
+void rig_run_jobs(struct varve_db *db);
+
+/*
+ * Scans the whole store forwards into an empty model, and checks each key with a get. If a read
+ * fails, returns its status; the model then contains what was read so far. Wrong results fail the
+ * test.
+ */
+enum varve_status rig_try_read(struct varve_db *db, const struct varve_snapshot *snapshot,
+                               struct model *model);
+
+/* Checks that a forward scan, a backward scan and gets all succeed and match `model`. */
+void rig_expect_model(struct varve_db *db, const struct varve_snapshot *snapshot,
+                      const struct model *model, bool revisions);
+
+#endif

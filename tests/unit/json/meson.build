@@ -1,0 +1,6 @@
+foreach name : ['base64', 'json_writer']
+  test('unit-json-' + name,
+    executable('test_json_' + name, 'test_' + name + '.c', link_with: service_support,
+      include_directories: '../service', dependencies: [service_dep, testlib_dep]),
+    suite: 'unit', env: test_env)
+endforeach

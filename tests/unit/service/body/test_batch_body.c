@@ -1,0 +1,494 @@
+/* Bodies of batches: which are accepted, which are rejected, and the position that the error
+ * reports. */
+#include "service/body/batch_body.h"
+#include "service/body/json_body.h"
+
+#include <stdio.h>
+
+#include <varve/options.h>
+
+#include "service/config/limits.h"
+#include "support.h"
+
+#define VALUE_MAX 1000u
+
+TEST(batch)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    ck_ok(batch_body_parse(
+        L("{\"ops\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"aGk=\"},"
+          "{\"value\":\"\xc3\xa9\",\"encoding\":\"utf8\",\"key64\":\"AP8\",\"op\":\"put\"},"
+          "{\"op\":\"delete\",\"key64\":\"YQ==\"},{\"op\":\"get\",\"key\":\"\\u00e9\"},"
+          "{\"op\":\"get\",\"key\":\"a\",\"encoding\":\"utf8\"},"
+          "{\"op\":\"put\",\"key\":\"e\",\"value\":\"\"},"
+          "{\"op\":\"put\",\"key\":\"f\",\"value\":\"\",\"ttl\":60},"
+          "{\"op\":\"check\",\"key\":\"a\",\"revision\":9223372036854775807},"
+          "{\"op\":\"check\",\"key64\":\"YQ\",\"revision\":0}]}"),
+        BATCH_OBJECT, VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, 9);
+    ck_assert_uint_eq(ops.ops[5].ttl_s, 0);
+    ck_assert_uint_eq(ops.ops[6].ttl_s, 60);
+    ck_assert_int_eq(ops.ops[7].kind, BATCH_CHECK);
+    ck_assert_uint_eq(ops.ops[7].revision, INT64_MAX);
+    ck_text(ops.ops[8].key, "a");
+    ck_assert_uint_eq(ops.ops[8].revision, 0);
+    ck_assert_int_eq(ops.ops[0].kind, BATCH_PUT);
+    ck_text(ops.ops[0].key, "a");
+    ck_text(ops.ops[0].value, "hi");
+    ck_bytes(ops.ops[1].key, L("\0\xff"));
+    ck_text(ops.ops[1].value, "\xc3\xa9");
+    ck_assert_int_eq(ops.ops[2].kind, BATCH_DELETE);
+    ck_text(ops.ops[2].key, "a");
+    ck_assert_int_eq(ops.ops[3].kind, BATCH_GET);
+    ck_text(ops.ops[3].key, "\xc3\xa9");
+    ck_assert_int_eq(ops.ops[3].encoding, VALUE_BASE64);
+    ck_assert_int_eq(ops.ops[4].encoding, VALUE_UTF8);
+    ck_assert_uint_eq(ops.ops[5].value.size, 0);
+    batch_ops_deinit(&ops);
+    batch_ops_deinit(&ops);
+}
+
+/* Many operations with one byte of base64 each: the decoded slices stay valid. */
+TEST(slices_stay_valid)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    struct buf body = {0};
+    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdef";
+    ck_ok(buf_append_format(&body, "{\"ops\":["));
+    for (size_t i = 0; i < LIMIT_BATCH_OPS; i++)
+        ck_ok(buf_append_format(&body, "%s{\"op\":\"put\",\"key64\":\"%cA\",\"value\":\"%cA==\"}",
+                                i > 0 ? "," : "", digits[i % 32], digits[(i + 1) % 32]));
+    ck_ok(buf_append_format(&body, "]}"));
+    ck_ok(batch_body_parse(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
+    for (size_t i = 0; i < ops.count; i++) {
+        ck_assert_uint_eq(ops.ops[i].key.data[0], (i % 32) << 2);
+        ck_assert_uint_eq(ops.ops[i].value.data[0], ((i + 1) % 32) << 2);
+    }
+    batch_ops_deinit(&ops);
+    buf_deinit(&body);
+}
+
+/* Pass this as `pointer` if the error may name any operation, or no operation at all. That is
+ * needed for a missing bracket, whose position is ambiguous. */
+static const char any_op[] = "/ops/";
+
+static void ck_form_refused(const char *body, enum batch_form form, enum problem_code code,
+                            const char *pointer)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    struct varve_slice copy = {0};
+    uint8_t *memory = exact_copy(varve_slice_str(body), &copy);
+    enum varve_status status = batch_body_parse(copy, form, VALUE_MAX, &ops, &problem);
+    free(memory);
+    ck_assert_msg(status == VARVE_INVALID, "%.200s is accepted", body);
+    if (pointer == any_op)
+        ck_assert_msg(problem.error_count == 0 ||
+                          strncmp(problem.errors[0].pointer, any_op, strlen(any_op)) == 0,
+                      "%s: \"%s\"", body, problem.errors[0].pointer);
+    else
+        ck_assert_uint_eq(problem.error_count, pointer != NULL);
+    if (pointer != NULL && pointer != any_op)
+        ck_assert_msg(strcmp(problem.errors[0].pointer, pointer) == 0, "%s: \"%s\", not \"%s\"",
+                      body, problem.errors[0].pointer, pointer);
+    ck_assert_ptr_null(ops.ops);
+    ck_problem(&problem, code, NULL);
+}
+
+static void ck_batch_refused(const char *body, enum problem_code code, const char *pointer)
+{
+    ck_form_refused(body, BATCH_OBJECT, code, pointer);
+}
+
+TEST(invalid_batches_are_rejected)
+{
+    static const struct {
+        const char *body, *pointer;
+    } cases[] = {
+        {"{}", ""},
+        {"{\"ops\":[]}", "/ops"},
+        {"{\"ops\":{}}", "/ops"},
+        {"{\"ops\":null}", "/ops"},
+        {"{\"ops\":[{\"op\":\"get\",\"key\":\"a\"}],\"colour\":1}", "/colour"},
+    };
+    for (size_t i = 0; i < COUNT_OF(cases); i++)
+        ck_batch_refused(cases[i].body, PROBLEM_INVALID_BODY, cases[i].pointer);
+    ck_batch_refused("", PROBLEM_INVALID_JSON, NULL);
+    ck_batch_refused("[]", PROBLEM_INVALID_JSON, NULL);
+    ck_batch_refused("{\"ops\":[],\"ops\":[]}", PROBLEM_INVALID_JSON, NULL);
+}
+
+#define GET "{\"op\":\"get\",\"key\":\"a\"}"
+
+/* Syntax errors, especially outside the operations, where jansson does not parse the body. */
+TEST(malformed_json_is_rejected)
+{
+    static const char *const bodies[] = {
+        " \t\r\n",
+        "{",
+        "}",
+        "{\"ops\"",
+        "{\"ops\":",
+        "{\"ops\":}",
+        "{\"ops\":[",
+        "{\"ops\":[" GET,
+        "{\"ops\":[" GET ",",
+        "{\"ops\":[" GET ",]}",
+        "{\"ops\":[," GET "]}",
+        "{\"ops\":[" GET GET "]}",
+        "{\"ops\":[" GET " " GET "]}",
+        "{\"ops\":[" GET ",," GET "]}",
+        "{\"ops\":[" GET ":" GET "]}",
+        "{\"ops\":[" GET "}",
+        "{\"ops\":[" GET "}]",
+        "{\"ops\":[" GET "]",
+        "{\"ops\":[" GET "],}",
+        "{,\"ops\":[" GET "]}",
+        "{\"ops\":[" GET "]}x",
+        "{\"ops\":[" GET "]}{}",
+        "{\"ops\":[" GET "]},",
+        "x{\"ops\":[" GET "]}",
+        "\xef\xbb\xbf{\"ops\":[" GET "]}",
+        "{ops:[" GET "]}",
+        "{'ops':[" GET "]}",
+        "{\"ops\"[" GET "]}",
+        "{\"ops\",[" GET "]}",
+        "{1:[" GET "]}",
+        "{\"ops\":[" GET "],\"\\u006fps\":[]}",
+        "{\"ops\":null,\"ops\":[" GET "]}",
+        "{\"ops\":[" GET "],\"\xff\":1}",
+        "{\"ops\":[" GET "],\"a\\x\":1}",
+        "{\"ops\":[" GET ",{\"op\":\"get\",\"key\":\"a\"]]}",
+        "{\"ops\":[" GET ",{\"op\":[\"get\"},\"key\":\"a\"}]}",
+        "{\"ops\":[" GET ",{\"op\":\"get\",\"op\":\"get\",\"key\":\"a\"}]}",
+        "{\"ops\":[" GET ",tru]}",
+        "{\"ops\":[" GET ",\"]}",
+        "{\"ops\":[" GET ",\"a\nb\"]}",
+        "{\"ops\":[" GET ",01]}",
+        "{\"ops\":[" GET ",-]}",
+        "{\"ops\":[" GET ",{\"op\":\"get\",\"key\":\"\xc3\"}]}",
+        "{\"ops\":[" GET ",{\"op\":\"get\",\"key\":\"\\ud800\"}]}",
+        "{\"ops\":[" GET ",{\"op\":\"?\"},{]}",
+        "[" GET "]",
+        GET GET,
+        "\"ops\"",
+    };
+    for (size_t i = 0; i < COUNT_OF(bodies); i++)
+        ck_batch_refused(bodies[i], PROBLEM_INVALID_JSON, any_op);
+}
+
+TEST(white_space_between_tokens)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    ck_ok(batch_body_parse(L(" \n{\t\"\\u006fps\" :\r\n[ " GET " ,\n" GET "\n] } "), BATCH_OBJECT,
+                           VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, 2);
+    batch_ops_deinit(&ops);
+}
+
+TEST(position_of_an_error)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    ck_status(batch_body_parse(L("{\"ops\":[\n" GET ",\n  {\"op\":x}]}"), BATCH_OBJECT, VALUE_MAX,
+                               &ops, &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "line 3, column 9");
+    ck_status(batch_body_parse(L("{\"ops\":[\n" GET "\n " GET "]}"), BATCH_OBJECT, VALUE_MAX, &ops,
+                               &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "line 3, column 2");
+    ck_status(batch_body_parse(L(GET "\n\n" GET), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "line 2, column 1: the line is blank");
+}
+
+TEST(lines)
+{
+    static const char *const bodies[] = {GET "\n" GET, GET "\n" GET "\n", GET "\r\n" GET "\r\n",
+                                         " " GET " \n\t" GET};
+    for (size_t i = 0; i < COUNT_OF(bodies); i++) {
+        struct problem problem = {0};
+        struct batch_ops ops = {0};
+        ck_ok(batch_body_parse(varve_slice_str(bodies[i]), BATCH_LINES, VALUE_MAX, &ops, &problem));
+        ck_assert_uint_eq(ops.count, 2);
+        ck_text(ops.ops[1].key, "a");
+        batch_ops_deinit(&ops);
+    }
+    static const struct {
+        const char *body, *pointer;
+    } refused[] = {
+        {"", NULL},
+        {"\n", NULL},
+        {GET "\n\n", "/ops/1"},
+        {"\n" GET, "/ops/0"},
+        {GET "\n \t\n" GET, "/ops/1"},
+        {GET GET, "/ops/0"},
+        {GET "," GET, "/ops/0"},
+        {GET "\n{\"op\":\"get\",\n\"key\":\"a\"}", "/ops/1"},
+        {GET "\n{\"op\":\"get\",\"key\":\"\n\"}", "/ops/1"},
+        {GET "\nx", "/ops/1"},
+    };
+    for (size_t i = 0; i < COUNT_OF(refused); i++)
+        ck_form_refused(refused[i].body, BATCH_LINES, PROBLEM_INVALID_JSON, refused[i].pointer);
+    ck_form_refused("[" GET "]", BATCH_LINES, PROBLEM_INVALID_BODY, "/ops/0");
+    ck_form_refused(GET "\n{\"op\":\"put\",\"key\":\"a\"}", BATCH_LINES, PROBLEM_INVALID_BODY,
+                    "/ops/1");
+    ck_form_refused("{\"op\":\"get\",\"key\":\"a\",\"x\":1}", BATCH_LINES, PROBLEM_INVALID_BODY,
+                    "/ops/0/x");
+}
+
+TEST(lines_of_a_stream)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    const char *const item = "{\"key\":\"a\",\"value\":\"\",\"revision\":7,\"expires_at\":9}\n";
+    const char *const end = "{\"count\":1,\"revision\":8,\"truncated\":false}\n";
+    struct buf body = {0};
+    repeat(&body, item, LIMIT_BATCH_OPS);
+    ck_ok(buf_append(&body, end, strlen(end))); /* the last line is not an operation */
+    ck_ok(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
+    ck_assert_int_eq(ops.ops[0].kind, BATCH_PUT);
+    ck_assert_uint_eq(ops.ops[0].expires_at, 9);
+    ck_assert_uint_eq(ops.ops[0].revision, 0);
+    batch_ops_deinit(&ops);
+    buf_deinit(&body);
+    ck_ok(batch_body_parse(varve_slice_str(end), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, 0);
+    batch_ops_deinit(&ops);
+
+    static const struct {
+        const char *body, *pointer;
+    } refused[] = {
+        {"{\"count\":1,\"truncated\":true}", "/ops/0/truncated"},
+        {"{\"count\":1,\"truncated\":1}", "/ops/0/truncated"},
+        {"{\"key\":\"a\",\"revision\":7}", "/ops/0"},
+        {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":0}", "/ops/0/expires_at"},
+        {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":9,\"ttl\":9}", "/ops/0/expires_at"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"expires_at\":9}", "/ops/0/expires_at"},
+    };
+    for (size_t i = 0; i < COUNT_OF(refused); i++)
+        ck_form_refused(refused[i].body, BATCH_LINES, PROBLEM_INVALID_BODY, refused[i].pointer);
+    ck_form_refused("{\"count\":1,", BATCH_LINES, PROBLEM_INVALID_JSON, "/ops/0");
+    ck_form_refused("{\"ops\":[{\"key\":\"a\",\"value\":\"\"}]}", BATCH_OBJECT,
+                    PROBLEM_INVALID_BODY, "/ops/0");
+}
+
+TEST(limits_of_lines)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    struct buf body = {0};
+    repeat(&body, GET "\n", LIMIT_BATCH_OPS);
+    ck_ok(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
+    batch_ops_deinit(&ops);
+    ck_ok(buf_append_format(&body, "x"));
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_TOO_LARGE);
+    ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
+    ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, NULL);
+
+    /* The nesting depth of a line is checked even if the previous line is an invalid operation. */
+    buf_clear(&body);
+    ck_ok(buf_append_format(&body, "{\"op\":\"?\"}\n{\"op\":"));
+    repeat(&body, "[", LIMIT_JSON_DEPTH);
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
+
+    /* A line with an unclosed string is rejected. The string does not continue on the next line. */
+    buf_clear(&body);
+    ck_ok(buf_append_format(&body, "{\"op\":\"get}\n{\"op\":"));
+    repeat(&body, "[", LIMIT_JSON_DEPTH);
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "line 1");
+
+    buf_clear(&body);
+    for (size_t line = 0; line < 2; line++) {
+        ck_ok(buf_append_format(&body, "{\"op\":[0"));
+        repeat(&body, ",0", LIMIT_JSON_VALUES * 2 / 3);
+        ck_ok(buf_append_format(&body, "]}\n"));
+    }
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+              VARVE_TOO_LARGE);
+    ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, "JSON values");
+    buf_deinit(&body);
+}
+
+/* Each invalid operation follows a valid one, so its index is 1. */
+TEST(invalid_operations_are_rejected)
+{
+    static const struct {
+        const char *op, *pointer;
+    } cases[] = {
+        {"null", "/ops/1"},
+        {"1", "/ops/1"},
+        {"[]", "/ops/1"},
+        {"{}", "/ops/1"},
+        {"{\"key\":\"a\",\"value\":\"\"}", "/ops/1"},
+        {"{\"op\":\"PUT\",\"key\":\"a\",\"value\":\"\"}", "/ops/1/op"},
+        {"{\"op\":null,\"key\":\"a\",\"value\":\"\"}", "/ops/1/op"},
+        {"{\"op\":\"check\",\"key\":\"a\"}", "/ops/1"},
+        {"{\"op\":\"check\",\"revision\":1}", "/ops/1"},
+        {"{\"op\":\"check\",\"key\":\"a\",\"revision\":-1}", "/ops/1/revision"},
+        {"{\"op\":\"check\",\"key\":\"a\",\"revision\":1.0}", "/ops/1/revision"},
+        {"{\"op\":\"check\",\"key\":\"a\",\"revision\":\"1\"}", "/ops/1/revision"},
+        {"{\"op\":\"check\",\"key\":\"a\",\"revision\":1,\"ttl\":1}", "/ops/1/ttl"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"revision\":1}", "/ops/1/revision"},
+        {"{\"op\":\"get\",\"key\":\"a\",\"ttl\":1}", "/ops/1/ttl"},
+        {"{\"op\":\"delete\",\"key\":\"a\",\"ttl\":1}", "/ops/1/ttl"},
+        {"{\"op\":\"put\\u0000\",\"key\":\"a\",\"value\":\"\"}", "/ops/1/op"},
+        {"{\"op\":\"put\",\"value\":\"\"}", "/ops/1"},
+        {"{\"op\":\"get\",\"key\":\"a\",\"key64\":\"YQ\"}", "/ops/1"},
+        {"{\"op\":\"put\",\"key\":\"a\"}", "/ops/1"},
+        {"{\"op\":\"put\",\"key\":\"\",\"value\":\"\"}", "/ops/1/key"},
+        {"{\"op\":\"get\",\"key\":1}", "/ops/1/key"},
+        {"{\"op\":\"get\",\"key\":null}", "/ops/1/key"},
+        {"{\"op\":\"get\",\"key\":\"a\\u0000\"}", "/ops/1/key"},
+        {"{\"op\":\"get\",\"key64\":\"\"}", "/ops/1/key64"},
+        {"{\"op\":\"get\",\"key64\":\"Y\"}", "/ops/1/key64"},
+        {"{\"op\":\"get\",\"key64\":\"YR\"}", "/ops/1/key64"},
+        {"{\"op\":\"get\",\"key64\":\"YQ=\"}", "/ops/1/key64"},
+        {"{\"op\":\"get\",\"key64\":\"a+b/\"}", "/ops/1/key64"},
+        {"{\"op\":\"get\",\"key64\":[]}", "/ops/1/key64"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"a\"}", "/ops/1/value"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":null}", "/ops/1/value"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"encoding\":\"x\"}", "/ops/1/encoding"},
+        {"{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"ttl\":0}", "/ops/1/ttl"},
+        {"{\"op\":\"delete\",\"key\":\"a\",\"value\":\"\"}", "/ops/1/value"},
+        {"{\"op\":\"delete\",\"key\":\"a\",\"encoding\":\"utf8\"}", "/ops/1/encoding"},
+        {"{\"op\":\"get\",\"key\":\"a\",\"value\":\"\"}", "/ops/1/value"},
+        {"{\"op\":\"get\",\"key\":\"a\",\"encoding\":\"x\"}", "/ops/1/encoding"},
+        {"{\"op\":\"get\",\"key\":\"a\",\"revision\":1}", "/ops/1/revision"},
+    };
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
+        char body[256];
+        snprintf(body, sizeof body, "{\"ops\":[{\"op\":\"get\",\"key\":\"a\"},%s]}", cases[i].op);
+        ck_batch_refused(body, PROBLEM_INVALID_BODY, cases[i].pointer);
+    }
+}
+
+TEST(key_length)
+{
+    for (size_t size = VARVE_KEY_BYTES_MAX; size <= VARVE_KEY_BYTES_MAX + 1; size++) {
+        struct problem problem = {0};
+        struct batch_ops ops = {0};
+        struct buf body = {0};
+        ck_ok(buf_append_format(&body, "{\"ops\":[{\"op\":\"get\",\"key\":\"%*s\"}]}", (int)size,
+                                ""));
+        enum varve_status status =
+            batch_body_parse(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem);
+        if (size <= VARVE_KEY_BYTES_MAX) {
+            ck_ok(status);
+            ck_assert_uint_eq(ops.ops[0].key.size, size);
+        } else {
+            ck_status(status, VARVE_INVALID);
+            ck_assert_str_eq(problem.errors[0].pointer, "/ops/0/key");
+            ck_problem(&problem, PROBLEM_INVALID_BODY, "4096");
+        }
+        batch_ops_deinit(&ops);
+        buf_deinit(&body);
+    }
+}
+
+TEST(all_errors_are_collected_up_to_a_limit)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    ck_status(batch_body_parse(
+                  L("{\"ops\":[{\"op\":\"put\",\"key\":\"\",\"value\":\"?\"},{\"op\":\"get\"},"
+                    "{\"op\":\"get\",\"key\":\"fine\"},{\"op\":\"get\",\"key\":1,\"x\":1}]}"),
+                  BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    static const char *const pointers[] = {"/ops/0/key", "/ops/0/value", "/ops/1", "/ops/3/x",
+                                           "/ops/3/key"};
+    ck_assert_uint_eq(problem.error_count, COUNT_OF(pointers));
+    for (size_t i = 0; i < COUNT_OF(pointers); i++)
+        ck_assert_str_eq(problem.errors[i].pointer, pointers[i]);
+    ck_problem(&problem, PROBLEM_INVALID_BODY, "/ops/0/key");
+
+    struct buf body = {0};
+    ck_ok(buf_append_format(&body, "{\"ops\":[0"));
+    repeat(&body, ",0", 1000);
+    ck_ok(buf_append_format(&body, "]}"));
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+              VARVE_INVALID);
+    ck_assert_uint_eq(problem.error_count, LIMIT_PROBLEM_ERRORS);
+    ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
+    buf_deinit(&body);
+}
+
+TEST(batch_limits)
+{
+    struct problem problem = {0};
+    struct batch_ops ops = {0};
+    struct buf body = {0};
+    ck_ok(buf_append_format(&body, "{\"ops\":[{\"op\":\"get\",\"key\":\"a\"}"));
+    repeat(&body, ",{\"op\":\"get\",\"key\":\"a\"}", LIMIT_BATCH_OPS);
+    ck_ok(buf_append_format(&body, "]}"));
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+              VARVE_TOO_LARGE);
+    ck_assert_uint_eq(problem.limit, LIMIT_BATCH_OPS);
+    ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
+    ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, NULL);
+
+    /* An oversized value takes precedence over other errors. */
+    buf_clear(&body);
+    ck_ok(buf_append_format(&body,
+                            "{\"ops\":[0,{\"op\":\"put\",\"key\":\"a\",\"encoding\":\"utf8\","
+                            "\"value\":\"%*s\"},0]}",
+                            (int)VALUE_MAX + 1, ""));
+    ck_status(batch_body_parse(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+              VARVE_TOO_LARGE);
+    ck_assert_uint_eq(problem.error_count, 0);
+    ck_problem(&problem, PROBLEM_VALUE_TOO_LARGE, "/ops/1");
+    buf_deinit(&body);
+}
+
+/* Truncates a valid body at every length, and replaces each of its bytes with every value. A
+ * truncated body must be rejected. An altered one must either parse or yield an error text. */
+TEST(damaged_bodies)
+{
+    struct varve_slice body =
+        L("{\"ops\":[{\"op\":\"put\",\"key64\":\"AP8\",\"value\":\"aGk=\",\"encoding\":\"base64\"},"
+          "{\"op\":\"get\",\"key\":\"\\u00e9\\n\"}]}");
+    for (size_t size = 0; size < body.size; size++) {
+        struct problem problem = {0};
+        struct batch_ops ops = {0};
+        struct varve_slice cut = {0};
+        uint8_t *memory = exact_copy(varve_slice_of(body.data, size), &cut);
+        ck_status(batch_body_parse(cut, BATCH_OBJECT, VALUE_MAX, &ops, &problem), VARVE_INVALID);
+        ck_problem(&problem, PROBLEM_INVALID_JSON, NULL);
+        free(memory);
+    }
+    for (size_t at = 0; at < body.size; at++) {
+        for (int c = 0; c < 256; c++) {
+            struct problem problem = {0};
+            struct batch_ops ops = {0};
+            struct varve_slice changed = {0};
+            uint8_t *memory = exact_copy(body, &changed);
+            memory[at] = (uint8_t)c;
+            enum varve_status status =
+                batch_body_parse(changed, BATCH_OBJECT, VALUE_MAX, &ops, &problem);
+            ck_assert(status == VARVE_OK || status == VARVE_INVALID);
+            ck_assert_int_eq(status == VARVE_OK, ops.count == 2);
+            ck_assert_int_eq(status == VARVE_OK, problem.detail[0] == '\0');
+            batch_ops_deinit(&ops);
+            problem_deinit(&problem);
+            free(memory);
+        }
+    }
+}
+
+int main(void)
+{
+    json_body_setup();
+    return suite_run(NULL, NULL);
+}

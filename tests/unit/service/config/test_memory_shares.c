@@ -1,0 +1,88 @@
+/* The service finds cgroup memory limits and shrinks the store's default sizes to fit them. */
+#include "service/config/memory_shares.h"
+
+#include <stdio.h>
+#include <sys/stat.h>
+
+#include "support.h"
+#include "tmpdir.h"
+
+#define MIB(n) ((uint64_t)(n) << 20)
+
+static struct tmpdir dir;
+
+static void write_text(const char *name, const char *text)
+{
+    FILE *file = fopen(tmpdir_path(&dir, name), "w");
+    ck_assert_ptr_nonnull(file);
+    ck_assert_int_ge(fputs(text, file), 0);
+    ck_assert_int_eq(fclose(file), 0);
+}
+
+static uint64_t limit_with(const char *list)
+{
+    char path[TMPDIR_PATH_BYTES + 16];
+    write_text("list", list);
+    snprintf(path, sizeof path, "%s", tmpdir_path(&dir, "list"));
+    return memory_limit_read(path, dir.path);
+}
+
+TEST(test_limits_of_groups)
+{
+    tmpdir_make(&dir);
+    ck_assert(memory_limit_read("/nonexistent", dir.path) == UINT64_MAX);
+    ck_assert(limit_with("") == UINT64_MAX);
+    ck_assert(limit_with("0::/\n") == UINT64_MAX);
+    ck_assert(limit_with("no group\n0:\n::::\n") == UINT64_MAX);
+
+    /* cgroup v2: the lowest limit of the group and its ancestors applies. */
+    ck_assert_int_eq(mkdir(tmpdir_path(&dir, "pod"), 0700), 0);
+    ck_assert_int_eq(mkdir(tmpdir_path(&dir, "pod/one"), 0700), 0);
+    write_text("pod/memory.max", "300000000\n");
+    write_text("pod/one/memory.max", "max\n");
+    ck_assert_uint_eq(limit_with("0::/pod/one\n"), 300000000);
+    write_text("pod/one/memory.max", "200000000\n");
+    ck_assert_uint_eq(limit_with("0::/pod/one\n"), 200000000);
+    ck_assert_uint_eq(limit_with("0::/pod\n"), 300000000);
+
+    /* cgroup v1 in a container: the container's own group is mounted as the root. */
+    ck_assert_int_eq(mkdir(tmpdir_path(&dir, "memory"), 0700), 0);
+    write_text("memory/memory.limit_in_bytes", "100000000\n");
+    ck_assert_uint_eq(limit_with("5:cpu,cpuacct:/x\n4:memory:/docker/0123\n"), 100000000);
+    ck_assert(limit_with("5:cpu,cpuacct:/x\n") == UINT64_MAX);
+    tmpdir_remove(&dir);
+}
+
+TEST(test_defaults_shrink)
+{
+    for (uint64_t limit = MIB(1); limit < MIB(4096); limit += MIB(7)) {
+        struct varve_options options;
+        varve_options_init(&options);
+        const struct varve_options before = options;
+        bool shrunk = memory_shares_fit(limit, &options);
+        ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
+        ck_assert_int_eq(shrunk, limit < MIB(2 * (256 + 256 + 256)));
+        ck_assert_uint_le(options.memory_budget_bytes, limit < MIB(16) ? MIB(8) : limit / 2);
+        ck_assert(shrunk || options.block_cache_bytes == before.block_cache_bytes);
+    }
+}
+
+TEST(test_explicit_sizes_are_kept)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    options.block_cache_bytes = MIB(512);
+    ck_assert(!memory_shares_fit(MIB(600), &options));
+    varve_options_init(&options);
+    options.memory_budget_bytes = MIB(500);
+    ck_assert(!memory_shares_fit(MIB(600), &options));
+    ck_assert_uint_eq(options.block_cache_bytes, MIB(256));
+}
+
+TEST(test_requests_in_flight)
+{
+    ck_assert_uint_eq(memory_shares_in_flight(UINT64_MAX, MIB(256), MIB(32)), MIB(256));
+    ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(256), MIB(32)), MIB(100));
+    ck_assert_uint_eq(memory_shares_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
+    ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
+}

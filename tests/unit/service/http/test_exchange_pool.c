@@ -1,0 +1,35 @@
+/* Tests the pool of request objects (struct exchange) that an event loop keeps for reuse. */
+#include "service/http/exchange_pool.h"
+
+#include "support.h"
+
+#define EXCHANGES 1000 /* more than a loop keeps */
+
+static void *watched; /* an allocation to watch; __wrap_free sets this to NULL on freeing it */
+
+void __real_free(void *memory);
+void __wrap_free(void *memory);
+
+void __wrap_free(void *memory)
+{
+    if (memory == watched)
+        watched = NULL;
+    __real_free(memory);
+}
+
+TEST(chunks_are_freed_even_if_the_pool_is_full)
+{
+    static struct event_loop loop;
+    struct exchange *exchanges[EXCHANGES];
+    for (size_t i = 0; i < EXCHANGES; i++)
+        ck_assert_ptr_nonnull(exchanges[i] = exchange_take(&loop));
+    for (size_t i = 0; i < EXCHANGES; i++) {
+        struct buf *chunk = &exchanges[i]->stream.chunks[i % 2];
+        ck_ok(buf_assign(chunk, L("a line")));
+        watched = chunk->data;
+        exchange_put_back(exchanges[i]);
+        ck_assert_msg(watched == NULL, "the chunk of exchange %zu leaks", i);
+    }
+    ck_assert_uint_lt(loop.spare_exchange_count, EXCHANGES);
+    exchange_free_spares(&loop);
+}

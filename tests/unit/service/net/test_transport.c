@@ -1,0 +1,83 @@
+/* A TLS connection whose client does not read. A pre-shared key stands in for the certificate. */
+#include "service/net/transport.h"
+
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "support.h"
+
+#define PRIORITIES "NORMAL:-VERS-ALL:+VERS-TLS1.3:+ECDHE-PSK"
+#define REPLY_BYTES (2u << 20) /* more than a socket holds */
+
+static unsigned char secret[16] = "a key for tests";
+
+static int secret_get(gnutls_session_t session, const char *user, gnutls_datum_t *ret_key)
+{
+    *ret_key = (gnutls_datum_t){.data = gnutls_malloc(sizeof secret), .size = sizeof secret};
+    memcpy(ret_key->data, secret, sizeof secret);
+    return 0;
+}
+
+static gnutls_session_t session_make(unsigned side, int fd, void *credentials)
+{
+    gnutls_session_t session = NULL;
+    ck_assert_int_eq(gnutls_init(&session, side | GNUTLS_NONBLOCK | GNUTLS_NO_TICKETS), 0);
+    ck_assert_int_eq(gnutls_priority_set_direct(session, PRIORITIES, NULL), 0);
+    ck_assert_int_eq(gnutls_credentials_set(session, GNUTLS_CRD_PSK, credentials), 0);
+    gnutls_transport_set_int(session, fd);
+    return session;
+}
+
+/* Sends from `*at` until the reply is complete or the socket is full. */
+static void send_some(struct transport *server, const uint8_t *reply, size_t *at)
+{
+    ssize_t size = 0;
+    while (*at < REPLY_BYTES && (size = transport_send(server, reply + *at, REPLY_BYTES - *at)) > 0)
+        *at += (size_t)size;
+    ck_assert_int_ne(size, TRANSPORT_BROKEN);
+}
+
+TEST(key_update_during_a_blocked_send)
+{
+    static uint8_t reply[REPLY_BYTES], got[REPLY_BYTES];
+    const gnutls_datum_t key = {.data = secret, .size = sizeof secret};
+    gnutls_psk_server_credentials_t server_keys = NULL;
+    gnutls_psk_client_credentials_t client_keys = NULL;
+    int fds[2];
+    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fds), 0);
+    ck_assert_int_eq(gnutls_psk_allocate_server_credentials(&server_keys), 0);
+    ck_assert_int_eq(gnutls_psk_allocate_client_credentials(&client_keys), 0);
+    gnutls_psk_set_server_credentials_function(server_keys, secret_get);
+    ck_assert_int_eq(gnutls_psk_set_client_credentials(client_keys, "u", &key, GNUTLS_PSK_KEY_RAW),
+                     0);
+    struct transport server = {.fd = fds[0],
+                               .tls = session_make(GNUTLS_SERVER, fds[0], server_keys)};
+    gnutls_session_t client = session_make(GNUTLS_CLIENT, fds[1], client_keys);
+    for (int result = GNUTLS_E_AGAIN; result != 0;) {
+        result = gnutls_handshake(client);
+        ck_assert(result == 0 || result == GNUTLS_E_AGAIN);
+        ck_assert_int_eq(transport_receive(&server, got, 1), TRANSPORT_AGAIN);
+    }
+
+    size_t sent = 0, received = 0;
+    for (size_t i = 0; i < REPLY_BYTES; i++)
+        reply[i] = (uint8_t)(i % 251);
+    send_some(&server, reply, &sent);
+    ck_assert_uint_lt(sent, REPLY_BYTES);
+    ck_assert_int_eq(gnutls_session_key_update(client, GNUTLS_KU_PEER), 0);
+    ck_assert_int_eq(transport_receive(&server, got, 1), TRANSPORT_AGAIN);
+    while (received < REPLY_BYTES) {
+        send_some(&server, reply, &sent);
+        ssize_t size = gnutls_record_recv(client, got + received, REPLY_BYTES - received);
+        ck_assert(size > 0 || size == GNUTLS_E_AGAIN);
+        received += size > 0 ? (size_t)size : 0;
+    }
+    ck_assert(memcmp(got, reply, REPLY_BYTES) == 0);
+
+    transport_deinit(&server);
+    gnutls_deinit(client);
+    gnutls_psk_free_server_credentials(server_keys);
+    gnutls_psk_free_client_credentials(client_keys);
+    close(fds[0]);
+    close(fds[1]);
+}

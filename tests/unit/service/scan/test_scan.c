@@ -1,0 +1,516 @@
+/* Scans of whole ranges, step by step. */
+#include "service/scan/scan.h"
+
+#include <stdio.h>
+
+#include "service/config/limits.h"
+#include "service/resp/scans.h"
+#include "support.h"
+#include "tmpdir.h"
+
+struct fixture {
+    struct tmpdir dir;
+    struct varve_db *db;
+    struct query query;
+    struct problem problem;
+    struct scan *scan;
+};
+
+static void fixture_init(struct fixture *f)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    options.sync_writes = false;
+    *f = (struct fixture){0};
+    tmpdir_make(&f->dir);
+    ck_ok(varve_open(f->dir.path, &options, &f->db, NULL));
+}
+
+static void end_scan(struct fixture *f)
+{
+    scan_free(f->scan);
+    query_deinit(&f->query);
+    problem_deinit(&f->problem);
+    f->scan = NULL;
+    f->query = (struct query){0};
+}
+
+static void fixture_deinit(struct fixture *f)
+{
+    end_scan(f);
+    ck_ok(varve_close(f->db));
+    tmpdir_remove(&f->dir);
+}
+
+static void begin_scan(struct fixture *f, const char *query, enum range_form form)
+{
+    end_scan(f);
+    ck_ok(scan_new(f->db, &f->scan));
+    ck_ok(query_parse(&f->query, varve_slice_str(query), &f->problem));
+    ck_ok(range_query_parse(&f->scan->range, &f->query, form, &f->problem));
+}
+
+/* Writes the keys 000000, 000001 and so on. */
+static void put_numbers(struct fixture *f, unsigned count)
+{
+    struct varve_batch *batch = NULL;
+    ck_ok(varve_batch_new(&batch));
+    for (unsigned i = 0; i < count; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "%06u", i);
+        ck_ok(varve_batch_put(batch, varve_slice_str(key), L("value")));
+    }
+    ck_ok(varve_write(f->db, batch, VARVE_SYNC_DEFAULT, NULL));
+    varve_batch_free(batch);
+}
+
+static uint64_t count_all(struct fixture *f, const char *query, size_t *ret_steps)
+{
+    enum varve_status status = VARVE_OK;
+    begin_scan(f, query, RANGE_COUNT);
+    for (*ret_steps = 0; status == VARVE_OK; ++*ret_steps)
+        status = scan_count(f->scan);
+    ck_status(status, VARVE_END);
+    return f->scan->count;
+}
+
+TEST(counts)
+{
+    struct fixture f;
+    size_t steps = 0;
+    fixture_init(&f);
+    ck_assert_uint_eq(count_all(&f, "", &steps), 0);
+    ck_assert_uint_eq(f.scan->revision, 0);
+    put_numbers(&f, 2 * LIMIT_SCAN_STEP_ITEMS + 2);
+    ck_ok(varve_delete(f.db, L("000007"), VARVE_SYNC_DEFAULT, NULL));
+    ck_assert_uint_eq(count_all(&f, "", &steps), 2 * LIMIT_SCAN_STEP_ITEMS + 1);
+    ck_assert_uint_eq(f.scan->revision, 2);
+    ck_assert_uint_eq(steps, 3);
+    ck_assert_uint_eq(count_all(&f, "reverse=true", &steps), 2 * LIMIT_SCAN_STEP_ITEMS + 1);
+    ck_assert_uint_eq(count_all(&f, "start=000005&end=000010", &steps), 4);
+    ck_assert_uint_eq(steps, 1);
+    ck_assert_uint_eq(count_all(&f, "prefix=00001", &steps), 10);
+    ck_assert_uint_eq(count_all(&f, "start=5&end=5", &steps), 0);
+    ck_assert_uint_eq(f.scan->revision, 2);
+    fixture_deinit(&f);
+}
+
+TEST(scan_sees_one_snapshot)
+{
+    struct fixture f;
+    fixture_init(&f);
+    put_numbers(&f, LIMIT_SCAN_STEP_ITEMS + 10);
+    begin_scan(&f, "", RANGE_COUNT);
+    ck_ok(scan_count(f.scan));
+    ck_ok(varve_put(f.db, L("zzz"), L(""), VARVE_SYNC_DEFAULT, NULL));
+    ck_status(scan_count(f.scan), VARVE_END);
+    ck_assert_uint_eq(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 10);
+    ck_assert_uint_eq(f.scan->revision, 1);
+    fixture_deinit(&f);
+}
+
+TEST(cut)
+{
+    struct fixture f;
+    fixture_init(&f);
+    put_numbers(&f, 2 * LIMIT_SCAN_STEP_ITEMS);
+    begin_scan(&f, "", RANGE_COUNT);
+    ck_ok(scan_count(f.scan));
+    scan_cut(f.scan, SCAN_DRAINED);
+    scan_cut(f.scan, SCAN_CLIENT_GONE);
+    ck_status(scan_count(f.scan), VARVE_CLOSED);
+    ck_assert_int_eq(scan_cut_reason(f.scan), SCAN_DRAINED);
+    ck_assert(f.scan->iterator == NULL);
+    ck_assert_uint_lt(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 2);
+    fixture_deinit(&f);
+}
+
+/* Returns all chunks concatenated and checks their size. The caller frees the result with
+ * buf_deinit. */
+static struct buf stream_all(struct fixture *f, const char *query, size_t *ret_chunks)
+{
+    struct buf all = {0}, chunk = {0};
+    enum varve_status status = VARVE_OK;
+    begin_scan(f, query, RANGE_STREAM);
+    for (*ret_chunks = 0; status == VARVE_OK; ++*ret_chunks) {
+        buf_clear(&chunk);
+        status = scan_fill(f->scan, &chunk);
+        ck_assert_uint_gt(chunk.size, 0);
+        if (status == VARVE_OK)
+            ck_assert_uint_le(chunk.size, LIMIT_SCAN_CHUNK_BYTES);
+        ck_ok(buf_append_slice(&all, buf_slice(&chunk)));
+    }
+    ck_status(status, VARVE_END);
+    ck_assert(f->scan->iterator == NULL);
+    buf_deinit(&chunk);
+    return all;
+}
+
+/* The value sizes to test. Some are larger than any chunk. */
+static const size_t sizes[] = {
+    0,     1,      2,      3,      100,    16000,  16001,  32768,  65536,  98000, 98100,
+    98179, 98180,  98304,  98305,  98306,  131072, 131073, 300000, 7,      5,     20000,
+    20000, 200001, 200002, 200003, 400000, 400001, 999999, 1,      131000, 98200, 0,
+};
+
+static uint8_t *make_value(size_t at)
+{
+    static const char *const texts[] = {"plain", "quo\"te", "\x01\x1f", "gr\xc3\xbc\xc3\x9f", "\\"};
+    uint8_t *value = malloc(sizes[at] + 8);
+    ck_assert_ptr_nonnull(value);
+    const char *text = texts[at % COUNT_OF(texts)];
+    size_t size = 0;
+    while (size + strlen(text) <= sizes[at]) {
+        memcpy(value + size, text, strlen(text));
+        size += strlen(text);
+    }
+    while (size < sizes[at])
+        value[size++] = at % 3 == 0 ? 0xff : 'x';
+    return value;
+}
+
+static size_t make_key(size_t at, uint8_t *ret_key)
+{
+    size_t size = at % 4 == 1 ? VARVE_KEY_BYTES_MAX : 3;
+    memset(ret_key, at % 5 == 2 ? 0x01 : 0xfe, size);
+    ret_key[0] = (uint8_t)at;
+    return size;
+}
+
+static void check_items(struct fixture *f, const char *query, enum value_encoding encoding,
+                        bool reverse)
+{
+    struct buf expected = {0};
+    size_t chunks = 0;
+    for (size_t i = 0; i < COUNT_OF(sizes); i++) {
+        size_t at = reverse ? COUNT_OF(sizes) - 1 - i : i;
+        uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(at);
+        size_t key_size = make_key(at, key);
+        struct json_stamp stamp = {.revision = at + 1};
+        ck_ok(json_response_item(&expected, varve_slice_of(key, key_size),
+                                 varve_slice_of(value, sizes[at]), encoding, stamp));
+        ck_ok(buf_append_byte(&expected, '\n'));
+        free(value);
+    }
+    ck_ok(buf_append_format(&expected, "{\"count\":%zu,\"revision\":%zu,\"truncated\":false}\n",
+                            COUNT_OF(sizes), COUNT_OF(sizes)));
+    struct buf found = stream_all(f, query, &chunks);
+    ck_assert_uint_gt(chunks, 20);
+    ck_bytes(buf_slice(&found), buf_slice(&expected));
+    buf_deinit(&found);
+    buf_deinit(&expected);
+}
+
+TEST(items_of_all_sizes)
+{
+    struct fixture f;
+    fixture_init(&f);
+    for (size_t i = 0; i < COUNT_OF(sizes); i++) {
+        uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(i);
+        size_t key_size = make_key(i, key);
+        ck_ok(varve_put(f.db, varve_slice_of(key, key_size), varve_slice_of(value, sizes[i]),
+                        VARVE_SYNC_DEFAULT, NULL));
+        free(value);
+    }
+    check_items(&f, "", VALUE_BASE64, false);
+    check_items(&f, "encoding=utf8", VALUE_UTF8, false);
+    check_items(&f, "encoding=utf8&reverse=true", VALUE_UTF8, true);
+    fixture_deinit(&f);
+}
+
+TEST(keys_of_a_stream)
+{
+    struct fixture f;
+    size_t chunks = 0;
+    fixture_init(&f);
+    put_numbers(&f, 20000);
+    struct buf found = stream_all(&f, "keys_only=true", &chunks);
+    struct buf expected = {0};
+    for (unsigned i = 0; i < 20000; i++)
+        ck_ok(buf_append_format(&expected, "{\"key\":\"%06u\",\"size\":5,\"revision\":1}\n", i));
+    ck_ok(buf_append_format(&expected, "{\"count\":20000,\"revision\":1,\"truncated\":false}\n"));
+    ck_bytes(buf_slice(&found), buf_slice(&expected));
+    ck_assert_uint_eq(chunks, expected.size / LIMIT_SCAN_CHUNK_BYTES + 1);
+    buf_deinit(&found);
+    buf_deinit(&expected);
+    fixture_deinit(&f);
+}
+
+TEST(empty_stream)
+{
+    struct fixture f;
+    size_t chunks = 0;
+    fixture_init(&f);
+    put_numbers(&f, 3);
+    static const char *const queries[] = {"start=a", "start=0&end=0", "prefix=1"};
+    for (size_t i = 0; i < COUNT_OF(queries); i++) {
+        struct buf found = stream_all(&f, queries[i], &chunks);
+        ck_text(buf_slice(&found), "{\"count\":0,\"revision\":1,\"truncated\":false}\n");
+        buf_deinit(&found);
+    }
+    fixture_deinit(&f);
+}
+
+TEST(limited_stream)
+{
+    struct fixture f;
+    size_t chunks = 0;
+    fixture_init(&f);
+    put_numbers(&f, 1500);
+    struct buf found = stream_all(&f, "keys_only=true&limit=1", &chunks);
+    static const char start[] = "{\"key\":\"000000\",\"size\":5,\"revision\":1}\n"
+                                "{\"count\":1,\"revision\":1,\"truncated\":true,"
+                                "\"next_cursor\":\"";
+    ck_assert_uint_gt(found.size, sizeof start);
+    ck_bytes(varve_slice_of(found.data, sizeof start - 1), L(start));
+    buf_deinit(&found);
+    static const char *const all[] = {"limit=1500", "limit=1501", "limit=18446744073709551615"};
+    for (size_t i = 0; i < COUNT_OF(all); i++) {
+        found = stream_all(&f, all[i], &chunks);
+        ck_assert_uint_eq(f.scan->count, 1500);
+        ck_assert_ptr_nonnull(memmem(found.data, found.size, "\"truncated\":false", 17));
+        buf_deinit(&found);
+    }
+    found = stream_all(&f, "limit=1499", &chunks);
+    ck_assert_uint_eq(f.scan->count, 1499);
+    ck_assert_ptr_nonnull(memmem(found.data, found.size, "\"truncated\":true", 16));
+    buf_deinit(&found);
+    fixture_deinit(&f);
+}
+
+TEST(cancelled_stream)
+{
+    struct fixture f;
+    struct buf chunk = {0};
+    fixture_init(&f);
+    put_numbers(&f, 20000);
+    begin_scan(&f, "", RANGE_STREAM);
+    ck_ok(scan_fill(f.scan, &chunk));
+    scan_cut(f.scan, SCAN_STUCK);
+    buf_clear(&chunk);
+    ck_status(scan_fill(f.scan, &chunk), VARVE_CLOSED);
+    ck_assert(f.scan->iterator == NULL);
+    begin_scan(&f, "", RANGE_STREAM);
+    buf_clear(&chunk);
+    ck_ok(scan_fill(f.scan, &chunk));
+    scan_close(f.scan);
+    ck_assert(f.scan->iterator == NULL);
+    buf_deinit(&chunk);
+    fixture_deinit(&f);
+}
+
+#define HIDDEN_STEPS 3u
+#define HIDDEN (HIDDEN_STEPS * LIMIT_SCAN_STEP_HIDDEN)
+
+/* Writes the key 000000, tombstones for the next HIDDEN keys, and one more live key. */
+static void put_around_deleted(struct fixture *f)
+{
+    struct varve_batch *batch = NULL;
+    ck_ok(varve_batch_new(&batch));
+    for (unsigned i = 0; i < HIDDEN + 2; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "%06u", i);
+        if (i == 0 || i == HIDDEN + 1)
+            ck_ok(varve_batch_put(batch, varve_slice_str(key), L("value")));
+        else
+            ck_ok(varve_batch_delete(batch, varve_slice_str(key)));
+    }
+    ck_ok(varve_write(f->db, batch, VARVE_SYNC_DEFAULT, NULL));
+    varve_batch_free(batch);
+}
+
+/* Runs all steps of a scan for one page, and returns the page. The caller frees it with
+ * buf_deinit. */
+static struct buf page_all(struct fixture *f, const char *query, size_t *ret_steps)
+{
+    struct buf page = {0};
+    enum varve_status status = VARVE_OK;
+    begin_scan(f, query, RANGE_PAGE);
+    for (*ret_steps = 0; status == VARVE_OK; ++*ret_steps)
+        status = scan_page(f->scan, &page);
+    ck_status(status, VARVE_END);
+    ck_assert(f->scan->iterator == NULL);
+    return page;
+}
+
+static void check_page(struct fixture *f, const char *query, size_t expected_steps,
+                       const char *text)
+{
+    size_t steps = 0;
+    struct buf page = page_all(f, query, &steps);
+    ck_text(buf_slice(&page), text);
+    ck_assert_uint_eq(steps, expected_steps);
+    buf_deinit(&page);
+}
+
+TEST(pages_over_deleted_keys)
+{
+    static const char *const truncated[] = {"keys_only=true&limit=1",
+                                            "keys_only=true&limit=1&reverse=true"};
+    struct fixture f;
+    size_t steps = 0;
+    fixture_init(&f);
+    put_around_deleted(&f);
+    check_page(&f, "keys_only=true", HIDDEN_STEPS + 1,
+               "{\"items\":[{\"key\":\"000000\",\"size\":5,\"revision\":1},{\"key\":\"012289\","
+               "\"size\":5,\"revision\":1}],\"count\":2,\"truncated\":false,\"revision\":1}");
+    check_page(&f, "keys_only=true&reverse=true", HIDDEN_STEPS + 1,
+               "{\"items\":[{\"key\":\"012289\",\"size\":5,\"revision\":1},{\"key\":\"000000\","
+               "\"size\":5,\"revision\":1}],\"count\":2,\"truncated\":false,\"revision\":1}");
+    check_page(&f, "keys_only=true&start=000001&end=012289", HIDDEN_STEPS,
+               "{\"items\":[],\"count\":0,\"truncated\":false,\"revision\":1}");
+    check_page(&f, "start=5&end=5", 1,
+               "{\"items\":[],\"count\":0,\"truncated\":false,\"revision\":1}");
+    for (size_t i = 0; i < COUNT_OF(truncated); i++) {
+        struct buf page = page_all(&f, truncated[i], &steps);
+        ck_assert_uint_eq(steps, HIDDEN_STEPS + 1);
+        ck_assert_ptr_nonnull(memmem(page.data, page.size, "\"count\":1,\"truncated\":true", 26));
+        buf_deinit(&page);
+    }
+    fixture_deinit(&f);
+}
+
+TEST(counts_over_deleted_keys)
+{
+    struct fixture f;
+    size_t steps = 0;
+    fixture_init(&f);
+    put_around_deleted(&f);
+    ck_assert_uint_eq(count_all(&f, "", &steps), 2);
+    ck_assert_uint_eq(steps, HIDDEN_STEPS + 1);
+    ck_assert_uint_eq(count_all(&f, "reverse=true", &steps), 2);
+    ck_assert_uint_eq(steps, HIDDEN_STEPS + 1);
+    fixture_deinit(&f);
+}
+
+/* Skipping the deleted keys takes many steps, all of which fill the same chunk. */
+TEST(streams_over_deleted_keys)
+{
+    static const struct {
+        const char *query, *end;
+    } cases[] = {
+        {"keys_only=true", "{\"key\":\"012289\",\"size\":5,\"revision\":1}\n"
+                           "{\"count\":2,\"revision\":1,\"truncated\":false}\n"},
+        {"keys_only=true&limit=1", "{\"count\":1,\"revision\":1,\"truncated\":true,"},
+    };
+    struct fixture f;
+    fixture_init(&f);
+    put_around_deleted(&f);
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
+        struct buf chunk = {0};
+        static const char first[] = "{\"key\":\"000000\",\"size\":5,\"revision\":1}\n";
+        size_t pauses = 0;
+        begin_scan(&f, cases[i].query, RANGE_STREAM);
+        enum varve_status status = scan_fill(f.scan, &chunk);
+        for (; status == VARVE_BUSY; pauses++)
+            status = scan_fill(f.scan, &chunk);
+        ck_status(status, VARVE_END);
+        ck_assert_uint_eq(pauses, HIDDEN_STEPS);
+        ck_assert(memcmp(chunk.data, first, sizeof first - 1) == 0);
+        ck_assert(memcmp(chunk.data + sizeof first - 1, cases[i].end, strlen(cases[i].end)) == 0);
+        buf_deinit(&chunk);
+    }
+    fixture_deinit(&f);
+}
+
+/* A scan that is cancelled among deleted keys returns no entries. */
+TEST(cancelled_among_deleted_keys)
+{
+    struct fixture f;
+    struct buf page = {0};
+    fixture_init(&f);
+    put_around_deleted(&f);
+    begin_scan(&f, "start=000001", RANGE_PAGE);
+    ck_ok(scan_page(f.scan, &page));
+    scan_cut(f.scan, SCAN_DRAINED);
+    ck_status(scan_page(f.scan, &page), VARVE_CLOSED);
+    ck_assert(f.scan->iterator == NULL);
+    begin_scan(&f, "start=000001", RANGE_STREAM);
+    buf_clear(&page);
+    ck_status(scan_fill(f.scan, &page), VARVE_BUSY);
+    scan_cut(f.scan, SCAN_TIMED_OUT);
+    ck_status(scan_fill(f.scan, &page), VARVE_CLOSED);
+    ck_assert(f.scan->iterator == NULL);
+    buf_deinit(&page);
+    fixture_deinit(&f);
+}
+
+#define LARGE_BYTES (LIMIT_SCAN_STEP_BYTES / 2)
+
+/* These scans return no values, but the size of the values still limits each step to two
+ * entries. */
+TEST(keys_of_large_values)
+{
+    struct fixture f;
+    struct buf out = {0};
+    size_t steps = 0;
+    fixture_init(&f);
+    uint8_t *value = calloc(1, LARGE_BYTES);
+    ck_assert_ptr_nonnull(value);
+    for (unsigned i = 0; i < 5; i++) {
+        const uint8_t key = (uint8_t)('a' + i);
+        ck_ok(varve_put(f.db, varve_slice_of(&key, 1), varve_slice_of(value, LARGE_BYTES),
+                        VARVE_SYNC_OFF, NULL));
+    }
+    ck_assert_uint_eq(count_all(&f, "", &steps), 5);
+    ck_assert_uint_eq(steps, 3);
+    begin_scan(&f, "keys_only=true", RANGE_PAGE);
+    ck_ok(scan_page(f.scan, &out));
+    ck_ok(scan_page(f.scan, &out));
+    ck_status(scan_page(f.scan, &out), VARVE_END);
+    ck_assert_uint_eq(f.scan->page.count, 5);
+    buf_clear(&out);
+    begin_scan(&f, "keys_only=true&limit=4", RANGE_STREAM);
+    ck_status(scan_fill(f.scan, &out), VARVE_BUSY);
+    ck_status(scan_fill(f.scan, &out), VARVE_BUSY);
+    ck_status(scan_fill(f.scan, &out), VARVE_END);
+    ck_assert_uint_eq(f.scan->count, 4);
+    ck_assert_ptr_nonnull(memmem(out.data, out.size, "\"truncated\":true", 16));
+    buf_deinit(&out);
+    free(value);
+    fixture_deinit(&f);
+}
+
+/* If the store refuses an iterator with VARVE_BUSY, the scan reports VARVE_NO_MEMORY instead,
+ * because VARVE_BUSY from a step means "call again". */
+TEST(refused_iterator_ends_the_scan)
+{
+    enum { PINS = 48 };
+    static const uint8_t value[128 << 10];
+    struct varve_value pins[PINS] = {0};
+    struct fixture f = {0};
+    struct varve_options options;
+    varve_options_init(&options);
+    options.memtable_bytes = 256 << 10;
+    options.memory_budget_bytes = 4 << 20;
+    options.block_cache_bytes = 1 << 20;
+    tmpdir_make(&f.dir);
+    ck_ok(varve_open(f.dir.path, &options, &f.db, NULL));
+    /* Each value in `pins` pins a flushed memtable. Together these memtables exceed the memory
+     * budget. */
+    for (size_t i = 0; i < PINS; i++) {
+        ck_ok(varve_put(f.db, L("k"), varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL));
+        ck_ok(varve_get(f.db, L("k"), NULL, &pins[i]));
+        ck_ok(varve_flush(f.db, true));
+    }
+    struct varve_iterator *iterator = NULL;
+    ck_status(varve_iterator_new(f.db, NULL, &iterator), VARVE_BUSY);
+
+    struct buf out = {0};
+    begin_scan(&f, "", RANGE_COUNT);
+    ck_status(scan_count(f.scan), VARVE_NO_MEMORY);
+    begin_scan(&f, "", RANGE_STREAM);
+    ck_status(scan_fill(f.scan, &out), VARVE_NO_MEMORY);
+    begin_scan(&f, "", RANGE_PAGE);
+    ck_status(scan_explain(f.scan, scan_page(f.scan, &out), &f.problem), VARVE_NO_MEMORY);
+    ck_assert_int_eq(problem_http_status(&f.problem), 503);
+    struct session session = {0};
+    struct call call = {.session = &session, .db = f.db};
+    ck_status(walk_dbsize(&call), VARVE_NO_MEMORY);
+    ck_status(walk_randomkey(&call), VARVE_NO_MEMORY);
+
+    for (size_t i = 0; i < PINS; i++)
+        varve_value_release(&pins[i]);
+    buf_deinit(&out);
+    fixture_deinit(&f);
+}
