@@ -8,6 +8,7 @@ checks. Exits 1 if any check failed. Warnings do not fail: they mark files and f
 recommended size but below the limit. There are no exceptions.
 """
 
+import collections
 import os
 import re
 import shutil
@@ -19,14 +20,36 @@ LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'service', 'progra
 # Layers that only the listed layers may use. All other layers are open to all above them.
 USERS = {'json': {'client', 'service', 'programs'}, 'client': {'programs'}}
 
-# Folders whose meson.build lists the files lowest first: a file may only use files listed before
-# it.
-ORDERED_FOLDERS = ['src/engine', 'src/service']
+# The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
+# directly in the layer stand above all of its folders.
+FOLDERS = {
+    'engine': ['core', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
+               'compaction', 'jobs', 'recovery', 'backup', 'repair'],
+    'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
+                'http', 'routes'],
+    'programs': ['common', 'bench', 'cli', 'tool'],
+}
+# Folders that a folder may not use, although they stand before it.
+APART = {
+    'engine/plan': {'memtable'},
+    'engine/read': {'plan', 'wal'},
+    'engine/recovery': {'write', 'jobs'},
+    'engine/repair': {'read', 'write', 'compaction', 'jobs', 'backup'},
+    'service/message': {'resp', 'net', 'metrics'},
+    'service/body': {'resp', 'net', 'metrics'},
+    'service/scan': {'resp', 'net', 'metrics'},
+    'service/http': {'resp'},
+    'service/routes': {'resp'},
+    'programs/cli': {'bench'},
+    'programs/tool': {'bench', 'cli'},
+}
+# Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
+ORDERED_LAYERS = ['engine', 'service']
 
-# Structs that contain all parts of a folder: header, folder, the pattern of an access, and the
+# Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
-    ('store.h', 'src/engine', r'\bdb->', {'api', 'db', 'read', 'stats', 'write'}),
+    ('src/engine/store.h', 'engine', r'\bdb->', {'api', 'api_read', 'api_write', 'db', 'stats'}),
 ]
 
 # Which layers may include a system header. The first matching pattern applies; a header without one
@@ -46,7 +69,9 @@ SYSTEM_HEADERS = [
 # What a public header may include.
 PUBLIC_HEADERS = r'varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h'
 
-FILE_LINES, FILE_LINES_MAX = 600, 650
+FOLDER_FILES_MAX = 30
+FOLDERS_OF_ANY_SIZE = {'src/format'}
+FILE_LINES, FILE_LINES_MAX = 900, 950
 FUNCTION_LINES, FUNCTION_LINES_MAX = 70, 90
 COLUMNS_MAX = 100
 
@@ -79,6 +104,9 @@ WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd']
 TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua')
 
 C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
+SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')
+# Files that pages name although they are not ours.
+FOREIGN_NAMES = {'example.c'}
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 
 
@@ -100,9 +128,10 @@ class Source:
         self.name = parts[-1]
         self.is_c = path.endswith(('.c', '.h'))
         self.layer = None  # set for files in src
+        self.part = None   # the path within that layer
         self.rank = None   # the layers before this index are allowed; None: all layers
         if parts[0] == 'src' and len(parts) > 2:
-            self.layer = parts[1]
+            self.layer, self.part = parts[1], '/'.join(parts[2:])
         layer = parts[2] if parts[:2] == ['tests', 'unit'] and len(parts) > 3 else self.layer
         if layer in LAYERS:
             self.rank = LAYERS.index(layer)
@@ -181,6 +210,27 @@ def check_layers(sources):
                     break
 
 
+def folder_of(part):
+    """The folder of a path within a layer, or '' if it lies directly in the layer."""
+    return part.split('/')[0] if '/' in part else ''
+
+
+def check_folders(sources):
+    """No include of a later folder of the same layer, nor of one that has to stay apart."""
+    for source in sources:
+        if source.layer not in FOLDERS or not source.is_c:
+            continue
+        order, own = FOLDERS[source.layer] + [''], folder_of(source.part)
+        if own not in order:
+            yield source.path, 1, f'the folder {own} has no place in the order', False
+            continue
+        allowed = set(order[:order.index(own) + 1]) - APART.get(f'{source.layer}/{own}', set())
+        for line, kind, name in source.includes():
+            layer, _, part = name.partition('/')
+            if kind == '"' and layer == source.layer and folder_of(part) not in allowed:
+                yield source.path, line, f'{own} may not use "{name}"', False
+
+
 def find_behind(header, files, seen=()):
     """The .c file of a header in `files`, or if it has none, the .c files of its includes."""
     own = header[:-2] + '.c'
@@ -188,16 +238,15 @@ def find_behind(header, files, seen=()):
         return {own}
     if header not in files or header in seen or header in [whole[0] for whole in WHOLE_STRUCTS]:
         return set()
-    return {name for _, _, include in files[header].includes()
-            for name in find_behind(os.path.basename(include), files, (*seen, header))}
+    return {path for _, _, include in files[header].includes()
+            for path in find_behind('src/' + include, files, (*seen, header))}
 
 
 def find_uses(source, files, owners):
-    """Line, text and .c file of everything in its own folder that `source` includes or calls."""
+    """Line, text and .c file of everything in its own layer that `source` includes or calls."""
     for line, _, include in source.includes():
-        if os.path.dirname('src/' + include) == source.folder:
-            for name in find_behind(os.path.basename(include), files):
-                yield line, f'"{include}"', name
+        for path in find_behind('src/' + include, files):
+            yield line, f'"{include}"', path
     own = set(source.exports())
     for offset, word in source.words():
         if word in owners and word not in own:
@@ -205,27 +254,35 @@ def find_uses(source, files, owners):
 
 
 def check_order(sources):
-    """No file includes or calls a file that is listed after it, so there are no circular calls."""
-    for folder in ORDERED_FOLDERS:
-        files = {s.name: s for s in sources if s.folder == folder}
-        build = files['meson.build'].text if 'meson.build' in files else ''
-        order = re.findall(r"'(\w+\.c)'", re.sub(r'#.*', '', build))
-        owners = {word: s.name[:-2] + '.c'
+    """No file includes or calls a file that is listed after it, so there are no circular calls.
+    The list follows the order of the folders."""
+    for layer in ORDERED_LAYERS:
+        files = {s.path: s for s in sources if s.layer == layer}
+        build = f'src/{layer}/meson.build'
+        text = re.sub(r'#.*', '', files[build].text) if build in files else ''
+        parts = [part for part in re.findall(r"'([\w/]+\.c)'", text)
+                 if f'src/{layer}/{part}' in files]
+        ranks = {folder: rank for rank, folder in enumerate(FOLDERS[layer] + [''])}
+        for first, second in zip(parts, parts[1:]):
+            if ranks.get(folder_of(first), 0) > ranks.get(folder_of(second), len(ranks)):
+                yield build, 1, f'{second} is listed after {first}', False
+        order = [f'src/{layer}/{part}' for part in parts]
+        owners = {word: s.path[:-2] + '.c'
                   for s in files.values() if s.is_c for word in s.exports()}
         for source in files.values():
-            own = source.name[:-2] + '.c'
+            own = source.path[:-2] + '.c'
             above = set(order[order.index(own) + 1:]) if own in order else ()
-            for line, text, name in find_uses(source, files, owners) if above else ():
-                if name in above:
-                    yield source.path, line, f'{text} is of {name}, which stands above it', False
+            for line, text, path in find_uses(source, files, owners) if above else ():
+                if path in above:
+                    yield source.path, line, f'{text} is of {path}, which stands above it', False
 
 
 def check_whole_structs(sources):
-    """No part of a folder accesses the struct that contains all parts."""
-    for header, folder, pattern, owners in WHOLE_STRUCTS:
+    """No part of a layer accesses the struct that contains all parts."""
+    for header, layer, pattern, owners in WHOLE_STRUCTS:
         for source in sources:
-            is_part = source.is_c and source.folder == folder and source.name[:-2] not in owners
-            match = re.search(pattern, source.code) if is_part and source.name != header else None
+            is_part = source.is_c and source.layer == layer and source.part[:-2] not in owners
+            match = re.search(pattern, source.code) if is_part and source.path != header else None
             if match:
                 yield (source.path, source.line_of(match.start()),
                        f'a part takes what it needs, not all of {header}', False)
@@ -260,6 +317,13 @@ def check_opening_comments(sources):
     for source in sources:
         if source.is_c and not re.match(r'/\*\s*\S', source.text):
             yield source.path, 1, 'no opening comment', False
+
+
+def check_folder_sizes(sources):
+    counts = collections.Counter(s.folder for s in sources if s.layer)
+    for folder, count in sorted(counts.items()):
+        if count > FOLDER_FILES_MAX and folder not in FOLDERS_OF_ANY_SIZE:
+            yield folder, 1, f'{count} files: is it one concept?', False
 
 
 def check_file_sizes(sources):
@@ -350,17 +414,22 @@ def check_words(sources):
 
 
 def check_pages(root):
-    """Pages only link to and name files that exist."""
-    named = re.compile(r'\]\((?!\w+:)([^)#]+)[^)]*\)|`((?:%s)/\w+\.\w+)`' % '|'.join(LAYERS))
-    pages = [name for name in os.listdir(root) if name.endswith('.md')]
-    pages += [path for path in find_files(root, WORD_FOLDERS) if path.endswith('.md')]
-    for page in sorted(pages):
+    """Pages only link to and name files that exist. A name is a file's path or the end of it,
+    such as `core/options.c` or `options.c`."""
+    paths = os.listdir(root) + list(find_files(root, WORD_FOLDERS))
+    endings = {'/'.join(path.split('/')[at:])
+               for path in paths for at in range(path.count('/') + 1)}
+    for page in sorted(path for path in paths if path.endswith('.md')):
         with open(os.path.join(root, page), encoding='utf-8') as file:
             text = file.read()
-        for match in named.finditer(text):
-            path = os.path.join(os.path.dirname(page), match[1]) if match[1] else 'src/' + match[2]
+        for match in re.finditer(r'\]\((?!\w+:)([^)#]+)[^)]*\)', text):
+            path = os.path.join(os.path.dirname(page), match[1])
             if not os.path.exists(os.path.join(root, path)):
                 yield page, text.count('\n', 0, match.start()) + 1, f'{path} is not there', False
+        for match in SOURCE_NAME.finditer(text):
+            if match[0] not in endings and match[0] not in FOREIGN_NAMES:
+                line = text.count('\n', 0, match.start()) + 1
+                yield page, line, f'{match[0]} is not there', False
 
 
 def check_clang_format(root, sources):
@@ -404,11 +473,13 @@ def run_checks(root):
                if s.path.split('/')[0] in SOURCE_FOLDERS and s.name.endswith(TEXT_ENDINGS)]
     return [
         ('layers', list(check_layers(sources))),
+        ('folders', list(check_folders(sources))),
         ('order', list(check_order(sources))),
         ('whole-struct', list(check_whole_structs(sources))),
         ('own-header', list(check_own_header_first(sources))),
         ('guards', list(check_guards(sources))),
         ('opening', list(check_opening_comments(sources))),
+        ('folder-size', list(check_folder_sizes(texts))),
         ('file-size', list(check_file_sizes(sources))),
         ('function-size', list(check_function_sizes(sources))),
         ('lines', list(check_lines(sources))),

@@ -6,7 +6,6 @@ import shutil
 import sys
 import tempfile
 import unittest
-import unittest.mock
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import lint  # noqa: E402
@@ -98,47 +97,68 @@ class LintTest(unittest.TestCase):
                  self.replace('#include <string.h>', '/*\n#include <pthread.h>\n*/'))
         self.assertEqual(self.findings(), set())
 
-    def put_file(self, folder, name, includes, result):
-        """Writes a file in src/FOLDER whose NAME_read() returns `result`."""
-        header = HEADER.replace('format', folder).replace('FORMAT', folder.upper())
-        self.put(f'src/{folder}/{name}.h',
-                 header.replace('row', name).replace('ROW', name.upper()))
-        self.put(f'src/{folder}/{name}.c',
-                 f'/* Some. */\n#include "{folder}/{name}.h"\n{includes}\n'
-                 f'int {name}_read(int at)\n{{\n    return {result};\n}}\n')
+    def put_file(self, stem, uses=None, result='at'):
+        """Writes src/STEM.h and src/STEM.c, which includes USES.h. Its code returns `result`."""
+        name = os.path.basename(stem)
+        self.put(f'src/{stem}.h', HEADER.replace('format/row', stem).replace('row', name)
+                 .replace('FORMAT_ROW', stem.replace('/', '_').upper()))
+        includes = f'\n#include "{uses}.h"\n' if uses else ''
+        self.put(f'src/{stem}.c', f'/* Some. */\n#include "{stem}.h"\n{includes}\n'
+                                  f'int {name}_read(int at)\n{{\n    return {result};\n}}\n')
 
-    def test_order(self):
-        for folder in lint.ORDERED_FOLDERS:
-            folder = os.path.basename(folder)
-            build = f'src/{folder}/meson.build'
-            self.put(build, "files('low.c', 'high.c')  # 'high.c', 'low.c'\n")
-            self.put_file(folder, 'low', '', 'at')
-            self.put_file(folder, 'high', f'\n#include "{folder}/low.h"\n', 'low_read(at)')
+    def test_order_of_files(self):
+        for layer in lint.ORDERED_LAYERS:
+            low, high = f'{layer}/core/low', f'{layer}/core/high'
+            self.put(f'src/{layer}/meson.build',
+                     "files('core/low.c', 'core/high.c')  # 'core/high.c', 'core/low.c'\n")
+            self.put_file(low)
+            self.put_file(high, low, 'low_read(at)')
             self.assertEqual(self.findings(), set())
-            self.put_file(folder, 'low', '', 'high_read(at)')
+            self.put_file(low, result='high_read(at)')
             self.assertEqual(self.findings(), {'order'})
-            self.put_file(folder, 'low', f'\n#include "{folder}/high.h"\n', 'at')
+            self.put_file(low, high)
             self.assertEqual(self.findings(), {'order'})
-            self.put_file(folder, 'low', '', 'at')
+            self.put_file(low)
+
+    def test_list_follows_the_folders(self):
+        self.put_file('engine/core/low')
+        self.put_file('engine/wal/high')
+        self.assert_found('order', 'src/engine/meson.build', "files('wal/high.c', 'core/low.c')\n")
+
+    def test_order_of_folders(self):
+        self.put('src/programs/meson.build', "files('common/low.c', 'cli/high.c', 'main.c')\n")
+        self.put_file('programs/common/low')
+        self.put_file('programs/cli/high', 'programs/common/low')
+        self.put_file('programs/main', 'programs/cli/high')
+        self.assertEqual(self.findings(), set())
+        for later_or_apart in ('programs/tool/some', 'programs/main', 'programs/bench/some'):
+            self.put_file('programs/cli/high', later_or_apart)
+            self.assertEqual(self.findings(), {'folders'})
+
+    def test_unknown_folder(self):
+        self.put_file('engine/other/some')
+        self.assert_found('folders', 'src/engine/meson.build', "files('other/some.c')\n")
+
+    def test_folder_size(self):
+        for number in range(lint.FOLDER_FILES_MAX):
+            self.put(f'src/engine/core/{number}.txt', 'some\n')
+        self.assertEqual(self.findings(), set())
+        self.assert_found('folder-size', 'src/engine/core/more.txt', 'some\n')
 
     def test_whole_struct(self):
         """Only the files that own the struct may access its members."""
-        self.put('src/engine/meson.build', "files('part.c', 'db.c')\n")
-        self.put('src/engine/store.h', HEADER.replace('format/row', 'engine/store')
-                 .replace('FORMAT_ROW', 'ENGINE_STORE'))
-        whole = [('store.h', 'src/engine', r'\bdb->', {'db'})]
-        with unittest.mock.patch.object(lint, 'WHOLE_STRUCTS', whole):
-            self.put_file('engine', 'db', '', 'db->at')
-            self.put_file('engine', 'part', '', 'at')
-            self.assertEqual(self.findings(), set())
-            self.put_file('engine', 'part', '', 'db->at')
-            self.assertEqual(self.findings(), {'whole-struct'})
+        self.put('src/engine/meson.build', "files('core/db.c', 'db.c')\n")
+        self.put_file('engine/db', result='db->at')
+        self.put_file('engine/core/db')
+        self.assertEqual(self.findings(), set())
+        self.put_file('engine/core/db', result='db->at')
+        self.assertEqual(self.findings(), {'whole-struct'})
 
     def test_pages(self):
-        self.put('src/README.md', 'See [rows](format/row.h#rows) and `format/row.c`.\n')
+        self.put('src/README.md', 'See [rows](format/row.h#rows), `format/row.c` and row.h.\n')
         self.assertEqual(self.findings(), set())
-        self.assert_found('pages', 'src/README.md', 'See `format/line.c`.\n')
-        self.assert_found('pages', 'src/README.md', 'See [lines](format/line.h).\n')
+        for gone in ('`format/line.c`', '[lines](format/line.md)', '`engine/core/row.c`', 'line.c'):
+            self.assert_found('pages', 'src/README.md', f'See {gone}.\n')
 
     def test_own_header_first(self):
         text = self.replace('#include "format/row.h"\n\n#include <string.h>',
@@ -155,9 +175,9 @@ class LintTest(unittest.TestCase):
         self.assert_found('opening', 'src/format/row.c', BODY.split('\n', 1)[1])
 
     def test_file_size(self):
-        self.put('src/format/row.c', BODY + '/* more */\n' * (601 - BODY.count('\n')))
+        self.put('src/format/row.c', BODY + '/* more */\n' * (901 - BODY.count('\n')))
         self.assertEqual(self.findings(warnings=True), {'file-size'})
-        self.assert_found('file-size', 'src/format/row.c', BODY + '/* more */\n' * 650)
+        self.assert_found('file-size', 'src/format/row.c', BODY + '/* more */\n' * 950)
 
     def test_function_size(self):
         self.put('src/format/row.c', self.replace('    row++;\n', '    row++;\n' * 65))
