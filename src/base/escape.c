@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "base/utf8.h"
 
 #define ESCAPED_BYTES_MAX 16u /* the longest escaped character: four times \xNN */
@@ -47,7 +48,7 @@ size_t escape_plain_size(struct varve_slice text)
     if (size <= 1)
         return size == 1 && text.data[0] >= 0x20 && text.data[0] != 0x7f;
     uint32_t code = code_point(text, size);
-    for (size_t i = 0; i < sizeof hidden / sizeof hidden[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(hidden); i++) {
         if (code >= hidden[i].first && code <= hidden[i].last)
             return 0;
     }

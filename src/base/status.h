@@ -9,8 +9,8 @@
 
 #include <varve/status.h>
 
-#define PRINTF_LIKE(format_at, args_at) __attribute__((format(printf, format_at, args_at)))
-#define MUST_CHECK VARVE_MUST_CHECK
+#include "base/macros.h"
+
 #define STATUS_NO_OFFSET UINT64_MAX
 
 /* Returns `status`. */

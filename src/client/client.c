@@ -157,8 +157,7 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
     if (status == VARVE_OK)
         status = target_add_sync(client, how->sync);
     if (how->if_revision != 0)
-        snprintf(condition, sizeof condition, "If-Match: \"%llu\"",
-                 (unsigned long long)how->if_revision);
+        snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", how->if_revision);
     if (how->if_absent || how->if_revision != 0)
         request->headers[REQUEST_HEADERS_MAX - 1] = how->if_absent ? "If-None-Match: *" : condition;
     if (status == VARVE_OK)

@@ -113,8 +113,8 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
         status = request_perform(client, &request);
     if (status == VARVE_OK &&
         (!scan->has_end || scan->line.size > 0 || scan->count != scan->end.count))
-        status = request_fail(client, VARVE_CLOSED, "the response ended early, after %llu keys",
-                              (unsigned long long)scan->count);
+        status = request_fail(client, VARVE_CLOSED,
+                              "the response ended early, after %" PRIu64 " keys", scan->count);
     return status;
 }
 

@@ -62,7 +62,7 @@ enum varve_status target_add_uint(struct varve_client *client, const char *name,
 {
     enum varve_status status = add_name(client, name);
     if (status == VARVE_OK)
-        status = buf_append_format(&client->target, "%llu", (unsigned long long)number);
+        status = buf_append_format(&client->target, "%" PRIu64, number);
     return checked(client, status);
 }
 

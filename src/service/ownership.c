@@ -41,7 +41,7 @@ void ownership_report(const struct logger *logger, const char *dir)
         const char *name;
         int mode;
     } parts[] = {{"", R_OK | W_OK | X_OK}, {"/LOCK", R_OK | W_OK}, {"/CURRENT", R_OK}};
-    for (size_t i = 0; i < sizeof parts / sizeof parts[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(parts); i++) {
         char path[PATH_MAX];
         struct stat info = {0};
         snprintf(path, sizeof path, "%s%s", dir, parts[i].name);

@@ -35,9 +35,10 @@ static void *wait_for_end(void *context)
     if (ended)
         return NULL;
     logger_print(limit->logger, VARVE_LOG_ERROR,
-                 "the store has not %s within %llu s; the disk may be unresponsive. Exiting now; "
+                 "the store has not %s within %" PRIu64
+                 " s; the disk may be unresponsive. Exiting now; "
                  "the next start will recover all acknowledged writes from the log",
-                 limit->what, (unsigned long long)limit->limit_ms / 1000);
+                 limit->what, limit->limit_ms / 1000);
     if (limit->logger->writer != NULL)
         (void)log_writer_flush(limit->logger->writer, LOG_TIMEOUT_MS);
     _exit(limit->exit_code);

@@ -233,8 +233,8 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     if (status == VARVE_OK &&
         (info.size_bytes < file->bytes || (info.size_bytes > file->bytes && !longer_is_fine)))
         return error_set(ret_error, VARVE_CORRUPT, path, info.size_bytes,
-                         "the file has %llu bytes, not %llu", (unsigned long long)info.size_bytes,
-                         (unsigned long long)file->bytes);
+                         "the file has %" PRIu64 " bytes, not %" PRIu64, info.size_bytes,
+                         file->bytes);
     if (status == VARVE_OK && to_dir == NULL)
         status = file_checksum(env, path, file->bytes, NULL, &crc);
     if (status == VARVE_OK && to_dir != NULL)
@@ -261,8 +261,8 @@ static enum varve_status revision_check(const char *path, const struct backup_li
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                      "the backup has a torn tail or the wrong revision: its files hold revision "
-                     "%llu, and its list says %llu",
-                     (unsigned long long)report->revision, (unsigned long long)list->revision);
+                     "%" PRIu64 ", and its list says %" PRIu64,
+                     report->revision, list->revision);
 }
 
 enum varve_status backup_verify(const char *path, struct env *env,

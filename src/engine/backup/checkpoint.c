@@ -233,8 +233,8 @@ void checkpoint_clear_beside(struct core *core, const char *path)
 {
     uint64_t count = staged_dir_sweep_beside(core->env, path);
     if (count > 0)
-        log_write(&core->log, VARVE_LOG_INFO, "removed %llu unfinished checkpoints next to %s",
-                  (unsigned long long)count, path);
+        log_write(&core->log, VARVE_LOG_INFO,
+                  "removed %" PRIu64 " unfinished checkpoints next to %s", count, path);
 }
 
 enum varve_status checkpoint_create(struct write_room *room, const char *path,

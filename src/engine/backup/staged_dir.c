@@ -69,7 +69,7 @@ static enum varve_status not_empty_refuse(void *context, const char *name)
     static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
     const bool *unfinished = context;
     bool may_stay = *unfinished && name_is_ours(name);
-    for (size_t i = 0; i < sizeof ignored / sizeof ignored[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(ignored); i++)
         may_stay = may_stay || strcmp(name, ignored[i]) == 0;
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
 }

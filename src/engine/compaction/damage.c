@@ -43,7 +43,7 @@ static bool table_is_damaged(struct core *core, struct table *table)
         return false;
     char offset[32] = "";
     if (error.offset != STATUS_NO_OFFSET)
-        snprintf(offset, sizeof offset, " at byte %llu", (unsigned long long)error.offset);
+        snprintf(offset, sizeof offset, " at byte %" PRIu64, error.offset);
     log_write(
         &core->log, VARVE_LOG_ERROR,
         "%s is damaged%s: %s; reads of the affected keys fail, and compactions skip this table",

@@ -264,13 +264,12 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
     COUNT(counters->bytes_written, written);
     COUNT(counters->us, now_us - began_us);
     histogram_record(&core->latencies[VARVE_LATENCY_COMPACTION], now_us - began_us);
-    log_write(&core->log, VARVE_LOG_INFO,
-              "compacted %zu tables from %zu runs into %zu tables at level %u: %llu bytes read, "
-              "%llu written, %llu ms",
-              compaction->edit.removed_count, compaction->plan.source_count,
-              compaction->edit.added_count, compaction->plan.output_level,
-              (unsigned long long)compaction->bytes_read, (unsigned long long)written,
-              (unsigned long long)(now_us - began_us) / 1000);
+    log_write(
+        &core->log, VARVE_LOG_INFO,
+        "compacted %zu tables from %zu runs into %zu tables at level %u: %" PRIu64 " bytes read, "
+        "%" PRIu64 " written, %" PRIu64 " ms",
+        compaction->edit.removed_count, compaction->plan.source_count, compaction->edit.added_count,
+        compaction->plan.output_level, compaction->bytes_read, written, (now_us - began_us) / 1000);
 }
 
 /* Replaces the inputs with the outputs in one manifest edit. No other function installs a

@@ -186,10 +186,10 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
     }
     uint64_t bytes = edit.added_count > 0 ? edit.added[0].file_bytes : 0;
     log_write(&core->log, VARVE_LOG_INFO,
-              "the disk is full: removed deleted data from table %llu, which went from %llu to "
-              "%llu bytes",
-              (unsigned long long)meta->file_id, (unsigned long long)meta->file_bytes,
-              (unsigned long long)bytes);
+              "the disk is full: removed deleted data from table %" PRIu64
+              ", which went from %" PRIu64 " to "
+              "%" PRIu64 " bytes",
+              meta->file_id, meta->file_bytes, bytes);
 out:
     manifest_edit_deinit(&edit);
     return status;

@@ -285,7 +285,7 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
         status = file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error);
     if (status == VARVE_OK)
         status = list_remove(dir, ret_error);
-    for (size_t k = 0; k < sizeof lists / sizeof lists[0]; k++)
+    for (size_t k = 0; k < ARRAY_COUNT(lists); k++)
         for (size_t i = 0; status == VARVE_OK && i < lists[k].ids->count; i++)
             status = file_remove(dir, lists[k].kind, lists[k].ids->ids[i], ret_error);
     store_scan_deinit(&scan);

@@ -189,8 +189,7 @@ static bool compact_for_reads(struct housekeeping *own)
 
 static void sample_job_run(struct thread_job *job)
 {
-    struct housekeeping *own =
-        (struct housekeeping *)(void *)((char *)job - offsetof(struct housekeeping, sample.job));
+    struct housekeeping *own = container_of(job, struct housekeeping, sample.job);
     struct core *core = own->core;
     const uint64_t began_us = env_mono_us(core->env);
     enum varve_status status =

@@ -155,9 +155,10 @@ static enum varve_status segment_beyond_check(const struct store_files *files,
     if (status != VARVE_OK || !*ret_in_log || follows)
         return status;
     return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "log segment %llu contains data, but the manifest ends with segment %llu: a "
+                     "log segment %" PRIu64
+                     " contains data, but the manifest ends with segment %" PRIu64 ": a "
                      "record of the manifest is missing",
-                     (unsigned long long)id, (unsigned long long)last);
+                     id, last);
 }
 
 enum varve_status store_check_segment(const struct store_files *files,
@@ -168,13 +169,12 @@ enum varve_status store_check_segment(const struct store_files *files,
         return segment_beyond_check(files, state, id, ret_in_log, ret_error);
     if (!id_list_has(&files->scan.segments, id))
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "log segment %llu is missing (expected segments %llu to %llu)",
-                         (unsigned long long)id, (unsigned long long)state->first_live_segment,
-                         (unsigned long long)state->last_segment);
+                         "log segment %" PRIu64 " is missing (expected segments %" PRIu64
+                         " to %" PRIu64 ")",
+                         id, state->first_live_segment, state->last_segment);
     if (id != state->last_segment && manifest_state_sealed_length(state, id) == 0)
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "log segment %llu is not the last one, but was never sealed",
-                         (unsigned long long)id);
+                         "log segment %" PRIu64 " is not the last one, but was never sealed", id);
     *ret_in_log = true;
     return VARVE_OK;
 }

@@ -31,8 +31,7 @@ static uint64_t id_take_locked(struct removal *removal)
 
 static void removal_run(struct thread_job *job)
 {
-    struct removal *removal =
-        (struct removal *)(void *)((char *)job - offsetof(struct removal, job));
+    struct removal *removal = container_of(job, struct removal, job);
     mutex_lock(&removal->mu.lock);
     uint64_t file_id = id_take_locked(removal);
     removal->mu.queued = file_id != 0;
@@ -57,8 +56,7 @@ void removal_finish(struct removal *removal)
 
 static void table_dropped(struct table_owner *owner, uint64_t file_id)
 {
-    struct removal *removal =
-        (struct removal *)(void *)((char *)owner - offsetof(struct removal, owner));
+    struct removal *removal = container_of(owner, struct removal, owner);
     bool submit = false, taken = false;
     mutex_lock(&removal->mu.lock);
     if (!removal->mu.closing && !removal->core->stepped &&

@@ -37,8 +37,8 @@ void version_set_remove_table(struct version_set *versions, uint64_t file_id)
     if (status == VARVE_OK)
         status = env_remove(core->env, path);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        log_write(&core->log, VARVE_LOG_WARNING, "cannot remove table %llu: %s",
-                  (unsigned long long)file_id, status_reason(status));
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot remove table %" PRIu64 ": %s", file_id,
+                  status_reason(status));
 }
 
 void version_set_remove_outputs(struct version_set *versions, const struct manifest_edit *edit,
@@ -107,8 +107,8 @@ void version_set_drop_outputs(struct version_set *versions, const struct manifes
             buf_append_fixed64(&versions->undecided_tables, edit->added[i].file_id);
         if (status != VARVE_OK) /* the next open removes it */
             log_write(&versions->core->log, VARVE_LOG_WARNING,
-                      "unused table %llu will not be removed until the next open",
-                      (unsigned long long)edit->added[i].file_id);
+                      "unused table %" PRIu64 " will not be removed until the next open",
+                      edit->added[i].file_id);
     }
     mutex_unlock(&versions->manifest.mu.lock);
 }

@@ -41,14 +41,14 @@ static enum varve_status table_check(struct recovery_loss *loss, const struct ta
     sstable_reader_free(reader);
     if (status == VARVE_OK || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return status;
-    status =
-        line_add(loss,
-                 "%s: %s; reads of its %llu entries fail (keys from \"%s\" to \"%s\", revisions "
-                 "from %llu to %llu)",
-                 what.path, what.text, (unsigned long long)meta->entry_count,
-                 escape_short(entry_user_key(table_smallest(table)), from),
-                 escape_short(entry_user_key(table_largest(table)), to),
-                 (unsigned long long)meta->sequence_min, (unsigned long long)meta->sequence_max);
+    status = line_add(loss,
+                      "%s: %s; reads of its %" PRIu64
+                      " entries fail (keys from \"%s\" to \"%s\", revisions "
+                      "from %" PRIu64 " to %" PRIu64 ")",
+                      what.path, what.text, meta->entry_count,
+                      escape_short(entry_user_key(table_smallest(table)), from),
+                      escape_short(entry_user_key(table_largest(table)), to), meta->sequence_min,
+                      meta->sequence_max);
     return status == VARVE_OK ? compaction_damage_edit(quarantine, table) : status;
 }
 
@@ -67,25 +67,25 @@ static enum varve_status log_damaged(void *context, const struct log_damage *dam
 {
     struct recovery_loss *loss = context;
     char revisions[80] = "it is unknown which revisions are missing";
-    unsigned long long first = damage->first_sequence, next = damage->next_sequence;
+    uint64_t first = damage->first_sequence, next = damage->next_sequence;
     if (first != 0 && next == first)
         snprintf(revisions, sizeof revisions, "no revision is missing");
     else if (first != 0 && next == first + 1)
-        snprintf(revisions, sizeof revisions, "revision %llu is missing", first);
+        snprintf(revisions, sizeof revisions, "revision %" PRIu64 " is missing", first);
     else if (first != 0 && next > first)
-        snprintf(revisions, sizeof revisions, "revisions %llu to %llu are missing", first,
-                 next - 1);
+        snprintf(revisions, sizeof revisions, "revisions %" PRIu64 " to %" PRIu64 " are missing",
+                 first, next - 1);
     else if (first != 0)
-        snprintf(revisions, sizeof revisions, "revisions from %llu on may be missing", first);
+        snprintf(revisions, sizeof revisions, "revisions from %" PRIu64 " on may be missing",
+                 first);
     else if (next != 0)
-        snprintf(revisions, sizeof revisions, "revisions before %llu may be missing", next);
+        snprintf(revisions, sizeof revisions, "revisions before %" PRIu64 " may be missing", next);
     if (loss->count++ == 0)
         loss->frames = loss->log.frames;
     if (damage->offset == damage->end_offset)
         return line_add(loss, "%s: %s; %s", damage->what->path, damage->what->text, revisions);
-    return line_add(loss, "%s, bytes %llu to %llu: %s; %s", damage->what->path,
-                    (unsigned long long)damage->offset, (unsigned long long)damage->end_offset,
-                    damage->what->text, revisions);
+    return line_add(loss, "%s, bytes %" PRIu64 " to %" PRIu64 ": %s; %s", damage->what->path,
+                    damage->offset, damage->end_offset, damage->what->text, revisions);
 }
 
 /* Counts the entries after the first damage, and records their key range. */
@@ -120,8 +120,8 @@ static enum varve_status report_write(struct recovery_loss *loss, uint64_t manif
     enum varve_status status = store_dir_hold_lost(&loss->core->home, dir, &lost);
     if (status != VARVE_OK)
         return status;
-    int size = snprintf(loss->report_path, sizeof loss->report_path, "%s/loss-%06llu.txt", dir,
-                        (unsigned long long)manifest_id);
+    int size = snprintf(loss->report_path, sizeof loss->report_path, "%s/loss-%06" PRIu64 ".txt",
+                        dir, manifest_id);
     status = (size_t)size < sizeof loss->report_path ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
     if (status == VARVE_OK)
         status = env_replace_file(lost, dir, loss->report_path, buf_slice(&loss->report));
@@ -146,13 +146,12 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
     if (loss->count == 0 || !stops)
         loss->frames = loss->log.frames;
     if (status == VARVE_OK && loss->dropped > 0)
-        status = line_add(loss,
-                          "recovery mode point-in-time also drops the %llu later entries of the "
-                          "log, with keys from \"%s\" to \"%s\" and revisions up to %llu",
-                          (unsigned long long)loss->dropped,
-                          escape_short(buf_slice(&loss->smallest), from),
-                          escape_short(buf_slice(&loss->largest), to),
-                          (unsigned long long)log_replay_last_sequence(&loss->log));
+        status = line_add(
+            loss,
+            "recovery mode point-in-time also drops the %" PRIu64 " later entries of the "
+            "log, with keys from \"%s\" to \"%s\" and revisions up to %" PRIu64,
+            loss->dropped, escape_short(buf_slice(&loss->smallest), from),
+            escape_short(buf_slice(&loss->largest), to), log_replay_last_sequence(&loss->log));
     if (status != VARVE_OK || loss->report.size == 0)
         return status;
     status = report_write(loss, manifest_id);

@@ -32,14 +32,13 @@ static void damage_explain(struct varve_error *error, const struct table *table)
     if (error == NULL)
         return;
     size_t size = strlen(error->text);
-    snprintf(
-        error->text + size, sizeof error->text - size,
-        "; put the right file back, restore a backup, or see varve-tool repair --dry-run. "
-        "Recovery mode salvage opens the store "
-        "without it: reads of its %llu entries, from \"%s\" to \"%s\", then fail until it is back",
-        (unsigned long long)table->meta.entry_count,
-        escape_short(entry_user_key(table_smallest(table)), from),
-        escape_short(entry_user_key(table_largest(table)), to));
+    snprintf(error->text + size, sizeof error->text - size,
+             "; put the right file back, restore a backup, or see varve-tool repair --dry-run. "
+             "Recovery mode salvage opens the store "
+             "without it: reads of its %" PRIu64
+             " entries, from \"%s\" to \"%s\", then fail until it is back",
+             table->meta.entry_count, escape_short(entry_user_key(table_smallest(table)), from),
+             escape_short(entry_user_key(table_largest(table)), to));
 }
 
 static enum varve_status round_add(struct round *round, const struct table *table)

@@ -203,14 +203,14 @@ enum varve_status repair_stage_install(struct repair_stage *stage,
     struct install install = {.stage = stage, .aside = ret_aside};
     char name[32];
     enum varve_status status = manifest_load(&install, ret_error);
-    snprintf(name, sizeof name, "repair-%016llx", (unsigned long long)install.state.history);
+    snprintf(name, sizeof name, "repair-%016" PRIx64, install.state.history);
     if (status == VARVE_OK)
         status = dir_hold(stage, stage->env, name, ret_aside, &install.env);
     if (status == VARVE_OK)
         status = dir_visit(install.env, stage->path, staged_move, &install);
     if (status == VARVE_OK)
         status = dir_visit(install.env, home, original_move, &install);
-    for (size_t i = 0; status == VARVE_OK && i < sizeof dirs / sizeof dirs[0]; i++)
+    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(dirs); i++)
         status = env_sync_dir(install.env, dirs[i]);
     if (status == VARVE_OK)
         status = file_move(install.env, "CURRENT", stage->path, home);

@@ -50,7 +50,7 @@ struct table_pass {
 static enum varve_status pass_damage(const struct table_pass *pass, const char *what)
 {
     return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                     "entry %llu of the table: %s", (unsigned long long)pass->entries, what);
+                     "entry %" PRIu64 " of the table: %s", pass->entries, what);
 }
 
 static enum varve_status entry_check(struct table_pass *pass, const struct entry_iterator *it)
@@ -89,21 +89,18 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
         return status;
     if (it->status != VARVE_OK)
         return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
-                         "the block after entry %llu of the table: %s",
-                         (unsigned long long)pass->entries, varve_status_text(it->status));
+                         "the block after entry %" PRIu64 " of the table: %s", pass->entries,
+                         varve_status_text(it->status));
     bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||
                     pass->expiring != pass->meta->expiring_count))
         return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                         "the number or kinds of entries differ: the table has %llu entries "
-                         "(%llu tombstones, %llu expiring), but "
-                         "the manifest says %llu (%llu, %llu)",
-                         (unsigned long long)pass->entries, (unsigned long long)pass->tombstones,
-                         (unsigned long long)pass->expiring,
-                         (unsigned long long)pass->meta->entry_count,
-                         (unsigned long long)pass->meta->tombstone_count,
-                         (unsigned long long)pass->meta->expiring_count);
+                         "the number or kinds of entries differ: the table has %" PRIu64 " entries "
+                         "(%" PRIu64 " tombstones, %" PRIu64 " expiring), but "
+                         "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
+                         pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
+                         pass->meta->tombstone_count, pass->meta->expiring_count);
     if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
         return pass_damage(pass, "the last key differs from the largest key in the manifest");
     return VARVE_OK;

@@ -102,7 +102,7 @@ struct run run_of(uint64_t id, struct table **tables, size_t count)
 
 static struct run_tables *run_shared(const struct run *run)
 {
-    return (struct run_tables *)(void *)((char *)run->tables - offsetof(struct run_tables, tables));
+    return container_of(run->tables, struct run_tables, tables);
 }
 
 static const struct run *run_ref(const struct run *run)
@@ -259,8 +259,8 @@ static enum varve_status changes_remove(struct changes *changes, const struct ve
     struct table *table = version_find(base, removed->file_id);
     if (table == NULL || table->meta.level != removed->level)
         return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "a manifest edit removes table %llu, which is not in level %u",
-                         (unsigned long long)removed->file_id, removed->level);
+                         "a manifest edit removes table %" PRIu64 ", which is not in level %u",
+                         removed->file_id, removed->level);
     changes->removed.tables[changes->removed.count++] = table;
     return VARVE_OK;
 }
@@ -273,8 +273,8 @@ static enum varve_status changes_add(struct changes *changes, const struct versi
     if (meta->level >= VARVE_LEVELS_MAX || !entry_key_is_valid(smallest) ||
         !entry_key_is_valid(largest) || entry_key_compare(smallest, largest) > 0)
         return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "a manifest edit adds table %llu with a bad level or key range",
-                         (unsigned long long)meta->file_id);
+                         "a manifest edit adds table %" PRIu64 " with a bad level or key range",
+                         meta->file_id);
     struct table *table = NULL;
     enum varve_status status = table_new(meta, owner, &table);
     if (status != VARVE_OK)
@@ -306,8 +306,8 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
     for (size_t i = 1; i < changes->removed.count; i++)
         if (changes->removed.tables[i] == changes->removed.tables[i - 1])
             return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                             "a manifest edit removes table %llu twice",
-                             (unsigned long long)changes->removed.tables[i]->meta.file_id);
+                             "a manifest edit removes table %" PRIu64 " twice",
+                             changes->removed.tables[i]->meta.file_id);
     return VARVE_OK;
 }
 
@@ -324,8 +324,8 @@ static enum varve_status by_id_build(struct version *version, const struct versi
                     &clash))
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                     "a manifest edit adds table %llu, which already exists",
-                     (unsigned long long)clash.b->meta.file_id);
+                     "a manifest edit adds table %" PRIu64 ", which already exists",
+                     clash.b->meta.file_id);
 }
 
 /* Builds `run` by applying the changes to `base`. If no table remains, `run` stays zeroed. */
@@ -344,9 +344,8 @@ static enum varve_status run_build(struct run *run, const struct run *base,
     if (!lists_merge(&merged, &before, &changes->removed, &changes->added, order_by_key, &clash)) {
         free(shared);
         return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "tables %llu and %llu of run %llu overlap",
-                         (unsigned long long)clash.a->meta.file_id,
-                         (unsigned long long)clash.b->meta.file_id, (unsigned long long)base->id);
+                         "tables %" PRIu64 " and %" PRIu64 " of run %" PRIu64 " overlap",
+                         clash.a->meta.file_id, clash.b->meta.file_id, base->id);
     }
     atomic_init(&shared->references, 1);
     for (size_t t = 0; t < count; t++)

@@ -36,8 +36,8 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
         status = store_dir_hold_lost(&core->home, dir, &lost);
     if (status != VARVE_OK)
         return status;
-    snprintf(path, sizeof path, "%s/%06llu.wal-%llu", dir, (unsigned long long)tail->segment_id,
-             (unsigned long long)tail->offset);
+    snprintf(path, sizeof path, "%s/%06" PRIu64 ".wal-%" PRIu64, dir, tail->segment_id,
+             tail->offset);
     status = env_open(core->env, from_path, ENV_OPEN_READ, &from);
     if (status != VARVE_OK)
         goto out;

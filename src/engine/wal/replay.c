@@ -112,13 +112,15 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     if (is_behind_unsealed(replay, reader->segment_id) &&
         tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "the segment had been synced (up to offset %llu), but the manifest does "
+                         "the segment had been synced (up to offset %" PRIu64
+                         "), but the manifest does "
                          "not name it: a record of the manifest is missing",
-                         (unsigned long long)tail.synced_offset);
+                         tail.synced_offset);
     if (tail.kind == WAL_TAIL_DAMAGED)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "a frame is damaged although the log had been synced (up to offset %llu)",
-                         (unsigned long long)tail.synced_offset);
+        return error_set(
+            ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+            "a frame is damaged although the log had been synced (up to offset %" PRIu64 ")",
+            tail.synced_offset);
     *ret_end = (struct log_end){.offset = tail.offset,
                                 .end_offset = tail.end_offset,
                                 .frames_dropped = tail.frames_dropped};

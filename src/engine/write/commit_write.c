@@ -16,7 +16,7 @@
 
 static struct commit_write *write_of(struct commit_env *env)
 {
-    return (struct commit_write *)(void *)((char *)env - offsetof(struct commit_write, env));
+    return container_of(env, struct commit_write, env);
 }
 
 /* Adds to a counter that changes only under wal.lock, and so needs no atomic addition. */

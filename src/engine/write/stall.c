@@ -194,9 +194,9 @@ bool stall_check_end(struct stall *stall)
         stall->mu.reported = false;
     mutex_unlock(&stall->mu.lock);
     if (over)
-        log_write(
-            &stall->core->log, VARVE_LOG_WARNING,
-            "writes are no longer stalled: in a period of %llu ms, they waited %llu ms in total",
-            (unsigned long long)lasted_ms, (unsigned long long)waited_ms);
+        log_write(&stall->core->log, VARVE_LOG_WARNING,
+                  "writes are no longer stalled: in a period of %" PRIu64
+                  " ms, they waited %" PRIu64 " ms in total",
+                  lasted_ms, waited_ms);
     return ends && !over;
 }

@@ -136,8 +136,7 @@ static void log_written(void *self, struct engine_written *ret_written)
 static enum varve_status log_stats(void *self, struct buf *text)
 {
     const struct log_store *store = self;
-    return buf_append_format(text, "bytes appended: %llu\n",
-                             (unsigned long long)store->written_bytes);
+    return buf_append_format(text, "bytes appended: %" PRIu64 "\n", store->written_bytes);
 }
 
 const struct engine engine_log = {

@@ -24,7 +24,7 @@ struct permutation permutation_make(uint64_t num, uint64_t seed)
         .mask = UINT64_MAX >> (WORD_BITS - bits),
         .shift = (bits + 1) / 2,
     };
-    for (size_t i = 0; i < sizeof permutation.steps / sizeof permutation.steps[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(permutation.steps); i++)
         permutation.steps[i] = random_next(&random);
     return permutation;
 }
@@ -33,7 +33,7 @@ uint64_t permutation_at(const struct permutation *permutation, uint64_t place)
 {
     uint64_t number = place;
     do {
-        for (size_t i = 0; i < sizeof permutation->steps / sizeof permutation->steps[0]; i++) {
+        for (size_t i = 0; i < ARRAY_COUNT(permutation->steps); i++) {
             number = (number + permutation->steps[i]) & permutation->mask;
             number ^= number >> permutation->shift;
             number = number * (permutation->steps[i] | 1) & permutation->mask;

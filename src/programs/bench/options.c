@@ -229,7 +229,7 @@ static const struct option option_table[] = {
     {"rounds", "N", "rounds of a comparison (default 5)", set_number, FIELD(rounds), 1, ROUNDS_MAX},
     {"json", NULL, "print one JSON object per workload", set_flag, FIELD(json)},
 };
-#define OPTION_COUNT (sizeof option_table / sizeof option_table[0])
+#define OPTION_COUNT ARRAY_COUNT(option_table)
 
 static enum varve_status parse_one(struct bench_options *options, const char *argument,
                                    struct varve_error *ret_error)

@@ -379,12 +379,12 @@ static const struct workload workloads[] = {
 
 const struct workload *workload_at(size_t i)
 {
-    return i < sizeof workloads / sizeof workloads[0] ? &workloads[i] : NULL;
+    return i < ARRAY_COUNT(workloads) ? &workloads[i] : NULL;
 }
 
 const struct workload *workload_find(const char *name)
 {
-    for (size_t i = 0; i < sizeof workloads / sizeof workloads[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(workloads); i++) {
         if (strcmp(name, workloads[i].name) == 0)
             return &workloads[i];
     }

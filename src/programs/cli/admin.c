@@ -246,13 +246,14 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
         return cli_fail_store(cli, status, NULL);
     const struct varve_client_backup info = made.info;
     if (info.tables_damaged > 0)
-        (void)cli_fail(CLI_OK, "damaged tables in the backup: %llu",
-                       (unsigned long long)info.tables_damaged);
-    unsigned long long revision = info.revision, files = info.files, bytes = info.bytes;
+        (void)cli_fail(CLI_OK, "damaged tables in the backup: %" PRIu64, info.tables_damaged);
+    uint64_t revision = info.revision, files = info.files, bytes = info.bytes;
     status = GIVEN(cli, json)
-                 ? output_format("{\"revision\":%llu,\"files\":%llu,\"bytes\":%llu}\n", revision,
-                                 files, bytes)
-                 : output_format("revision %llu, %llu files, %llu bytes\n", revision, files, bytes);
+                 ? output_format("{\"revision\":%" PRIu64 ",\"files\":%" PRIu64
+                                 ",\"bytes\":%" PRIu64 "}\n",
+                                 revision, files, bytes)
+                 : output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes\n",
+                                 revision, files, bytes);
     return status == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 

@@ -139,7 +139,7 @@ static enum cli_exit run_lsm_cli(int count, char **arguments)
 static enum cli_exit run_olive(int count, char **arguments)
 {
     static const char *const words[][2] = {{"put", "put"}, {"get", "get"}, {"delete", "del"}};
-    for (size_t i = 0; count >= 3 && i < sizeof words / sizeof words[0]; i++)
+    for (size_t i = 0; count >= 3 && i < ARRAY_COUNT(words); i++)
         if (strcmp(arguments[1], words[i][0]) == 0)
             return run_on(NULL, words[i][1], count - 1, arguments + 1);
     return cli_fail(CLI_USAGE, "usage: olive-cli put KEY VALUE, get KEY, delete KEY");
@@ -158,7 +158,7 @@ bool names_run(int count, char **arguments, enum cli_exit *ret_result)
     };
     const char *slash = count > 0 ? strrchr(arguments[0], '/') : NULL;
     const char *name = slash != NULL ? slash + 1 : count > 0 ? arguments[0] : "";
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
         if (strcmp(name, names[i].name) == 0) {
             *ret_result = names[i].run(count, arguments);
             return true;

@@ -25,7 +25,7 @@ static bool has_other_members(json_t *line)
     static const char *const names[] = {"op",       "key", "key64",    "value",
                                         "encoding", "ttl", "revision", "expires_at"};
     size_t known = 0;
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
         known += json_object_get(line, names[i]) != NULL;
     return known != json_object_size(line);
 }
@@ -40,10 +40,10 @@ static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
     bool has_ttl = json_object_get(line, "ttl") != NULL;
     uint64_t ttl_s = 0;
     size_t i = 0;
-    while (kind != NULL && i < sizeof kinds / sizeof kinds[0] && strcmp(kinds[i], kind) != 0)
+    while (kind != NULL && i < ARRAY_COUNT(kinds) && strcmp(kinds[i], kind) != 0)
         i++;
     op->kind = (enum varve_client_op_kind)i;
-    if (i == sizeof kinds / sizeof kinds[0] || has_other_members(line) ||
+    if (i == ARRAY_COUNT(kinds) || has_other_members(line) ||
         (kind == NULL && json_object_get(line, "op") != NULL) ||
         item_read(text, line, &batch->decoded[batch->count], &item) != VARVE_OK ||
         (op->kind == VARVE_CLIENT_PUT) != (json_object_get(line, "value") != NULL) ||

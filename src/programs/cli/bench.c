@@ -21,7 +21,7 @@
 struct bench {
     uint64_t num;
     size_t clients;
-    unsigned long long run; /* makes the keys of this run unique */
+    uint64_t run; /* makes the keys of this run unique */
     struct varve_slice value;
     struct histogram latency;
 };
@@ -41,8 +41,7 @@ static enum varve_status run_one(struct worker *worker, uint64_t i)
     const struct varve_client_write how = {.sync = cli_sync(&worker->cli)};
     struct varve_slice value = {0};
     char text[KEY_BYTES];
-    snprintf(text, sizeof text, "varve-bench/%016llx/%012llu", worker->bench->run,
-             (unsigned long long)i);
+    snprintf(text, sizeof text, "varve-bench/%016" PRIx64 "/%012" PRIu64, worker->bench->run, i);
     struct varve_slice key = varve_slice_str(text);
     if (worker->kind == VARVE_CLIENT_PUT)
         return store->ops->put(store, key, worker->bench->value, &how, NULL);
@@ -89,10 +88,9 @@ static enum cli_exit run_round(struct bench *bench, struct worker *workers, cons
             return workers[i].result;
     if (kind == VARVE_CLIENT_DELETE)
         return CLI_OK;
-    return output_format("%s: %.0f per second, p50 %llu us, p99 %llu us\n", name,
-                         (double)bench->num / seconds,
-                         (unsigned long long)histogram_percentile(&bench->latency, 50),
-                         (unsigned long long)histogram_percentile(&bench->latency, 99)) == VARVE_OK
+    return output_format("%s: %.0f per second, p50 %" PRIu64 " us, p99 %" PRIu64 " us\n", name,
+                         (double)bench->num / seconds, histogram_percentile(&bench->latency, 50),
+                         histogram_percentile(&bench->latency, 99)) == VARVE_OK
                ? CLI_OK
                : CLI_OTHER;
 }
@@ -116,8 +114,9 @@ static enum cli_exit run_bench(struct cli *cli, int count, char **operands)
     uint64_t value_bytes = GIVEN(cli, value_size) ? NUMBER_OF(cli, value_size) : VALUE_DEFAULT;
     if (clients == 0 || clients > CLIENTS_MAX || value_bytes > VALUE_MAX) {
         free(bench);
-        return cli_fail(CLI_USAGE, "--clients must be from 1 to %u, and --value-size at most %llu",
-                        CLIENTS_MAX, (unsigned long long)VALUE_MAX);
+        return cli_fail(CLI_USAGE,
+                        "--clients must be from 1 to %u, and --value-size at most %" PRIu64,
+                        CLIENTS_MAX, VALUE_MAX);
     }
     struct worker *workers = calloc(clients, sizeof *workers);
     void *value = calloc(1, value_bytes + 1);

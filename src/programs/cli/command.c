@@ -44,7 +44,7 @@ enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
 enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
 {
     static const char *const of_tool[] = {"restore", "drill", "verify", "check", "repair"};
-    for (size_t i = 0; i < sizeof of_tool / sizeof of_tool[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(of_tool); i++)
         if (strcmp(name, of_tool[i]) == 0)
             return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
     return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
@@ -95,8 +95,8 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     const char *hint = failure->http_status == 401 ? " (use --token-file to send a token)" : "";
     char text[PRINT_LINE_BYTES];
     if (key != NULL && status == VARVE_CONFLICT && failure->revision != 0)
-        snprintf(text, sizeof text, "%s; its revision is %llu", failure->text,
-                 (unsigned long long)failure->revision);
+        snprintf(text, sizeof text, "%s; its revision is %" PRIu64, failure->text,
+                 failure->revision);
     else
         snprintf(text, sizeof text, "%s%s", failure->text, hint);
     return key != NULL ? fail_key(result, *key, text) : cli_fail(result, "%s", text);

@@ -118,7 +118,7 @@ static enum cli_exit completion(struct cli *cli, int count, char **operands)
         void (*print)(void);
     } shells[] = {{"bash", print_bash}, {"zsh", print_zsh}, {"fish", print_fish}};
     (void)cli, (void)count;
-    for (size_t i = 0; i < sizeof shells / sizeof shells[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(shells); i++)
         if (strcmp(operands[0], shells[i].shell) == 0) {
             shells[i].print();
             return CLI_OK;

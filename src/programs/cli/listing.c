@@ -26,10 +26,10 @@ static enum varve_status print_end(const struct listing *listing)
 
 static enum varve_status print_long(const struct varve_client_item *item)
 {
-    enum varve_status status = output_format("%20llu ", (unsigned long long)item->revision);
+    enum varve_status status = output_format("%20" PRIu64 " ", item->revision);
     if (status != VARVE_OK)
         return status;
-    return item->expires_at != 0 ? output_format("%12llu ", (unsigned long long)item->expires_at)
+    return item->expires_at != 0 ? output_format("%12" PRIu64 " ", item->expires_at)
                                  : output_format("%12s ", "-");
 }
 
@@ -147,7 +147,7 @@ static enum cli_exit count_keys(struct cli *cli, int count, char **operands)
     enum varve_status status = cli->store->ops->count(cli->store, &range, &keys);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    return output_format("%llu\n", (unsigned long long)keys) == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_format("%" PRIu64 "\n", keys) == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 
 const struct command command_count = {

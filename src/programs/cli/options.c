@@ -55,7 +55,7 @@ static bool read_value(struct cli_value *value, enum option_kind kind)
         return false;
     if (kind == NUMBER)
         return *rest == '\0';
-    for (size_t i = 0; i < sizeof units / sizeof units[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(units); i++)
         if (strcmp(rest, units[i].unit) == 0 && value->number > 0 &&
             value->number <= UINT64_MAX / units[i].ms) {
             value->number *= units[i].ms;

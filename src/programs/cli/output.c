@@ -159,11 +159,11 @@ static void draw(struct progress *progress, uint64_t now_ms)
     memset(bar, '.', BAR_WIDTH);
     memset(bar, '#', share * BAR_WIDTH / 100);
     if (progress->total != 0)
-        fprintf(stderr, "\r[%s] %3llu %%  ", bar, (unsigned long long)share);
+        fprintf(stderr, "\r[%s] %3" PRIu64 " %%  ", bar, share);
     else
         fprintf(stderr, "\r");
-    fprintf(stderr, "%llu %s, %llu per second  ", (unsigned long long)progress->done,
-            progress->what, (unsigned long long)(progress->done * 1000 / ms));
+    fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 " per second  ", progress->done, progress->what,
+            (progress->done * 1000 / ms));
     fflush(stderr);
     progress->drawn_ms = now_ms;
 }

@@ -67,7 +67,7 @@ static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char 
 
 static void run_words(struct shell *shell, int count, char **words)
 {
-    for (size_t i = 0; i < sizeof capitals / sizeof capitals[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(capitals); i++)
         if (strcmp(words[0], capitals[i].word) == 0) {
             shell->result = run_capital(shell, i, count, words);
             return;

@@ -41,7 +41,7 @@ static void print_operations(const struct sample *before, const struct sample *n
 {
     static const char *const names[] = {"get", "put", "delete", "range", "batch"};
     printf("\n%-8s %12s %12s %10s %10s\n", "", "a second", "all", "p50 us", "p99 us");
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
         char count[32], p50[32], p99[32];
         snprintf(count, sizeof count, "ops.%s.count", names[i]);
         snprintf(p50, sizeof p50, "ops.%s.p50_us", names[i]);

@@ -66,8 +66,7 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     }
     buf_deinit(&export.line);
     if (status == VARVE_OK && end.damaged > 0)
-        (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %llu",
-                       (unsigned long long)end.damaged);
+        (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %" PRIu64, end.damaged);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
@@ -141,8 +140,7 @@ static enum cli_exit write_ops(struct import *import)
 
 static enum cli_exit fail_line(const struct import *import, const char *what)
 {
-    return cli_fail(CLI_USAGE, "%s: line %llu: %s", import->path,
-                    (unsigned long long)import->line_number, what);
+    return cli_fail(CLI_USAGE, "%s: line %" PRIu64 ": %s", import->path, import->line_number, what);
 }
 
 static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
@@ -244,8 +242,8 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     if (result == CLI_OK)
         result = read_lines(&import, file);
     progress_end(&import.progress);
-    fprintf(stderr, "%llu keys %s, %llu existing ones kept\n", (unsigned long long)import.written,
-            GIVEN(cli, dry_run) ? "would be written" : "written", (unsigned long long)import.kept);
+    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept\n", import.written,
+            GIVEN(cli, dry_run) ? "would be written" : "written", import.kept);
     if (file != stdin)
         (void)fclose(file); /* the file was only read */
     buf_deinit(&import.decoded);

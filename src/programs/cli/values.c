@@ -117,10 +117,9 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
         if (status != VARVE_OK)
             result = cli_fail_store(cli, status, &key);
         else if (GIVEN(cli, json))
-            result =
-                output_format("{\"revision\":%llu}\n", (unsigned long long)revision) == VARVE_OK
-                    ? CLI_OK
-                    : CLI_OTHER;
+            result = output_format("{\"revision\":%" PRIu64 "}\n", revision) == VARVE_OK
+                         ? CLI_OK
+                         : CLI_OTHER;
     }
     buf_deinit(&bytes);
     return result;
@@ -168,8 +167,7 @@ static enum cli_exit ask(const struct doomed *doomed, struct varve_slice prefix,
     char answer[16] = "", text[ESCAPE_SHORT_BYTES];
     static struct varve_client_op ops[DELETE_KEYS];
     make_ops(doomed, ops);
-    fprintf(stderr, "%llu keys begin with \"%s\":\n", (unsigned long long)count,
-            escape_short(prefix, text));
+    fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
     for (size_t i = 0; i < doomed->count && i < SHOWN_KEYS; i++)
         fprintf(stderr, "  %s\n", escape_short(ops[i].key, text));
     if (count > SHOWN_KEYS)
@@ -236,7 +234,7 @@ static enum cli_exit delete_prefix(struct cli *cli)
     if (result == CLI_OK && status != VARVE_OK)
         result = cli_fail_store(cli, status, NULL);
     if (deleted > 0 || result == CLI_OK)
-        fprintf(stderr, "%llu keys deleted\n", (unsigned long long)deleted);
+        fprintf(stderr, "%" PRIu64 " keys deleted\n", deleted);
     return result;
 }
 

@@ -296,7 +296,7 @@ static void write_stats(struct json_writer *writer, struct varve_db *db)
         {"wal_spare_bytes", stats.wal_spare_bytes},
         {"recovery_us", stats.recovery_us},
     };
-    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(figures); i++)
         json_member_uint(writer, figures[i].name, figures[i].value);
     json_write_name(writer, "disk"); /* the same name as in a server's statistics */
     json_write_object_begin(writer);

@@ -118,7 +118,7 @@ tool_run_fn *tool_name_find(const char *path)
         {"lsm-wal-dump", run_dump_log},
     };
     const char *slash = strrchr(path, '/');
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
         if (strcmp(slash != NULL ? slash + 1 : path, names[i].name) == 0)
             return names[i].run;
     return NULL;

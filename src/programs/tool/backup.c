@@ -23,9 +23,9 @@ static int run(char **operands, bool json)
     enum varve_status closed = varve_close(db);
     if (status != VARVE_OK)
         return tool_fail("the backup failed", status, &error);
-    print_line(stdout, "backed up %s to %s: revision %llu, %llu files, %llu bytes", operands[0],
-               operands[1], (unsigned long long)info.revision, (unsigned long long)info.files,
-               (unsigned long long)info.bytes);
+    print_line(stdout,
+               "backed up %s to %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes",
+               operands[0], operands[1], info.revision, info.files, info.bytes);
     if (closed != VARVE_OK) {
         error = (struct varve_error){.offset = UINT64_MAX};
         return tool_fail("the backup is complete, but closing the store failed", closed, &error);

@@ -140,11 +140,12 @@ static int check_copy(const char *path, const char *scratch)
     bool agree = forwards.keys == back.keys && forwards.sum == back.sum;
     if (!agree)
         print_line(stdout,
-                   "damaged: forward and reverse scans differ: %llu keys forwards, %llu backwards",
-                   (unsigned long long)forwards.keys, (unsigned long long)back.keys);
+                   "damaged: forward and reverse scans differ: %" PRIu64 " keys forwards, %" PRIu64
+                   " backwards",
+                   forwards.keys, back.keys);
     bool sound = agree && forwards.problems + back.problems == 0;
-    print_line(stdout, "%s: %s: %llu keys read forwards, backwards and with gets", path,
-               sound ? "sound" : "DAMAGED", (unsigned long long)forwards.keys);
+    print_line(stdout, "%s: %s: %" PRIu64 " keys read forwards, backwards and with gets", path,
+               sound ? "sound" : "DAMAGED", forwards.keys);
     return sound ? TOOL_OK : TOOL_DAMAGED;
 }
 

@@ -58,7 +58,7 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
 {
     dump->problems++;
     if (!dump->json) {
-        print_line(stdout, "*** damaged at byte %llu: %s", (unsigned long long)offset, text);
+        print_line(stdout, "*** damaged at byte %" PRIu64 ": %s", offset, text);
         return;
     }
     struct json_writer writer;
@@ -126,10 +126,10 @@ static void show_entry_text(struct dump *dump, const struct shown_entry *entry)
         return;
     }
     if (entry->expires_at != 0)
-        snprintf(expiry, sizeof expiry, "%llu", (unsigned long long)entry->expires_at);
-    if (printf("%-*.*s | %12llu | %-6s | %-10s | %.*s%s\n", KEY_WIDTH, (int)key_size, key,
-               (unsigned long long)entry->revision, kind_name(entry->kind), expiry, (int)value_size,
-               value, is_cut ? "..." : "") < 0)
+        snprintf(expiry, sizeof expiry, "%" PRIu64, entry->expires_at);
+    if (printf("%-*.*s | %12" PRIu64 " | %-6s | %-10s | %.*s%s\n", KEY_WIDTH, (int)key_size, key,
+               entry->revision, kind_name(entry->kind), expiry, (int)value_size, value,
+               is_cut ? "..." : "") < 0)
         dump->status = VARVE_IO;
 }
 
@@ -210,7 +210,7 @@ static void dump_block(struct dump *dump, struct sstable_reader *reader, struct 
         status = dump_entries(dump, handle.offset, varve_slice_of(data, size));
     if (status != VARVE_OK) {
         char text[128];
-        snprintf(text, sizeof text, "a block of %llu bytes: %s", (unsigned long long)handle.size,
+        snprintf(text, sizeof text, "a block of %" PRIu64 " bytes: %s", handle.size,
                  status_reason(status));
         show_damage(dump, handle.offset, text);
     }
@@ -342,8 +342,7 @@ static enum varve_status dump_frames(struct dump *dump, struct wal_reader *reade
                 return status;
             status = find_frame(reader, &frame);
             uint64_t to = status == VARVE_OK ? frame.offset : tail.end_offset;
-            snprintf(text, sizeof text, "%llu bytes contain no intact frame",
-                     (unsigned long long)(to - from));
+            snprintf(text, sizeof text, "%" PRIu64 " bytes contain no intact frame", (to - from));
             show_damage(dump, from, text);
         }
         if (status == VARVE_OK && frame.batch_count > 0)
@@ -381,7 +380,7 @@ static void show_number(struct dump *dump, struct json_writer *writer, bool has,
     if (has && dump->json) {
         json_member_uint(writer, name, number);
     } else if (has) {
-        printf(" %s %llu", name, (unsigned long long)number);
+        printf(" %s %" PRIu64, name, number);
     }
 }
 
@@ -393,9 +392,9 @@ static void show_table(struct dump *dump, struct json_writer *writer,
     if (dump->json) {
         json_write_object_begin(writer);
     } else {
-        print_line(stdout, "  + table %llu: \"%.*s\" to \"%.*s\"",
-                   (unsigned long long)table->file_id, (int)smallest.size,
-                   (const char *)smallest.data, (int)largest.size, (const char *)largest.data);
+        print_line(stdout, "  + table %" PRIu64 ": \"%.*s\" to \"%.*s\"", table->file_id,
+                   (int)smallest.size, (const char *)smallest.data, (int)largest.size,
+                   (const char *)largest.data);
         printf("   ");
     }
     show_number(dump, writer, dump->json, "table", table->file_id);
@@ -463,7 +462,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
         if (dump->json)
             json_write_uint(&writer, edit->removed[i].file_id);
         else
-            printf("  - table %llu\n", (unsigned long long)edit->removed[i].file_id);
+            printf("  - table %" PRIu64 "\n", edit->removed[i].file_id);
     }
     end_list(dump, &writer);
     begin_list(dump, &writer, "added");
@@ -479,7 +478,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
 static void show_gap(void *context, uint64_t offset, uint64_t size)
 {
     char text[64];
-    snprintf(text, sizeof text, "%llu bytes contain no intact record", (unsigned long long)size);
+    snprintf(text, sizeof text, "%" PRIu64 " bytes contain no intact record", size);
     show_damage(context, offset, text);
 }
 
@@ -523,7 +522,7 @@ static int run(int count, char **arguments)
         else
             count = 0; /* leads to the usage error below */
     }
-    for (size_t i = 0; optind + 2 == count && i < sizeof kinds / sizeof kinds[0]; i++) {
+    for (size_t i = 0; optind + 2 == count && i < ARRAY_COUNT(kinds); i++) {
         if (strcmp(arguments[optind], kinds[i].kind) != 0)
             continue;
         dump.path = arguments[optind + 1];

@@ -18,9 +18,9 @@ static int run(char **operands, bool json)
     enum varve_status status = varve_backup_restore(operands[0], operands[1], &info, &error);
     if (status != VARVE_OK)
         return tool_fail("the restore failed", status, &error);
-    print_line(stdout, "restored %s to %s: revision %llu, %llu files, %llu bytes", operands[0],
-               operands[1], (unsigned long long)info.revision, (unsigned long long)info.files,
-               (unsigned long long)info.bytes);
+    print_line(stdout,
+               "restored %s to %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes",
+               operands[0], operands[1], info.revision, info.files, info.bytes);
     return TOOL_OK;
 }
 
@@ -51,8 +51,8 @@ static int run_drill(char **operands, bool json)
         return tool_fail("the restored store cannot be used", status, &error);
     if (removed != VARVE_OK)
         return tool_fail("the restored store cannot be removed", removed, &left);
-    print_line(stdout, "%s can be restored: revision %llu, %llu entries in tables", operands[0],
-               (unsigned long long)report.revision, (unsigned long long)report.entries);
+    print_line(stdout, "%s can be restored: revision %" PRIu64 ", %" PRIu64 " entries in tables",
+               operands[0], report.revision, report.entries);
     return TOOL_OK;
 }
 

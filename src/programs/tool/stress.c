@@ -348,9 +348,8 @@ static bool wait_process(const struct stress *stress, pid_t child, uint64_t unti
             return false;
         sleep_us(TICK_US);
         if (isatty(STDERR_FILENO) == 1)
-            fprintf(stderr, "\r%llu operations, %llu values checked ",
-                    (unsigned long long)atomic_load(&model->operations),
-                    (unsigned long long)atomic_load(&model->checks));
+            fprintf(stderr, "\r%" PRIu64 " operations, %" PRIu64 " values checked ",
+                    atomic_load(&model->operations), atomic_load(&model->checks));
     }
     check_exit(model, status);
     return true;
@@ -412,10 +411,10 @@ static int run_stress(struct stress *stress)
         fputc('\n', stderr);
     if (has_failed)
         print_line(stdout, "FAILED: %s", model->failure);
-    printf("%s: %llu operations, %llu values checked, %llu kills in %.1f s, seed %llu\n",
-           has_failed ? "wrong" : "right", (unsigned long long)model->operations,
-           (unsigned long long)model->checks, (unsigned long long)kills,
-           (double)(now_ms() - stress->begun_ms) / 1000, (unsigned long long)stress->seed);
+    printf("%s: %" PRIu64 " operations, %" PRIu64 " values checked, %" PRIu64
+           " kills in %.1f s, seed %" PRIu64 "\n",
+           has_failed ? "wrong" : "right", model->operations, model->checks, kills,
+           (double)(now_ms() - stress->begun_ms) / 1000, stress->seed);
     stress_model_free(model);
     return has_failed ? TOOL_DAMAGED : TOOL_OK;
 }

@@ -43,8 +43,7 @@ void stress_model_free(struct stress_model *model)
 struct varve_slice stress_key(const struct stress_model *model, uint32_t slot,
                               char text[STRESS_KEY_BYTES])
 {
-    snprintf(text, STRESS_KEY_BYTES, "varve-stress/%016llx/%010u", (unsigned long long)model->seed,
-             slot);
+    snprintf(text, STRESS_KEY_BYTES, "varve-stress/%016" PRIx64 "/%010u", model->seed, slot);
     return varve_slice_str(text);
 }
 
@@ -190,8 +189,7 @@ uint64_t stress_check_counter(struct stress_model *model, struct store *store,
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         stress_fail(model, "a get failed: %s", store->ops->failure(store)->text);
     else if (count < least || count > most)
-        stress_fail(model, "the counter is %llu after %llu increments", (unsigned long long)count,
-                    (unsigned long long)least);
+        stress_fail(model, "the counter is %" PRIu64 " after %" PRIu64 " increments", count, least);
     atomic_fetch_add(&model->checks, 1);
     return count;
 }

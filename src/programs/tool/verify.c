@@ -83,8 +83,8 @@ static int text_end(const char *path, enum varve_status status, const struct fig
 {
     char text[FIGURES_BYTES] = "";
     for (size_t i = 0, at = 0; i < count && at < sizeof text; i++)
-        at += (size_t)snprintf(text + at, sizeof text - at, "%s %s %llu", i == 0 ? ":" : ",",
-                               figures[i].name, (unsigned long long)figures[i].value);
+        at += (size_t)snprintf(text + at, sizeof text - at, "%s %s %" PRIu64, i == 0 ? ":" : ",",
+                               figures[i].name, figures[i].value);
     print_line(stdout, "%s: %s%s", path, status == VARVE_OK ? "sound" : "DAMAGED", text);
     return tool_exit_of(status);
 }
@@ -99,7 +99,7 @@ static int backup_run(const char *path, bool json)
         return tool_fail("cannot verify the backup", status, &error);
     const struct figure figures[] = {
         {"revision", info.revision}, {"files", info.files}, {"bytes", info.bytes}};
-    size_t count = status == VARVE_OK ? sizeof figures / sizeof figures[0] : 0;
+    size_t count = status == VARVE_OK ? ARRAY_COUNT(figures) : 0;
     if (json)
         json_begin(&findings, path, "backup");
     if (status != VARVE_OK)
@@ -125,7 +125,7 @@ static int store_run(const char *path, bool json)
         {"entries", report.entries},   {"bytes", report.table_bytes}, {"segments", report.segments},
         {"frames", report.frames},     {"problems", report.problems},
     };
-    size_t count = sizeof figures / sizeof figures[0];
+    size_t count = ARRAY_COUNT(figures);
     if (json)
         return json_end(&findings, status, figures, count);
     if (status == VARVE_CORRUPT)

@@ -74,7 +74,7 @@ static bool read_kind(struct json_reader *reader, const char *parent,
         [BATCH_GET] = "get",
         [BATCH_CHECK] = "check",
     };
-    for (size_t kind = 0; kind < sizeof names / sizeof names[0]; kind++) {
+    for (size_t kind = 0; kind < ARRAY_COUNT(names); kind++) {
         if (json_member_is(&members->op, names[kind])) {
             *ret_kind = (enum batch_op_kind)kind;
             return true;

@@ -150,7 +150,7 @@ struct json_member *json_members_find(struct json_members *members, struct varve
         {MEMBER(revision), false}, {MEMBER(expires_at), false},
     };
 #undef MEMBER
-    for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(known); i++) {
         if (name.size == known[i].size && (is_operation || known[i].in_put) &&
             memcmp(name.data, known[i].name, name.size) == 0)
             return (struct json_member *)(void *)((char *)members + known[i].offset);
@@ -308,7 +308,7 @@ void json_members_deinit(struct json_members *members)
     struct json_member *all[] = {&members->op,       &members->key,       &members->key64,
                                  &members->value,    &members->encoding,  &members->ttl,
                                  &members->revision, &members->expires_at};
-    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(all); i++)
         json_decref(all[i]->owned);
 }
 

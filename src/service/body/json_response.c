@@ -414,15 +414,14 @@ enum varve_status json_results_finish(const struct json_results *results, uint64
 {
     enum varve_status status = buf_reserve(out, json_results_bytes_max(results));
     if (status == VARVE_OK)
-        status = buf_append_format(out, "{\"revision\":%llu,\"results\":[",
-                                   (unsigned long long)revision);
+        status = buf_append_format(out, "{\"revision\":%" PRIu64 ",\"results\":[", revision);
     size_t done = 0;
     for (size_t i = 0; status == VARVE_OK && i < results->holes.size; i += sizeof(size_t)) {
         size_t hole;
         memcpy(&hole, results->holes.data + i, sizeof hole);
         status = buf_append(out, results->text.data + done, hole - done);
         if (status == VARVE_OK)
-            status = buf_append_format(out, "%llu", (unsigned long long)revision);
+            status = buf_append_format(out, "%" PRIu64, revision);
         done = hole;
     }
     if (status == VARVE_OK)

@@ -6,7 +6,6 @@
 
 #include <arpa/inet.h>
 #include <assert.h>
-#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -50,7 +49,7 @@ static const struct {
 
 const struct config_field *config_field_find(const char *name)
 {
-    for (size_t i = 0; i < sizeof former_names / sizeof former_names[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(former_names); i++) {
         if (strcmp(former_names[i].before, name) == 0)
             name = former_names[i].now;
     }

@@ -113,7 +113,7 @@ static bool is_port(const char *text)
 }
 
 static const char *const protocols[][2] = {{"TCP", "tcp"}, {"UDP", "udp"}, {"SCTP", "sctp"}};
-#define PROTOCOL_COUNT (sizeof protocols / sizeof protocols[0])
+#define PROTOCOL_COUNT ARRAY_COUNT(protocols)
 
 /* Returns whether the text has the form tcp://10.96.0.17:7070. */
 static bool is_endpoint(const char *text)

@@ -94,7 +94,7 @@ static const char *parse_name(struct varve_slice field, char ret_name[TOKEN_NAME
 
 static unsigned scope_find(struct varve_slice name)
 {
-    for (size_t i = 0; i < sizeof scope_names / sizeof scope_names[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(scope_names); i++) {
         if (slice_is(name, scope_names[i].name))
             return scope_names[i].scope;
     }

@@ -4,6 +4,7 @@
  * '...' marks text that is meant literally.
  */
 #include "service/config/value.h"
+#include "base/macros.h"
 
 #include <stdint.h>
 #include <stdio.h>
@@ -151,7 +152,7 @@ void config_value_write(const char *value, char *ret_text)
 {
     static const char *const quotes[] = {"", LITERALLY, "\""};
     char back[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
-    for (size_t i = 0; i < sizeof quotes / sizeof quotes[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(quotes); i++) {
         snprintf(ret_text, CONFIG_WRITTEN_BYTES, "%s%s%s", quotes[i], value, quotes[i]);
         if (config_value_read(ret_text, CONFIG_FROM_FILE, back, reason) && strcmp(back, value) == 0)
             return;

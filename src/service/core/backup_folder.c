@@ -7,7 +7,6 @@
 
 #include <dirent.h>
 #include <errno.h>
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -188,7 +187,7 @@ static void remove_oldest(const struct service *service, const char *last,
 
 static struct service *service_of_job(struct thread_job *job)
 {
-    return (struct service *)(void *)((char *)job - offsetof(struct service, backups.job));
+    return container_of(job, struct service, backups.job);
 }
 
 static void submit(struct service *service, void (*run)(struct thread_job *job))

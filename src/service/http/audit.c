@@ -90,8 +90,8 @@ void audit_left_out(struct event_loop *loop, uint64_t now_ms)
         uint64_t count = log_limit_take_left_out(&loop->denials[denial], now_ms);
         if (count == 0)
             continue;
-        snprintf(text, sizeof text, "%llu more similar refusals were not logged: %s",
-                 (unsigned long long)count, meter_denial_name((enum meter_denial)denial));
+        snprintf(text, sizeof text, "%" PRIu64 " more similar refusals were not logged: %s", count,
+                 meter_denial_name((enum meter_denial)denial));
         logger_write(loop->service->logger, VARVE_LOG_WARNING, text);
     }
 }

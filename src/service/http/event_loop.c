@@ -132,8 +132,7 @@ void event_loop_gather(struct event_loop *loop, struct varve_db *db,
 
 static struct event_loop_wait *wait_of_write(struct varve_write_request *request)
 {
-    return (struct event_loop_wait *)(void *)((char *)request -
-                                              offsetof(struct event_loop_wait, write));
+    return container_of(request, struct event_loop_wait, write);
 }
 
 static void on_delivered(void *context, struct varve_write_request *request)

@@ -179,7 +179,7 @@ void exchange_close_scan(struct exchange *exchange)
 
 struct exchange *exchange_of_job(struct thread_job *job)
 {
-    return (struct exchange *)(void *)((char *)job - offsetof(struct exchange, job));
+    return container_of(job, struct exchange, job);
 }
 
 void exchange_job_done(struct exchange *exchange, enum varve_status status)

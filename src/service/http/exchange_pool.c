@@ -103,7 +103,7 @@ void exchange_put_back(struct exchange *exchange)
     batch_recycle(exchange);
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
                           &exchange->value, &exchange->response.body};
-    for (size_t i = 0; i < sizeof bufs / sizeof bufs[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)
         buf_recycle(bufs[i]);
 
     struct buf response = exchange->response.body;

@@ -372,8 +372,7 @@ static void on_connection(void *context, struct MHD_Connection *connection, void
 
 static enum lifecycle_step on_delivered(struct event_loop_wait *wait)
 {
-    struct exchange *exchange =
-        (struct exchange *)(void *)((char *)wait - offsetof(struct exchange, wait));
+    struct exchange *exchange = container_of(wait, struct exchange, wait);
     enum lifecycle_step step = lifecycle_deliver(&wait->life, has_iterator(exchange));
     if (wait->life.peer != LIFECYCLE_GONE && exchange->phase == EXCHANGE_ANSWERED)
         stream_on_filled(exchange);

@@ -112,7 +112,7 @@ void stream_on_filled(struct exchange *exchange)
     if (status_failed(status) && scan_cut_reason(exchange->scan) == SCAN_RUNS) {
         scan_cut(exchange->scan, SCAN_FAILED);
         logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
-                     "request %s: the stream was cut off after %llu items: %s", exchange->id.text,
-                     (unsigned long long)exchange->scan->count, varve_status_text(status));
+                     "request %s: the stream was cut off after %" PRIu64 " items: %s",
+                     exchange->id.text, exchange->scan->count, varve_status_text(status));
     }
 }

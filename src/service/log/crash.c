@@ -28,7 +28,7 @@ void crash_save_log(const struct logger *logger)
 {
     static const int fatal[] = {SIGSEGV, SIGABRT, SIGBUS, SIGFPE, SIGILL};
     atomic_store(&writer_to_settle, logger->writer);
-    for (size_t i = 0; i < sizeof fatal / sizeof fatal[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(fatal); i++) {
         struct sigaction before = {0};
         struct sigaction action = {.sa_handler = on_fatal, .sa_flags = (int)SA_RESETHAND};
         if (sigaction(fatal[i], NULL, &before) == 0 && before.sa_handler == SIG_DFL)

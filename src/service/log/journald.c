@@ -4,6 +4,7 @@
  */
 #include "service/log/journald.h"
 
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,8 +17,7 @@ bool journald_reads(int fd)
     const char *stream = getenv("JOURNAL_STREAM");
     if (stream == NULL || fstat(fd, &info) != 0)
         return false;
-    snprintf(name, sizeof name, "%llu:%llu", (unsigned long long)info.st_dev,
-             (unsigned long long)info.st_ino);
+    snprintf(name, sizeof name, "%" PRIu64 ":%" PRIu64, info.st_dev, info.st_ino);
     return strcmp(stream, name) == 0;
 }
 

@@ -44,7 +44,7 @@ static void line_add(struct line *line, const char *text)
 static void line_add_uint(struct line *line, uint64_t number)
 {
     char digits[24];
-    snprintf(digits, sizeof digits, "%llu", (unsigned long long)number);
+    snprintf(digits, sizeof digits, "%" PRIu64, number);
     line_add(line, digits);
 }
 
@@ -117,8 +117,8 @@ void logger_log(void *context, enum varve_log_level level, const char *text)
 static void tell_lost(void *context, uint64_t count)
 {
     char text[96];
-    snprintf(text, sizeof text, "%llu log lines were dropped because the output was blocked",
-             (unsigned long long)count);
+    snprintf(text, sizeof text, "%" PRIu64 " log lines were dropped because the output was blocked",
+             count);
     logger_write(context, VARVE_LOG_WARNING, text);
 }
 
@@ -215,7 +215,7 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     };
     struct line line;
     line_begin(&line, logger, audit->is_refusal ? VARVE_LOG_WARNING : VARVE_LOG_INFO);
-    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
         line_add(&line, json ? fields[i].json_name : fields[i].text_name);
         line_add_escaped(&line, fields[i].value, form, LOGGER_LINE_BYTES / 2);
     }

@@ -21,7 +21,7 @@ static const struct {
     {"sha-256", GNUTLS_DIG_SHA256, 32},
     {"sha-512", GNUTLS_DIG_SHA512, 64},
 };
-#define KIND_COUNT (sizeof kinds / sizeof kinds[0])
+#define KIND_COUNT ARRAY_COUNT(kinds)
 
 struct body_digest {
     struct {
@@ -105,7 +105,7 @@ static enum varve_status read_fields(struct body_digest *digest, const struct fi
     enum varve_status status = VARVE_OK;
     if (md5 != NULL)
         status = expect(digest, 0, "Content-MD5", slice_trim(md5->value), ret_problem);
-    for (size_t i = 0; i < sizeof lists / sizeof lists[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
         for (const struct header *list = fields_find(fields, lists[i].field);
              status == VARVE_OK && list != NULL; list = fields_next(fields, lists[i].field, list))
             status = expect_list(digest, lists[i].name, list->value, ret_problem);

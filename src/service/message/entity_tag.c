@@ -55,7 +55,7 @@ static bool take_tag(struct varve_slice *in, struct varve_slice *ret_tag, bool *
 static bool is_end_of_tag(struct varve_slice end)
 {
     static const char *const ends[] = {"\"", "-gzip\"", "-br\"", "-zstd\"", "-deflate\""};
-    for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(ends); i++)
         if (slice_is(end, ends[i]))
             return true;
     return false;

@@ -169,7 +169,7 @@ enum varve_status fields_check(const struct fields *fields, enum field_use use, 
 {
     if ((fields->set & ~PLAIN_FIELDS) == 0)
         return VARVE_OK;
-    for (size_t i = 0; i < sizeof refusals / sizeof refusals[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(refusals); i++) {
         const struct refusal *refusal = &refusals[i];
         if (field_set_has(fields->set, refusal->field) && (refusal->uses & use) != 0 &&
             !is_harmless(refusal, fields, method))

@@ -4,7 +4,6 @@
  */
 #include "service/message/headers.h"
 
-#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -185,7 +184,7 @@ static enum varve_status check_charset(struct varve_slice parameters, struct pro
             continue;
         struct varve_slice charset = varve_slice_of(part.data + size, part.size - size);
         bool is_good = false;
-        for (size_t i = 0; i < sizeof good / sizeof good[0]; i++)
+        for (size_t i = 0; i < ARRAY_COUNT(good); i++)
             is_good = is_good || header_value_is(charset, good[i]);
         if (!is_good)
             return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,

@@ -24,7 +24,7 @@ enum request_method request_method_parse(const char *text)
         {"GET", METHOD_GET},       {"HEAD", METHOD_HEAD}, {"PUT", METHOD_PUT},
         {"DELETE", METHOD_DELETE}, {"POST", METHOD_POST},
     };
-    for (size_t i = 0; i < sizeof methods / sizeof methods[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(methods); i++) {
         if (strcmp(text, methods[i].text) == 0)
             return methods[i].method;
     }
@@ -35,7 +35,7 @@ enum request_method request_method_parse(const char *text)
 static size_t scheme_bytes(struct varve_slice raw)
 {
     static const char *const schemes[] = {"http://", "https://"};
-    for (size_t i = 0; i < sizeof schemes / sizeof schemes[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(schemes); i++) {
         size_t size = strlen(schemes[i]);
         if (raw.size >= size && strncasecmp((const char *)raw.data, schemes[i], size) == 0)
             return size;

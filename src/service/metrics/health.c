@@ -50,16 +50,17 @@ static void store_read(const struct varve_stats *stats, struct health *health)
     } else if (stats->writes_wait_ms >= HEALTH_WAIT_MS_MAX) {
         health->state = HEALTH_STALLED;
         bool stopped = stats->stall == VARVE_STALL_STOPPED;
-        snprintf(health->reason, sizeof health->reason, "writes have waited for %llu s%s%s",
-                 (unsigned long long)stats->writes_wait_ms / 1000, stopped ? ", stalled by " : "",
+        snprintf(health->reason, sizeof health->reason, "writes have waited for %" PRIu64 " s%s%s",
+                 stats->writes_wait_ms / 1000, stopped ? ", stalled by " : "",
                  stopped ? metrics_stall_cause_name(stats->stall_cause) : "");
     } else if (stats->tables_damaged > 0) {
         health->state = HEALTH_DAMAGED;
         snprintf(health->reason, sizeof health->reason,
-                 "damaged tables: %llu; reads of some keys fail, everything else works, and the "
+                 "damaged tables: %" PRIu64
+                 "; reads of some keys fail, everything else works, and the "
                  "log names the files; restore a backup, or stop the server and run varve-tool "
                  "repair --dry-run",
-                 (unsigned long long)stats->tables_damaged);
+                 stats->tables_damaged);
     }
 }
 
@@ -73,8 +74,8 @@ static void reads_read(struct service *service, struct health *health)
     if (wait_ms < HEALTH_WAIT_MS_MAX || !health_state_serves(health->state))
         return;
     health->state = HEALTH_STALLED;
-    snprintf(health->reason, sizeof health->reason, "a read has waited for the disk for %llu s",
-             (unsigned long long)wait_ms / 1000);
+    snprintf(health->reason, sizeof health->reason,
+             "a read has waited for the disk for %" PRIu64 " s", wait_ms / 1000);
 }
 
 void health_read(struct service *service, const struct varve_stats *stats,

@@ -2,7 +2,6 @@
  * GET /stats: the same figures as /metrics, grouped, and with ratios. It only formats figures, and
  * changes none.
  */
-#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -101,7 +100,7 @@ static void write_ops(struct json_writer *w, const struct meter *meter)
         const struct histogram *histogram = &meter->latency_us[op];
         begin_group(w, meter_op_name((enum meter_op)op));
         json_member_uint(w, "count", atomic_load(&histogram->count));
-        for (size_t i = 0; i < sizeof percentiles / sizeof percentiles[0]; i++)
+        for (size_t i = 0; i < ARRAY_COUNT(percentiles); i++)
             json_member_uint(w, percentiles[i].name,
                              histogram_percentile(histogram, percentiles[i].percent));
         json_member_uint(w, "max_us", atomic_load(&histogram->max));
@@ -274,7 +273,7 @@ static void write_group(struct json_writer *w, const char *group, const struct m
             json_member_uint(w, metrics_figures[i].member,
                              metrics_figure_value(&metrics_figures[i], &metrics->stats));
     }
-    for (size_t i = 0; i < sizeof other_members / sizeof other_members[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(other_members); i++) {
         if (strcmp(other_members[i].group, group) == 0)
             other_members[i].write(w, metrics);
     }

@@ -3,7 +3,6 @@
  * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
  * figures, and changes none.
  */
-#include <inttypes.h>
 #include <math.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -88,7 +87,7 @@ static void add_memory(struct text *text, const struct varve_stats *stats)
         {"{kind=\"queue\"}", stats->memory_queue_bytes},
     };
     begin_metric(text, name, GAUGE, "Memory of the store, by kind.");
-    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++)
+    for (size_t i = 0; i < ARRAY_COUNT(kinds); i++)
         add_uint(text, name, kinds[i].labels, kinds[i].bytes);
 }
 
@@ -105,7 +104,7 @@ static void add_levels(struct text *text, const struct varve_stats *stats)
         {"varve_level_entries", "Entries in tables, by level.",
          offsetof(struct varve_level_stats, entries)},
     };
-    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
         begin_metric(text, fields[i].name, GAUGE, fields[i].help);
         for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
             char labels[32];
@@ -156,7 +155,7 @@ static void add_compactions(struct text *text, const struct varve_stats *stats)
         {"varve_compaction_seconds_total", "Time spent in compactions, by output level and reason.",
          offsetof(struct varve_compaction_stats, us), true},
     };
-    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
         begin_metric(text, fields[i].name, COUNTER, fields[i].help);
         for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++)
             for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
@@ -265,7 +264,7 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
     };
     uint64_t bounds_us[METER_BOUND_COUNT + 1] = {[METER_BOUND_COUNT] = UINT64_MAX};
     memcpy(bounds_us, meter_bounds_us, sizeof meter_bounds_us);
-    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(kinds); i++) {
         const struct varve_latency_stats *latency = &metrics->latency[kinds[i].which];
         uint64_t cumulative[METER_BOUND_COUNT + 1] = {0};
         struct distribution times = {

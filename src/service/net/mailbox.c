@@ -27,8 +27,7 @@ void mailbox_clear_signal(struct mailbox *mailbox)
 /* Pushes a list of finished requests onto the stack. Called by a committing thread or a worker. */
 static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
-    struct mailbox *mailbox =
-        (struct mailbox *)(void *)((char *)receiver - offsetof(struct mailbox, receiver));
+    struct mailbox *mailbox = container_of(receiver, struct mailbox, receiver);
     struct varve_write_request *head =
         atomic_load_explicit(&mailbox->delivered, memory_order_relaxed);
     do {

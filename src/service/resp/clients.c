@@ -204,7 +204,7 @@ static const struct {
     {"maxmemory", "0"},
     {"databases", "1"},
 };
-#define SETTINGS (sizeof settings / sizeof settings[0])
+#define SETTINGS ARRAY_COUNT(settings)
 
 enum varve_status client_config(struct call *call)
 {
@@ -245,7 +245,7 @@ enum varve_status client_info(struct call *call)
     struct buf text = {0};
     if (db != NULL)
         varve_stats_read(db, &stats);
-    unsigned long long accepted = 0, commands = 0;
+    uint64_t accepted = 0, commands = 0;
     for (size_t i = 0; i < service->command_loop_count; i++) {
         const struct meter *meter = service->command_meters[i];
         accepted += atomic_load_explicit(&meter->connections_accepted, memory_order_relaxed);
@@ -256,16 +256,16 @@ enum varve_status client_info(struct call *call)
         "# Server\r\nredis_version:" FOLLOWED_VERSION "\r\nredis_mode:standalone\r\n"
         "varve_version:%s\r\nprocess_id:%ld\r\nuptime_in_seconds:%lld\r\n"
         "\r\n# Clients\r\nconnected_clients:%zu\r\nblocked_clients:0\r\n"
-        "\r\n# Memory\r\nused_memory:%llu\r\nmaxmemory:%llu\r\n"
+        "\r\n# Memory\r\nused_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\n"
         "\r\n# Persistence\r\nloading:%d\r\naof_enabled:1\r\n"
-        "\r\n# Stats\r\ntotal_connections_received:%llu\r\ntotal_commands_processed:%llu\r\n"
+        "\r\n# Stats\r\ntotal_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64
+        "\r\n"
         "\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
-        "\r\n# Keyspace\r\ndb0:keys=%llu,expires=%llu,avg_ttl=0\r\n",
+        "\r\n# Keyspace\r\ndb0:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=0\r\n",
         varve_version(), (long)getpid(), (long long)(time(NULL) - service->started_at),
-        atomic_load_explicit(&service->connections, memory_order_relaxed),
-        (unsigned long long)stats.memory_used_bytes, (unsigned long long)stats.memory_budget_bytes,
-        db == NULL, accepted, commands, (unsigned long long)count_entries(&stats),
-        (unsigned long long)stats.expiring_entries);
+        atomic_load_explicit(&service->connections, memory_order_relaxed), stats.memory_used_bytes,
+        stats.memory_budget_bytes, db == NULL, accepted, commands, count_entries(&stats),
+        stats.expiring_entries);
     if (status == VARVE_OK)
         status = call_reply_value(call, buf_slice(&text));
     buf_deinit(&text);

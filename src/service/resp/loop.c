@@ -178,8 +178,7 @@ static void on_delivered(void *context, struct varve_write_request *request)
         command_runs_on_delivered(&loop->runs, request);
         return;
     }
-    struct session *session =
-        (struct session *)(void *)((char *)request - offsetof(struct session, delivery));
+    struct session *session = container_of(request, struct session, delivery);
     session->is_offloaded = false;
     loop->offloaded--;
     make_ready(loop, session);

@@ -145,8 +145,7 @@ static void finish(struct command_runs *runs)
 /* Runs on a worker and resubmits a part whose conditions cannot be checked without blocking. */
 static void run_commit(struct thread_job *job)
 {
-    struct command_part *part =
-        (struct command_part *)(void *)((char *)job - offsetof(struct command_part, job));
+    struct command_part *part = container_of(job, struct command_part, job);
     enum varve_status status = varve_write_async(part->db, &part->write);
     if (status == VARVE_OK)
         return;

@@ -164,7 +164,7 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
     if (status != VARVE_OK)
         return status;
     reply_array(call->reply, 2);
-    snprintf(text, sizeof text, "%llu", (unsigned long long)number);
+    snprintf(text, sizeof text, "%" PRIu64, number);
     reply_text(call->reply, text);
     reply_found(call);
     return VARVE_OK;

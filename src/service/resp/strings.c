@@ -39,7 +39,7 @@ static bool find_unit(const struct call *call, size_t at, enum command_time *ret
                                         [COMMAND_MILLISECONDS] = "px",
                                         [COMMAND_AT_S] = "exat",
                                         [COMMAND_AT_MS] = "pxat"};
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
         *ret_unit = (enum command_time)i;
         if (call_is(call, at, names[i]))
             return true;

@@ -8,7 +8,7 @@
 
 static struct session *session_of_job(struct thread_job *job)
 {
-    return (struct session *)(void *)((char *)job - offsetof(struct session, job));
+    return container_of(job, struct session, job);
 }
 
 static void give_back(struct session *session)

@@ -104,8 +104,7 @@ static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_
     }
     static const char *const offers[] = {"application/json", "text/plain"};
     size_t choice = 0;
-    enum varve_status status =
-        exchange_choose_type(exchange, offers, sizeof offers / sizeof offers[0], &choice);
+    enum varve_status status = exchange_choose_type(exchange, offers, ARRAY_COUNT(offers), &choice);
     if (status == VARVE_OK)
         *ret_text = choice == 1;
     return status;
