@@ -11,7 +11,7 @@
 
 #include "must.h"
 #include "service/body/json_body.h"
-#include "service/body/json_text.h"
+#include "service/body/json_reader.h"
 #include "json/base64.h"
 
 #define ROUNDS 1000

@@ -10,7 +10,6 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/body/batch_body.h"
 #include "service/body/json_body.h"
 #include "service/body/json_reader.h"
 #include "service/config/limits.h"

@@ -10,7 +10,6 @@
 #include "must.h"
 #include "responses.h"
 #include "service/message/target.h"
-#include "service/scan/cursor.h"
 #include "service/scan/range_query.h"
 
 static const char *const seeds[] = {

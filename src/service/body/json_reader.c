@@ -7,12 +7,12 @@
  */
 #include "service/body/json_reader.h"
 
+#include <jansson.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/slice.h"
-#include "service/body/json_text.h"
 #include "service/config/limits.h"
 #include "json/base64.h"
 
@@ -383,4 +383,42 @@ void json_reader_read_ttl(struct json_reader *reader, const char *parent,
                              "\"ttl\" must be an integer from 1 to %u, in seconds", LIMIT_TTL_S);
     else
         *ret_ttl_s = (uint64_t)seconds;
+}
+
+/* jansson checks the syntax. The nesting depth and the number of values are checked first, because
+ * jansson allocates memory for every level and value. */
+
+bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
+{
+    const uint8_t *end = text.data + text.size;
+    for (const uint8_t *at = text.data; at < end; at++) {
+        if (*at == '"') {
+            at = json_string_end(at + 1, end);
+        } else if (*at == '{' || *at == '[') {
+            ++*count;
+            if (++depth > LIMIT_JSON_DEPTH)
+                return false;
+        } else if (*at == '}' || *at == ']') {
+            depth -= depth > 0;
+        } else if (*at == ',') {
+            ++*count;
+        }
+    }
+    return true;
+}
+
+/* The item around a document adds one nesting level and five values. The whole item must stay
+ * within the request limits, so that it can be imported again. */
+#define LEVELS_AROUND 1u
+#define VALUES_AROUND 5u
+
+bool json_text_is_document(struct varve_slice text)
+{
+    size_t count = VALUES_AROUND;
+    if (json_is_blank(text) || !json_text_count(text, LEVELS_AROUND, &count) ||
+        count > LIMIT_JSON_VALUES || memchr(text.data, 0, text.size) != NULL)
+        return false;
+    json_t *value = json_loadb((const char *)text.data, text.size, JSON_TEXT_FLAGS, NULL);
+    json_decref(value);
+    return value != NULL;
 }

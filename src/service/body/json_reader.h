@@ -1,7 +1,7 @@
 /*
- * service/body/json_reader.h: the common part of the parsers for JSON bodies. It parses the members
- * of an object, checks each one and collects all errors. It does not depend on any handler. Not
- * thread safe.
+ * service/body/json_reader.h: the common part of the parsers for JSON bodies. It checks JSON text
+ * against the limits of requests, parses the members of an object, checks each one and collects all
+ * errors. A reader is for one thread.
  */
 #ifndef SERVICE_BODY_JSON_READER_H
 #define SERVICE_BODY_JSON_READER_H
@@ -16,7 +16,22 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "service/message/problem.h"
-#include "service/message/value_encoding.h"
+#include "service/message/target.h"
+#include "json/json_cursor.h"
+
+/* Flags for jansson: strict, except for errors that callers report better themselves. Integers are
+ * decoded as reals, so that they may exceed 64 bits. */
+#define JSON_TEXT_FLAGS                                                                            \
+    (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL)
+
+/* Returns whether the text is exactly one JSON value that, embedded in an item, stays within the
+ * limits on nesting depth and number of values. */
+bool json_text_is_document(struct varve_slice text);
+
+/* Adds the number of opening brackets and commas outside strings to `count`, as an upper bound of
+ * the number of values. `depth` is the number of levels that enclose the text. Returns false if the
+ * total depth exceeds LIMIT_JSON_DEPTH. */
+bool json_text_count(struct varve_slice text, size_t depth, size_t *count);
 
 /* The state while one body is parsed. */
 struct json_reader {

@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/utf8.h"
-#include "service/body/json_text.h"
+#include "service/body/json_reader.h"
 #include "service/config/limits.h"
 #include "json/json_writer.h"
 

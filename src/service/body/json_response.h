@@ -13,7 +13,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/message/value_encoding.h"
+#include "service/message/target.h"
 
 /* A value's revision and expiry time. */
 struct json_stamp {

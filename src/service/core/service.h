@@ -15,7 +15,7 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
-#include "service/core/disk_space.h"
+#include "service/core/resources.h"
 #include "service/log/logger.h"
 
 struct command_loop;

@@ -8,7 +8,7 @@
 #include "service/config/settings.h"
 #include "service/http/cors.h"
 #include "service/http/request_body.h"
-#include "service/message/browser.h"
+#include "service/message/access.h"
 #include "service/message/fields.h"
 
 /* A connection that was accepted over the limit is served if enough others have closed since. */

@@ -1,7 +1,7 @@
 /*
  * Before some requests a browser sends a preflight request (OPTIONS) to ask what a page may send.
  * The browser lets the page read a response only if the response names the page's origin.
- * service/message/browser.h decides which requests are served; the header fields here cannot allow
+ * service/message/access.h decides which requests are served; the header fields here cannot allow
  * more.
  */
 #include "service/http/cors.h"
@@ -48,7 +48,7 @@ static bool is_list_of_names(struct varve_slice list)
     return true;
 }
 
-/* Allows all header fields that the page asks for, because service/message/browser.h has accepted
+/* Allows all header fields that the page asks for, because service/message/access.h has accepted
  * its origin. */
 static bool add_preflight_headers(struct MHD_Response *response, const struct exchange *exchange)
 {

@@ -1,6 +1,6 @@
 /*
  * service/http/cors.h: the CORS protocol, with which browsers let pages of listed origins send
- * requests and read responses. It refuses nothing; service/message/browser.h does that. For the
+ * requests and read responses. It refuses nothing; service/message/access.h does that. For the
  * event loop's thread only.
  */
 #ifndef SERVICE_HTTP_CORS_H

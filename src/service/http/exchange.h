@@ -20,7 +20,6 @@
 #include "service/http/lifecycle.h"
 #include "service/http/route.h"
 #include "service/message/access.h"
-#include "service/message/entity_tag.h"
 #include "service/message/fields.h"
 #include "service/message/headers.h"
 #include "service/message/problem.h"

@@ -8,6 +8,9 @@
 #include <string.h>
 #include <strings.h>
 
+#include "service/config/authority.h"
+#include "service/message/target.h"
+
 #define SCHEME "Bearer"
 #define CHALLENGE SCHEME " realm=\"varve\""
 
@@ -78,4 +81,138 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
     snprintf(detail, sizeof detail, "this needs a token with the scope %s",
              scopes == (TOKEN_READ | TOKEN_WRITE) ? "read or write" : token_scopes_text(scopes));
     return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(scopes), detail);
+}
+
+/*
+ * Browsers send the origin of the page in Origin for requests to other origins. They also send
+ * Sec-Fetch-Site, which says how the page's origin relates to this server, even where Origin is
+ * omitted: for images, scripts, forms and links. Pages cannot change these fields.
+ *
+ * After DNS rebinding the browser believes that page and server have the same origin. Only Host
+ * still has the page's own name. So Host is checked. With a token file the check is optional,
+ * because tokens already keep such pages from reading. The server cannot tell its own names from an
+ * attacker's, so they must be listed in server_names. An IP address cannot be rebound, so it is
+ * accepted as Host if a token file or `insecure` is set, or if the path needs no token.
+ *
+ * A name without a dot (`http://varve:7070`) does not exist on the Internet, but whoever runs the
+ * local network may point it anywhere. So it is accepted only from programs other than browsers.
+ * Browsers always send Accept-Encoding and Accept-Language, and pages cannot remove
+ * Accept-Encoding.
+ */
+
+#define SHOWN_BYTES 128 /* error messages quote at most this much of a field's value */
+
+static struct varve_slice field_value(const struct browser_request *request, enum field field)
+{
+    const struct header *header = fields_find(request->fields, field);
+    return header != NULL ? slice_trim(header->value) : (struct varve_slice){0};
+}
+
+static int shown(struct varve_slice text)
+{
+    return text.size < SHOWN_BYTES ? (int)text.size : SHOWN_BYTES;
+}
+
+static bool is_tls(const struct browser_request *request)
+{
+    return request->config->tls_cert_file[0] != '\0';
+}
+
+/*
+ * Sets `ret_host` from the Host field or from an absolute request target. If both are present they
+ * must agree (RFC 9112 section 3.2). The host is empty if an HTTP/1.0 request has neither.
+ */
+static enum varve_status find_host(const struct browser_request *request,
+                                   struct authority *ret_host, struct problem *ret_problem)
+{
+    struct varve_slice text = field_value(request, FIELD_HOST);
+    struct varve_slice target = target_authority(request->target);
+    struct authority host = {0};
+    if (text.size > 0 && !authority_parse(text, &host))
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Host must have the form host[:port]");
+    *ret_host = host;
+    if (target.data == NULL)
+        return VARVE_OK;
+    if (!authority_parse(target, ret_host))
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
+                           "the host in the request target must have the form host[:port]");
+    if (text.size > 0 && !authority_equals(ret_host, &host, is_tls(request) ? 443 : 80))
+        return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
+                           "Host and the request target name different servers");
+    return VARVE_OK;
+}
+
+/* Any Host is accepted if server_names is empty and either a token file or `insecure` is set. */
+static bool takes_any_host(const struct browser_request *request)
+{
+    return request->config->server_names[0] == '\0' &&
+           (request->has_tokens || request->config->insecure);
+}
+
+/* Returns whether the host is a name without a dot and the client is not a browser. */
+static bool is_local_name(const struct browser_request *request, const struct authority *host)
+{
+    const field_set of_browsers = FIELD_BIT(FIELD_ACCEPT_ENCODING) |
+                                  FIELD_BIT(FIELD_ACCEPT_LANGUAGE) | FIELD_BIT(FIELD_ORIGIN) |
+                                  FIELD_BIT(FIELD_SEC_FETCH_SITE);
+    return (request->fields->set & of_browsers) == 0 && !host->is_address &&
+           memchr(host->host.data, '.', host->host.size) == NULL;
+}
+
+static enum varve_status check_host(const struct browser_request *request,
+                                    const struct authority *host, struct problem *ret_problem)
+{
+    if (host->is_loopback || host->host.size == 0 || request->is_local_socket ||
+        takes_any_host(request) || host_list_has(request->config->server_names, host) ||
+        is_local_name(request, host))
+        return VARVE_OK;
+    bool is_reached = request->has_tokens || request->config->insecure || request->is_open;
+    if (host->is_address && is_reached)
+        return VARVE_OK;
+    return problem_set(ret_problem, PROBLEM_UNKNOWN_HOST,
+                       "\"%.*s\" is not a known name of this server; if it is one, add it to the "
+                       "setting server_names",
+                       shown(host->host), (const char *)host->host.data);
+}
+
+/* Returns whether the origin is this server itself, or a proxy in front of it. */
+static bool is_own_origin(const struct browser_request *request, struct varve_slice text,
+                          const struct authority *host)
+{
+    struct origin origin = {0};
+    return origin_parse(text, &origin) && origin.default_port != 0 &&
+           (!is_tls(request) || origin.default_port == 443) &&
+           authority_equals(&origin.authority, host, origin.default_port);
+}
+
+static enum varve_status check_origin(const struct browser_request *request,
+                                      const struct authority *host, struct problem *ret_problem)
+{
+    struct varve_slice origin = field_value(request, FIELD_ORIGIN);
+    struct varve_slice site = field_value(request, FIELD_SEC_FETCH_SITE);
+    if (field_set_has(request->fields->set, FIELD_ORIGIN)) {
+        if (origin_list_has(request->config->cors_origins, origin))
+            return VARVE_OK;
+        if (!is_own_origin(request, origin, host))
+            return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
+                               "the setting cors_origins does not list the origin \"%.*s\"",
+                               shown(origin), (const char *)origin.data);
+    }
+    if (header_value_is(site, "cross-site") || header_value_is(site, "same-site"))
+        return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
+                           "the request comes from a web page of another origin; to allow it, add "
+                           "its origin to the setting cors_origins");
+    return VARVE_OK;
+}
+
+enum varve_status browser_check(const struct browser_request *request, struct problem *ret_problem)
+{
+    struct authority host = {0};
+    enum varve_status status = find_host(request, &host, ret_problem);
+    if (status == VARVE_OK)
+        status = check_host(request, &host, ret_problem);
+    if (status == VARVE_OK &&
+        (request->fields->set & (FIELD_BIT(FIELD_ORIGIN) | FIELD_BIT(FIELD_SEC_FETCH_SITE))) != 0)
+        status = check_origin(request, &host, ret_problem);
+    return status;
 }

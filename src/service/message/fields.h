@@ -11,9 +11,19 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <varve/slice.h>
+
+#include "base/slice.h"
 #include "base/status.h"
-#include "service/message/header_text.h"
 #include "service/message/problem.h"
+
+struct header {
+    struct varve_slice name, value;
+};
+
+/* Returns whether a name or value equals `text`, ignoring case. */
+bool header_value_is(struct varve_slice value, const char *text);
+bool header_is_token(struct varve_slice text);
 
 /* Columns: enum suffix, field name, whether the field may occur only once. */
 #define FIELD_MAP(X)                                                                               \

@@ -1,20 +1,107 @@
 /*
- * service/message/target.h: parses a raw request target. The key in a path under /kv/ is decoded
- * exactly once; '.', '..' and '//' in it have no special meaning. This module does not choose the
- * handler. On any status other than VARVE_OK `ret_problem` is set. Not thread safe.
+ * service/message/target.h: parses a raw request target: its path and its query. The key in a path
+ * under /kv/ is decoded exactly once; '.', '..' and '//' in it have no special meaning. Decoded
+ * parameters are in one buffer that is never reallocated; text without escapes is borrowed from the
+ * raw query. On any status other than VARVE_OK `ret_problem` is set. Not thread safe.
  */
 #ifndef SERVICE_MESSAGE_TARGET_H
 #define SERVICE_MESSAGE_TARGET_H
 
 #include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 
 #include <varve/slice.h>
 
 #include "base/buf.h"
+#include "base/slice.h"
 #include "base/status.h"
+#include "service/config/limits.h"
 #include "service/core/meter.h"
 #include "service/message/problem.h"
-#include "service/message/query.h"
+
+/* Encodings of a value. If a response cannot use the requested encoding for a value, it falls back
+ * from either JSON encoding to VALUE_UTF8, and from VALUE_UTF8 to VALUE_BASE64. */
+enum value_encoding {
+    VALUE_BASE64,
+    VALUE_UTF8, /* a string */
+    VALUE_JSON, /* embedded as a JSON value */
+    /* For NDJSON: embedded only if the value contains no line feed and has no blanks around it. */
+    VALUE_JSON_LINE,
+};
+
+#define VALUE_ENCODINGS "\"base64\", \"utf8\" or \"json\""
+
+static inline const char *value_encoding_name(enum value_encoding encoding)
+{
+    static const char *const names[] = {"base64", "utf8", "json", "json"};
+    return names[encoding];
+}
+
+/* Returns false if no encoding has that name. */
+static inline bool value_encoding_find(struct varve_slice name, enum value_encoding *ret_encoding)
+{
+    for (enum value_encoding i = VALUE_BASE64; i <= VALUE_JSON; i++) {
+        if (slice_is(name, value_encoding_name(i))) {
+            *ret_encoding = i;
+            return true;
+        }
+    }
+    return false;
+}
+
+struct query_param {
+    struct varve_slice name, value;
+    bool is_bytes; /* query_get_bytes has decoded the value from base64url */
+};
+
+struct query {
+    struct query_param params[LIMIT_QUERY_PARAMS];
+    size_t count;
+    struct buf decoded; /* owned; large enough for all decoded text */
+};
+void query_deinit(struct query *query); /* accepts a zeroed struct */
+
+/* Decodes %XX once, and '+' as a space if `form`. Returns `raw` itself if there is nothing to
+ * decode, otherwise a slice of `decoded`, to which the text is appended. Reserve raw.size bytes
+ * there, or `decoded` may be reallocated. VARVE_INVALID: a malformed escape. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *decoded,
+                                            struct varve_slice *ret);
+
+/* Splits and decodes the text after the '?'. Borrows `raw` until query_deinit. Duplicate parameters
+ * are refused, empty ones (`a=1&&b=2`) are ignored. `query` must be zeroed. */
+MUST_CHECK enum varve_status query_parse(struct query *query, struct varve_slice raw,
+                                         struct problem *ret_problem);
+
+/* Returns NULL if there is no such parameter. Borrowed until query_deinit. */
+const struct query_param *query_find(const struct query *query, const char *name);
+
+/* Refuses parameters that are not in `names`, a list that ends with NULL. */
+MUST_CHECK enum varve_status query_check_known(const struct query *query, const char *const *names,
+                                               struct problem *ret_problem);
+
+/* If the parameter is absent, the query_get functions below succeed and leave their outputs
+ * unchanged, except that query_get_bound sets `*ret_bound` to an empty slice. */
+MUST_CHECK enum varve_status query_get_bool(const struct query *query, const char *name,
+                                            bool *ret_value, struct problem *ret_problem);
+MUST_CHECK enum varve_status query_get_uint(const struct query *query, const char *name,
+                                            uint64_t min, uint64_t max, uint64_t *ret_value,
+                                            struct problem *ret_problem);
+/* Reads a parameter that takes no value, such as `raw`. */
+MUST_CHECK enum varve_status query_get_flag(const struct query *query, const char *name,
+                                            bool *ret_set, struct problem *ret_problem);
+MUST_CHECK enum varve_status query_get_encoding(const struct query *query, const char *name,
+                                                enum value_encoding *ret_encoding,
+                                                struct problem *ret_problem);
+/* Returns the value of parameter `name`, or the base64url-decoded value of parameter `name64`.
+ * Refuses requests that have both. */
+MUST_CHECK enum varve_status query_get_bytes(struct query *query, const char *name,
+                                             const char *name64, struct varve_slice *ret_bytes,
+                                             bool *ret_given, struct problem *ret_problem);
+/* Reads a range bound with query_get_bytes, and refuses one longer than VARVE_KEY_BYTES_MAX. */
+MUST_CHECK enum varve_status query_get_bound(struct query *query, const char *name,
+                                             const char *name64, struct varve_slice *ret_bound,
+                                             bool *ret_given, struct problem *ret_problem);
 
 enum request_method request_method_parse(const char *text); /* case-sensitive */
 

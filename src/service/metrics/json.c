@@ -5,10 +5,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "service/metrics/metrics.h"
-
 #include "base/histogram.h"
-#include "service/core/process_info.h"
+#include "service/core/resources.h"
+#include "service/metrics/metrics.h"
 #include "json/json_writer.h"
 
 static void begin_group(struct json_writer *w, const char *name)

@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #include "service/config/file_shares.h"
-#include "service/core/process_info.h"
+#include "service/core/resources.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
 

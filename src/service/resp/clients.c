@@ -2,7 +2,7 @@
  * Commands that concern the connection, and those that client libraries send when they connect.
  * They report Redis version 7.0.0, whose behaviour varve's commands follow.
  */
-#include "service/resp/clients.h"
+#include "service/resp/handlers.h"
 
 #include <stdio.h>
 #include <string.h>

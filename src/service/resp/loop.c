@@ -22,7 +22,6 @@
 #include "service/net/mailbox.h"
 #include "service/resp/dispatch.h"
 #include "service/resp/runs.h"
-#include "service/resp/workers.h"
 
 #define EVENTS 256
 #define ACCEPTS 64

@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "service/net/listener.h"
+#include "service/resp/handlers.h"
 #include "service/resp/loop.h"
-#include "service/resp/scan_cursors.h"
 
 static void report(const struct service *service, const char *address, bool is_exposed)
 {

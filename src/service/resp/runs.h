@@ -1,8 +1,9 @@
 /*
- * service/resp/runs.h: commits the writes of all sessions of an event loop. A run is a session's
- * sequence of commands since its first uncommitted write. The runs are executed one after the other
- * in one transaction and committed together. So clients that change the same key do not conflict
- * with each other. This module does not use sockets. For the loop's thread only.
+ * service/resp/runs.h: runs and commits the commands of all sessions of an event loop. A run is a
+ * session's sequence of commands since its first uncommitted write. The runs are executed one after
+ * the other in one transaction and committed together. So clients that change the same key do not
+ * conflict with each other. A command that needs the disk or reads many keys is handed to another
+ * thread, which also commits its writes. For the loop's thread only.
  */
 #ifndef SERVICE_RESP_RUNS_H
 #define SERVICE_RESP_RUNS_H
@@ -57,5 +58,12 @@ void command_runs_wait(struct command_runs *runs, struct session *session);
 void command_runs_commit(struct command_runs *runs);
 /* Call it when the result of a part's write arrives in the mailbox. */
 void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);
+
+/*
+ * Hands the session to a scanner if `walks`, otherwise to a worker. When the command has been
+ * served, that thread delivers `session->delivery` to `receiver`.
+ */
+void command_workers_serve(struct session *session, bool walks,
+                           struct varve_write_receiver *receiver);
 
 #endif

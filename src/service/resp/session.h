@@ -30,7 +30,6 @@
 #include "service/net/transport.h"
 #include "service/resp/input.h"
 #include "service/resp/reply.h"
-#include "service/resp/scan_cursors.h"
 
 #define SESSION_NAME_BYTES 64u
 

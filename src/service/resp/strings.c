@@ -3,7 +3,7 @@
  * condition to the commit. If another client changes the key first, the commit fails and the
  * handler is called again.
  */
-#include "service/resp/strings.h"
+#include "service/resp/handlers.h"
 
 #include <string.h>
 

@@ -15,7 +15,7 @@
  * Workers prepare batches that are large, read a lot of data or need disk I/O. If the event loop
  * discovers this while preparing a batch, a worker restarts the preparation.
  */
-#include "service/routes/batch.h"
+#include "service/routes/routes.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -23,7 +23,7 @@
 #include <varve/db.h>
 
 #include "base/hash.h"
-#include "service/body/batch_body.h"
+#include "service/body/json_body.h"
 #include "service/body/json_response.h"
 #include "service/config/limits.h"
 #include "service/http/exchange.h"

@@ -8,7 +8,7 @@
  * Long scans take turns. They end early when the client disconnects, when they exceed their time
  * limit, or when the server drains.
  */
-#include "service/routes/range.h"
+#include "service/routes/routes.h"
 
 #include "service/body/json_response.h"
 #include "service/config/settings.h"

@@ -15,7 +15,7 @@
 #include "os/sync.h"
 #include "service/config/settings.h"
 #include "service/http/http.h"
-#include "service/routes/router.h"
+#include "service/routes/routes.h"
 
 struct tmpdir dir;
 struct fault_env *disk, *cache;

@@ -1,6 +1,5 @@
 /* Bodies of batches: which are accepted, which are rejected, and the position that the error
  * reports. */
-#include "service/body/batch_body.h"
 #include "service/body/json_body.h"
 
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* The lists of If-Match and If-None-Match: valid and malformed ones, and what they match. */
 #include "support.h"
 
-#include "service/message/entity_tag.h"
+#include "service/message/headers.h"
 
 TEST(test_format)
 {

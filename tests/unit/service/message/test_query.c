@@ -1,5 +1,5 @@
 /* Percent decoding and query parameters. */
-#include "service/message/query.h"
+#include "service/message/target.h"
 
 #include <stdio.h>
 

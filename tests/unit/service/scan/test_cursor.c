@@ -1,5 +1,5 @@
 /* Cursors survive a round trip, and modified cursors are rejected. */
-#include "service/scan/cursor.h"
+#include "service/scan/range_query.h"
 
 #include <varve/options.h>
 

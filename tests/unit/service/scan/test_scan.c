@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "service/config/limits.h"
-#include "service/resp/scans.h"
+#include "service/resp/handlers.h"
 #include "support.h"
 #include "tmpdir.h"
 

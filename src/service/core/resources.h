@@ -1,10 +1,10 @@
 /*
- * service/core/disk_space.h: size and free space of the store's file system, as last sampled.
- * Sampling blocks if the disk hangs, so it runs on a worker, and event loops only read the result.
- * This file does not access the store. Thread safe.
+ * service/core/resources.h: the kernel's figures about the store's file system and about this
+ * process. Sampling the file system blocks if the disk hangs, so it runs on a worker, and event
+ * loops only read the result. Thread safe.
  */
-#ifndef SERVICE_CORE_DISK_SPACE_H
-#define SERVICE_CORE_DISK_SPACE_H
+#ifndef SERVICE_CORE_RESOURCES_H
+#define SERVICE_CORE_RESOURCES_H
 
 #include <stdatomic.h>
 #include <stdint.h>
@@ -24,5 +24,14 @@ void disk_space_sample(struct disk_space *space);
 
 /* Submits a sampling job, unless one is pending. `space` must outlive `workers`. */
 void disk_space_refresh(struct disk_space *space, struct thread_pool *workers);
+
+struct process_info {
+    double cpu_seconds;
+    uint64_t resident_bytes, virtual_bytes;
+    uint64_t open_fds, max_fds;
+};
+
+/* Fills in `ret_info`, which must be zeroed. Figures that are not available stay 0. */
+void process_info_read(struct process_info *ret_info);
 
 #endif
