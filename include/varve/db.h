@@ -187,7 +187,7 @@ enum varve_stall {
 enum varve_stall_cause {
     VARVE_STALL_BY_NOTHING,
     VARVE_STALL_BY_LEVEL0,    /* level 0 has too many runs */
-    VARVE_STALL_BY_MEMTABLES, /* memtables_max is reached; writes wait for a flush */
+    VARVE_STALL_BY_MEMTABLES, /* max_memtables is reached; writes wait for a flush */
     VARVE_STALL_BY_TIERS,     /* the tiers above the last level are too large */
     VARVE_STALL_BY_MEMORY,    /* the memory budget is used up until a memtable is flushed */
 };

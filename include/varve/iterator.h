@@ -31,7 +31,7 @@ struct varve_iterator_options {
     /* Bounds the time that a move spends on deleted, expired or overwritten entries. After skipping
      * about this many, counted across moves, the iterator pauses with VARVE_BUSY (see
      * varve_iterator_resume). 0: no bound. */
-    uint64_t hidden_max;
+    uint64_t max_hidden;
     /* For salvaging a damaged store. The iterator skips keys whose newest value cannot be read,
      * instead of failing. It never returns an older value in their place. See
      * varve_iterator_skipped. */
@@ -48,7 +48,7 @@ varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *opt
 VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* accepts NULL */
 
 /* These functions move the iterator. Each returns VARVE_OK if the iterator is now on a key, and
- * VARVE_END if there is no further key within the bounds. VARVE_BUSY: see hidden_max. Any other
+ * VARVE_END if there is no further key within the bounds. VARVE_BUSY: see max_hidden. Any other
  * status is a failure, which every later move returns again until the next seek, so a failed scan
  * cannot be mistaken for a complete one. seek: the first key >= target; seek_for_prev: the last key
  * <= target. next and prev return VARVE_INVALID if the iterator is not on a key. */
@@ -61,7 +61,7 @@ varve_iterator_seek_for_prev(struct varve_iterator *it, struct varve_slice targe
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_next(struct varve_iterator *it);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_prev(struct varve_iterator *it);
 
-/* Continues a move that returned VARVE_BUSY because of hidden_max. Returns what that move would
+/* Continues a move that returned VARVE_BUSY because of max_hidden. Returns what that move would
  * have returned, or VARVE_BUSY again. Also restores the position after varve_iterator_pause. A seek
  * abandons the paused move. VARVE_INVALID: the iterator is not paused. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_resume(struct varve_iterator *it);

@@ -23,7 +23,7 @@ static enum varve_status parts_new(struct varve_shared *shared,
         status = block_cache_new(options->block_cache_bytes, options->block_cache_bytes,
                                  &shared->cache_memory, &shared->blocks);
     if (status == VARVE_OK)
-        status = table_cache_new(NULL, "", limits_open_tables(options->open_tables_max),
+        status = table_cache_new(NULL, "", limits_open_tables(options->max_open_tables),
                                  shared->blocks, &shared->tables);
     return status;
 }

@@ -72,7 +72,7 @@ int main(int argc, char **argv)
                                                 .compaction_workers = 2,
                                                 .memtable_bytes = 32 * MIB,
                                                 .block_cache_bytes = 16 * MIB,
-                                                .open_tables_max = 100};
+                                                .max_open_tables = 100};
     struct varve_options options;
     struct rlimit files;
     struct rusage usage;
@@ -103,7 +103,7 @@ int main(int argc, char **argv)
      * The limits get some slack: each thread opens a table before it closes another, and a memtable
      * rotation needs a new chunk.
      */
-    return peak.threads > 10 || peak.tables > limits.open_tables_max + peak.threads ||
+    return peak.threads > 10 || peak.tables > limits.max_open_tables + peak.threads ||
            peak.memtables > limits.memtable_bytes + MIB ||
            peak.cache > limits.block_cache_bytes + MIB;
 }

@@ -30,15 +30,15 @@ struct store {
  * Opens the store without background threads. The memory budget covers only the block cache and the
  * maximum number of memtables, so indexes and filters get no memory beyond the block cache.
  */
-static void store_open(struct store *store, size_t cache_bytes, size_t open_tables_max)
+static void store_open(struct store *store, size_t cache_bytes, size_t max_open_tables)
 {
     struct varve_options options;
     varve_options_init(&options);
     options.memtable_bytes = options.table_bytes = MIB(8);
-    options.memtables_max = 64;
+    options.max_memtables = 64;
     options.block_cache_bytes = cache_bytes;
     options.memory_budget_bytes = cache_bytes + MIB(512);
-    options.open_tables_max = open_tables_max;
+    options.max_open_tables = max_open_tables;
     must_ok(db_open(store->dir, &options, fault_env_env(store->calls), true, &store->db, NULL));
 }
 
@@ -94,11 +94,11 @@ static void cost_print(struct store *store, bool missing)
            (double)(clock() - begin) * 1e6 / CLOCKS_PER_SEC / gets);
 }
 
-static void row_print(struct store *store, unsigned millions, size_t open_tables_max)
+static void row_print(struct store *store, unsigned millions, size_t max_open_tables)
 {
     const size_t cache_bytes = DEFAULT_BYTES * store->keys / millions / 1000000;
     struct varve_stats stats;
-    store_open(store, cache_bytes, open_tables_max);
+    store_open(store, cache_bytes, max_open_tables);
     printf("%8u %9zu", millions, cache_bytes >> 10);
     cost_print(store, false);
     cost_print(store, true);

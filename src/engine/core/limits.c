@@ -23,17 +23,17 @@ size_t limits_open_tables(size_t wanted)
 void limits_fit_memtables(struct varve_options *options, size_t shared_bytes)
 {
     const size_t half = shared_bytes / 2;
-    if (options->memtables_max > half / MEMTABLE_BYTES_LEAST)
-        options->memtables_max = half / MEMTABLE_BYTES_LEAST;
-    if (options->memtable_bytes > half / options->memtables_max)
-        options->memtable_bytes = half / options->memtables_max;
+    if (options->max_memtables > half / MEMTABLE_BYTES_LEAST)
+        options->max_memtables = half / MEMTABLE_BYTES_LEAST;
+    if (options->memtable_bytes > half / options->max_memtables)
+        options->memtable_bytes = half / options->max_memtables;
 }
 
 size_t limits_memory_bytes(const struct varve_options *options)
 {
     if (options->memory_budget_bytes != 0)
         return options->memory_budget_bytes;
-    return options->memtables_max * options->memtable_bytes + options->block_cache_bytes +
+    return options->max_memtables * options->memtable_bytes + options->block_cache_bytes +
            TABLES_BEYOND_BYTES + options->write_queue_bytes;
 }
 
@@ -51,7 +51,7 @@ size_t limits_chunk_bytes(const struct varve_options *options)
 
 size_t limits_resting_bytes(const struct varve_options *options, const struct memory_budget *unused)
 {
-    const size_t least = options->memtable_bytes, all = options->memtables_max * least;
+    const size_t least = options->memtable_bytes, all = options->max_memtables * least;
     const size_t beside = memory_budget_cache_room(unused, options->block_cache_bytes + least);
     if (beside < least)
         return least;
@@ -63,7 +63,7 @@ size_t limits_cache_bytes(const struct varve_options *options, const struct memo
     const size_t own = options->block_cache_bytes, most = own + TABLES_BEYOND_BYTES;
     if (options->memory_budget_bytes == 0)
         return most;
-    const size_t memtables = options->memtables_max * options->memtable_bytes;
+    const size_t memtables = options->max_memtables * options->memtable_bytes;
     const size_t room = memory_budget_cache_room(unused, memtables + limits_queue_bytes(options));
     if (room < own)
         return own;

@@ -14,7 +14,7 @@
 #include "engine/table/version.h"
 #include "os/sync.h"
 
-/* Far more than the option memtables_max allows, because a memtable is rotated early when a frame
+/* Far more than the option max_memtables allows, because a memtable is rotated early when a frame
  * cannot be written completely on a full disk. */
 #define READ_STATE_WAITING_MAX 128
 

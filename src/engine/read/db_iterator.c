@@ -10,7 +10,7 @@
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
  *
- * There may also be any number of hidden keys. If `hidden_max` is set, a move pauses after skipping
+ * There may also be any number of hidden keys. If `max_hidden` is set, a move pauses after skipping
  * that many entries. It pauses only before a new key, or before an entry above the visible
  * sequence. The position of the merged iterator is all that is needed to continue. The count starts
  * again after each pause, so each move makes progress.
@@ -48,7 +48,7 @@ struct varve_iterator {
     uint64_t horizon;
     uint64_t now_seconds;
     int64_t lead_seconds;
-    uint64_t hidden_max; /* 0: no limit */
+    uint64_t max_hidden; /* 0: no limit */
     struct buf start, end;
     unsigned process; /* the creating process; see core_is_forked */
     bool skips_damage;
@@ -86,7 +86,7 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     it->horizon = source->horizon;
     it->now_seconds = source->now_seconds;
     it->lead_seconds = source->lead_seconds;
-    it->hidden_max = source->hidden_max;
+    it->max_hidden = source->max_hidden;
     it->skips_damage = source->skips_damage;
     it->process = process_generation();
     status = buf_append_slice(&it->start, source->start);
@@ -197,7 +197,7 @@ static enum varve_status finish(struct varve_iterator *it)
 
 static inline bool is_spent(const struct varve_iterator *it)
 {
-    return it->hidden_max > 0 && it->hidden >= it->hidden_max;
+    return it->max_hidden > 0 && it->hidden >= it->max_hidden;
 }
 
 static enum varve_status pause_search(struct varve_iterator *it)
@@ -344,7 +344,7 @@ static enum varve_status leave_backward(struct varve_iterator *it)
 }
 
 /* Skips entries that are newer than the iterator's sequence, with a seek if one key has many. Stops
- * at the end bound, or once the move has skipped `hidden_max` entries. */
+ * at the end bound, or once the move has skipped `max_hidden` entries. */
 static enum varve_status skip_newer_forward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);

@@ -47,7 +47,7 @@ struct db_iterator_source {
     uint64_t now_seconds;          /* snapshot's store time; entries expired by then are hidden */
     int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
     struct varve_slice start, end; /* copied; empty: no bound */
-    uint64_t hidden_max;           /* see struct varve_iterator_options */
+    uint64_t max_hidden;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */
 };
 

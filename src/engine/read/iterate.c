@@ -388,7 +388,7 @@ enum varve_status iterators_open(struct iterators *iterators,
         .lead_seconds = store_clock_lead_s(&core->clock),
         .start = options->start,
         .end = options->end,
-        .hidden_max = options->hidden_max,
+        .max_hidden = options->max_hidden,
         .skips_damage = options->skip_damaged,
     };
     return db_iterator_new(&iterator, ret_iterator);

@@ -38,7 +38,7 @@ enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)
 enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_rotate)
 {
     bool crowded = atomic_load(&stall->core->figures.waiting_memtables) + 1 >=
-                   stall->core->options.memtables_max;
+                   stall->core->options.max_memtables;
     return must_rotate && crowded ? VARVE_STALL_BY_MEMTABLES : VARVE_STALL_BY_NOTHING;
 }
 

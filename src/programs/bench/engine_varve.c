@@ -33,7 +33,7 @@ static enum varve_status varve_engine_open(const struct engine_settings *setting
     varve_options_init(&options);
     options.create_if_missing = settings->create;
     options.memtable_bytes = settings->memtable_bytes;
-    options.memtables_max = ENGINE_WRITE_BUFFERS;
+    options.max_memtables = ENGINE_WRITE_BUFFERS;
     options.block_bytes = ENGINE_BLOCK_BYTES;
     options.bloom_bits_per_key = ENGINE_BLOOM_BITS_PER_KEY;
     options.block_cache_bytes = settings->cache_bytes;

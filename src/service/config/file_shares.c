@@ -10,7 +10,7 @@
 #define BESIDE_LEAST 40u
 #define BESIDE_MOST 256u
 #define FILES_A_LOOP 5u
-#define TABLES_LEAST 16u /* smallest valid open_tables_max */
+#define TABLES_LEAST 16u /* smallest valid max_open_tables */
 
 struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {

@@ -96,7 +96,7 @@ static bool exceeds_defaults(const struct varve_options *options)
 {
     struct varve_options defaults;
     varve_options_init(&defaults);
-    return options->memtables_max > defaults.memtables_max ||
+    return options->max_memtables > defaults.max_memtables ||
            options->memtable_bytes > defaults.memtable_bytes ||
            options->block_cache_bytes > defaults.block_cache_bytes ||
            options->write_queue_bytes > defaults.write_queue_bytes;
@@ -105,7 +105,7 @@ static bool exceeds_defaults(const struct varve_options *options)
 bool memory_shares_fit(uint64_t limit, struct varve_options *options)
 {
     const uint64_t half = max_u64(limit / 2, BUDGET_MIN);
-    const uint64_t needed = (uint64_t)options->memtables_max * options->memtable_bytes +
+    const uint64_t needed = (uint64_t)options->max_memtables * options->memtable_bytes +
                             options->block_cache_bytes + options->write_queue_bytes;
     if (needed <= half || options->memory_budget_bytes != 0 || exceeds_defaults(options))
         return false;

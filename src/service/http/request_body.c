@@ -32,8 +32,8 @@ static enum varve_status check_size(struct exchange *exchange)
     if (exchange->route->needs_body && !framing->chunked && !framing->has_length)
         return problem_set(&exchange->problem, PROBLEM_LENGTH_REQUIRED,
                            "the request has no body; if the body is empty, send Content-Length: 0");
-    if (is_raw_value(exchange) && config->engine.value_bytes_max < exchange->body_limit)
-        exchange->body_limit = config->engine.value_bytes_max;
+    if (is_raw_value(exchange) && config->engine.max_value_bytes < exchange->body_limit)
+        exchange->body_limit = config->engine.max_value_bytes;
     if (framing->length > exchange->body_limit)
         return problem_set_limit(&exchange->problem, too_large_code(exchange), exchange->body_limit,
                                  framing->length, "Content-Length is over the limit");

@@ -25,7 +25,7 @@ void command_runs_init(struct command_runs *runs, struct session_host *host,
                        struct mailbox *mailbox, struct session_list *ready)
 {
     *runs = (struct command_runs){.host = host, .mailbox = mailbox, .ready = ready};
-    runs->transaction.value_bytes_max = host->service->config->engine.value_bytes_max;
+    runs->transaction.value_bytes_max = host->service->config->engine.max_value_bytes;
     session_list_init(&runs->members);
     session_list_init(&runs->waiting);
 }
@@ -250,7 +250,7 @@ static void run_on_worker(struct thread_job *job)
     struct session *session = session_of_job(job);
     struct service *service = session->host->service;
     struct transaction transaction = {.db = service_db(service),
-                                      .value_bytes_max = service->config->engine.value_bytes_max,
+                                      .value_bytes_max = service->config->engine.max_value_bytes,
                                       .may_block = true};
     uint64_t until_ms = service_clock_ms() + atomic_load(&service->request_timeout_ms);
     bool done = false;

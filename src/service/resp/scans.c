@@ -127,7 +127,7 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
         return VARVE_CLOSED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
-    struct varve_iterator_options options = {.start = start, .hidden_max = LIMIT_SCAN_STEP_HIDDEN};
+    struct varve_iterator_options options = {.start = start, .max_hidden = LIMIT_SCAN_STEP_HIDDEN};
     enum varve_status status = open_iterator(call, &options, &walk->iterator);
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }

@@ -390,7 +390,7 @@ static enum varve_status prepare(struct exchange *exchange)
     struct batch_work *work = work_of(exchange);
     enum varve_status status = VARVE_OK;
     if (work->ops.ops == NULL) {
-        size_t value_bytes_max = exchange->loop->service->config->engine.value_bytes_max;
+        size_t value_bytes_max = exchange->loop->service->config->engine.max_value_bytes;
         enum batch_form form =
             exchange->representation == REPRESENTATION_NDJSON ? BATCH_LINES : BATCH_OBJECT;
         status = batch_body_parse(buf_slice(&exchange->body), form, value_bytes_max, &work->ops,

@@ -72,7 +72,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .start = range->start,
         .end = range->end,
         .fill_cache = is_page,
-        .hidden_max = LIMIT_SCAN_STEP_HIDDEN,
+        .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
     };
     enum varve_status status = varve_iterator_new(scan->db, &options, &scan->iterator);

@@ -185,7 +185,7 @@ TEST(test_interrupt_within_a_file)
                                         .context = &f};
     copy_fixture_init(&f);
     db_abandon(f.db);
-    f.options.value_bytes_max = sizeof value;
+    f.options.max_value_bytes = sizeof value;
     f.db = rig_open(f.env, &f.options);
     ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"), varve_slice_of(value, sizeof value),
                                VARVE_SYNC_OFF, NULL),

@@ -147,7 +147,7 @@ TEST_LOOP(compaction_beside_few_writes, 0, 2)
 static bool is_skipped_quickly(struct world *world)
 {
     struct varve_iterator *it = NULL;
-    const struct varve_iterator_options options = {.hidden_max = 200};
+    const struct varve_iterator_options options = {.max_hidden = 200};
     must_ok(varve_iterator_new(world->db, &options, &it));
     enum varve_status status = varve_iterator_seek_first(it);
     ck_assert(status == VARVE_OK || status == VARVE_BUSY);

@@ -60,7 +60,7 @@ static void options_make(struct varve_options *options)
     rig_options(options);
     options->memtable_bytes = KIB(256);
     options->memtable_entries = 1000000;
-    options->memtables_max = 8;
+    options->max_memtables = 8;
     options->memory_budget_bytes = MIB(4);
 }
 
@@ -271,7 +271,7 @@ TEST(writes_wait_for_flushes)
     struct varve_options options;
     options_make(&options);
     options.memtable_bytes = MIB(1);
-    options.memtables_max = 64;
+    options.max_memtables = 64;
     options.block_cache_bytes = MIB(1);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     uint64_t number = 0;

@@ -82,7 +82,7 @@ TEST(invalid_batches_are_rejected)
     uint64_t revision = 0;
     uint8_t large[40000];
     rig_options(&options);
-    options.batch_bytes_max = 64 << 10;
+    options.max_batch_bytes = 64 << 10;
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     struct varve_write_request request = {.batch = batch, .receiver = &receiver};
@@ -217,9 +217,9 @@ TEST(options_out_of_range_are_rejected)
     struct varve_error error = {0};
     varve_options_init(&options);
     ck_assert_int_eq(varve_options_check(&options, &error), VARVE_OK);
-    options.memtables_max = 1;
+    options.max_memtables = 1;
     ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);
-    ck_assert_ptr_nonnull(strstr(error.text, "memtables_max"));
+    ck_assert_ptr_nonnull(strstr(error.text, "max_memtables"));
     varve_options_init(&options);
     options.level0_stop = options.level0_trigger;
     ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);

@@ -50,10 +50,10 @@ static void setup(void)
                                                .compaction_workers = 2,
                                                .memtable_bytes = LIMIT_BYTES,
                                                .block_cache_bytes = LIMIT_BYTES,
-                                               .open_tables_max = TABLES_MAX};
+                                               .max_open_tables = TABLES_MAX};
     alarm(DEADLINE_S);
     varve_options_init(&options);
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.compaction_workers = 4;
     must_ok(varve_shared_new(&least, &options.shared, NULL));
     for (struct store *s = stores; s < stores + STORES; s++) {

@@ -382,7 +382,7 @@ TEST(memtables_stop_writes)
     static char value[60 << 10];
     stall_fixture_init(&f, 60, 1000);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    f.options.memtables_max = 2;
+    f.options.max_memtables = 2;
     f.options.log = note_waiting;
     f.db = rig_open(crash_env_env(f.crash), &f.options);
     waiting = &f;

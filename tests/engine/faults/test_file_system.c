@@ -91,7 +91,7 @@ static void options_make(struct varve_options *options)
     options->wal_segments_spare = 1;
     options->level0_trigger = 2;
     options->level0_stop = 5;
-    options->open_tables_max = 16;
+    options->max_open_tables = 16;
 }
 
 /* True if the status guarantees that nothing was written. */

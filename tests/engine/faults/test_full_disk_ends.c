@@ -42,7 +42,7 @@ static void rig_init(struct rig *rig)
     struct varve_options options;
     varve_options_init(&options);
     options.memtable_bytes = 64 << 10;
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     *rig = (struct rig){.receiver.deliver = deliver};
     tmpdir_make(&rig->dir);
     rig->fault = fault_env_new(env_posix());

@@ -390,7 +390,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
     struct varve_options options;
     rig_options(&options);
     options.compaction = style;
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.group_bytes = 4 << 10;
     options.compaction_workers = 3;
     storm->writes = writes;

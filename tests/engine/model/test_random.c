@@ -127,7 +127,7 @@ static void options_pick(struct walk *walk, struct varve_options *options)
     varve_options_init(options);
     options->memtable_bytes = prng_between(prng, 64 << 10, 200 << 10);
     options->memtable_entries = prng_between(prng, 1000, 3000);
-    options->memtables_max = prng_between(prng, 2, 4);
+    options->max_memtables = prng_between(prng, 2, 4);
     options->group_bytes = prng_between(prng, 4 << 10, 64 << 10);
     options->wal_segments_spare = prng_below(prng, 4);
     options->block_bytes = 1024u << prng_below(prng, 4);
@@ -137,7 +137,7 @@ static void options_pick(struct walk *walk, struct varve_options *options)
     options->compression_bottom = (enum varve_compression)prng_below(prng, 3);
     options->table_bytes = prng_between(prng, 64 << 10, 128 << 10);
     options->block_cache_bytes = 1 << 20;
-    options->open_tables_max = 16;
+    options->max_open_tables = 16;
     options->level0_trigger = prng_between(prng, 2, 6);
     options->level0_stop = options->level0_trigger + prng_between(prng, 1, 5);
     options->compaction =
@@ -275,7 +275,7 @@ static void cursor_open(struct walk *walk, struct cursor *cursor)
     uint8_t start[VARVE_KEY_BYTES_MAX], end[VARVE_KEY_BYTES_MAX];
     struct varve_iterator_options options = {
         .fill_cache = prng_chance(&walk->prng, 50),
-        .hidden_max = prng_chance(&walk->prng, 50) ? prng_between(&walk->prng, 1, 50) : 0,
+        .max_hidden = prng_chance(&walk->prng, 50) ? prng_between(&walk->prng, 1, 50) : 0,
         .skip_damaged = prng_chance(&walk->prng, 20),
     };
     if (prng_chance(&walk->prng, 50))

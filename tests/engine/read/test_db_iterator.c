@@ -51,7 +51,7 @@ struct fixture {
     struct memtable_pool *pool;
     struct buf start, end;
     uint64_t sequence, horizon;
-    uint64_t hidden_max;
+    uint64_t max_hidden;
     uint64_t pauses;
     struct shown *shown; /* visible keys within the bounds, in order */
     size_t shown_count;
@@ -218,7 +218,7 @@ static void make_iterator(struct fixture *f, bool may_fail)
                                         .now_seconds = NOW_SECONDS,
                                         .start = buf_slice(&f->start),
                                         .end = buf_slice(&f->end),
-                                        .hidden_max = f->hidden_max};
+                                        .max_hidden = f->max_hidden};
     ck_assert_int_eq(db_iterator_new(&source, &f->it), VARVE_OK);
     ck_assert_uint_eq(varve_iterator_view_revision(f->it), f->sequence);
     build_model(f);
@@ -341,7 +341,7 @@ static void assert_position(const struct fixture *f, enum varve_status status, s
 static enum varve_status resume(struct fixture *f, enum varve_status status)
 {
     bool astray = false;
-    if (f->hidden_max == 0)
+    if (f->max_hidden == 0)
         return status;
     for (; status == VARVE_BUSY; f->pauses++) {
         if (f->source.may_free)
@@ -408,7 +408,7 @@ TEST(random_moves_with_pauses)
         struct fixture f;
         set_up(&f, seed);
         fill_random(&f);
-        f.hidden_max = prng_between(&f.prng, 1, 12);
+        f.max_hidden = prng_between(&f.prng, 1, 12);
         f.is_disturbed = seed % 2 == 0;
         make_iterator(&f, false);
         move_randomly(&f, 80);
@@ -435,7 +435,7 @@ TEST(random_moves_while_written_to)
         f.sequence = 200; /* the iterator sees all entries so far, but no later ones */
         f.unsteady = true;
         f.pool = pool;
-        f.hidden_max = seed % 3;
+        f.max_hidden = seed % 3;
         make_iterator(&f, false);
         move_randomly(&f, 60);
         tear_down(&f);
@@ -589,7 +589,7 @@ TEST(hidden_keys_are_skipped_in_steps)
     add(&f, varve_slice_str("a"), 1, ENTRY_PUT);
     add(&f, varve_slice_str("z"), 1, ENTRY_PUT);
     f.sequence = f.horizon = 2;
-    f.hidden_max = HIDDEN_MAX;
+    f.max_hidden = HIDDEN_MAX;
     make_iterator(&f, false);
     for (int forward = 0; forward < 2; forward++) {
         unsigned pauses = 0;

@@ -230,7 +230,7 @@ TEST(batches_with_expiries)
      * Adds an empty value, and lowers the value size limit to the size of "value". The batch must
      * still be accepted, because the expiry time does not count towards the limit.
      */
-    world.options.value_bytes_max = 5;
+    world.options.max_value_bytes = 5;
     reopen(&world);
     ck_assert_int_eq(
         varve_batch_put_expiring(batch, varve_slice_str("e"), varve_slice_of(NULL, 0), START_S + 9),

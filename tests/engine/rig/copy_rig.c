@@ -222,7 +222,7 @@ void copy_fixture_init(struct copy_fixture *f)
     f->fault = fault_env_new(crash_env_env(f->crash));
     f->env = fault_env_env(f->fault);
     rig_options(&f->options);
-    f->options.memtables_max = 6;
+    f->options.max_memtables = 6;
     f->db = rig_open(f->env, &f->options);
 }
 

@@ -9,7 +9,7 @@ void rig_options(struct varve_options *options)
     varve_options_init(options);
     options->memtable_bytes = 64 << 10;
     options->memtable_entries = 1000;
-    options->memtables_max = 3;
+    options->max_memtables = 3;
     options->wal_segments_spare = 2;
     options->table_bytes = 64 << 10;
     options->block_bytes = 1024;

@@ -37,18 +37,18 @@ static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
 
 /* Opens the store with memtable limits that exceed the memory budget, so that indexes and filters
  * get no memory beyond the block cache. */
-static void store_open(size_t cache_bytes, size_t open_tables_max)
+static void store_open(size_t cache_bytes, size_t max_open_tables)
 {
     struct varve_options options;
     rig_options(&options);
     options.memtable_bytes = options.table_bytes = MIB(2);
-    options.memtables_max = 64;
+    options.max_memtables = 64;
     options.level0_trigger = 64;
     options.level0_stop = 65;
     options.compression = VARVE_COMPRESSION_LZ4;
     options.memory_budget_bytes = MIB(64);
     options.block_cache_bytes = cache_bytes;
-    options.open_tables_max = open_tables_max;
+    options.max_open_tables = max_open_tables;
     db = rig_open(fault_env_env(fault), &options);
 }
 

@@ -208,7 +208,7 @@ static struct varve_db *store_open(struct fault_env *fault, const struct form *f
     rig_options(&options);
     options.compaction = form->compaction;
     options.compaction_workers = 3;
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.level0_trigger = form->level0_trigger;
     options.level0_stop = form->level0_stop;
     must_ok(db_open(RIG_STORE, &options, fault_env_env(fault), false, &db, NULL));

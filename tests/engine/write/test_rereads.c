@@ -87,10 +87,10 @@ static void store_open(struct world *world)
 {
     struct varve_options options;
     rig_options(&options);
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.group_bytes = GROUP_BYTES;
     options.level0_trigger = 4;
-    options.open_tables_max = 16;
+    options.max_open_tables = 16;
     world->db = rig_open(fault_env_env(world->fault), &options);
     /* Set after the open, which would reject such a small value. */
     world->db->core.options.memtable_entries = MEMTABLE_ENTRIES;

@@ -139,7 +139,7 @@ static void world_open(struct world *world)
     struct varve_options options;
     rig_options(&options);
     options.compaction = world->style->compaction;
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.level0_trigger = TRIGGER;
     options.level0_stop = world->style->level0_stop;
     options.max_levels = 3;
@@ -381,7 +381,7 @@ static struct varve_db *queue_store(struct env *env, size_t level0_trigger, size
     struct varve_db *db = NULL;
     rig_options(&options);
     options.group_bytes = 4096;
-    options.memtables_max = 2;
+    options.max_memtables = 2;
     options.level0_trigger = level0_trigger;
     options.level0_stop = level0_stop;
     must_ok(db_open(RIG_STORE, &options, env, false, &db, NULL));
