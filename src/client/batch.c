@@ -4,7 +4,6 @@
 
 #include "client/item.h"
 #include "client/request.h"
-#include "client/target.h"
 #include "json/base64.h"
 
 static void write_put(struct json_writer *writer, const struct varve_client_op *op)

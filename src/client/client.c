@@ -9,7 +9,6 @@
 
 #include "client/item.h"
 #include "client/request.h"
-#include "client/target.h"
 #include "os/loopback.h"
 #include "os/secret_file.h"
 

@@ -7,7 +7,6 @@
 
 #include "client/item.h"
 #include "client/request.h"
-#include "client/target.h"
 
 #define PAGE_ITEMS_MAX 1000u
 

@@ -13,8 +13,6 @@
 #include "programs/common/print_line.h"
 #include "service/config/config.h"
 #include "service/config/settings.h"
-#include "service/log/crash.h"
-#include "service/log/journald.h"
 #include "service/log/logger.h"
 #include "service/server.h"
 

@@ -4,8 +4,8 @@
 
 #include <varve/db.h>
 
-#include "service/config/memory_shares.h"
 #include "service/config/settings.h"
+#include "service/config/shares.h"
 
 void service_set_settings(struct service *service, struct settings *settings)
 {

@@ -4,8 +4,8 @@
  */
 #include "service/http/admission.h"
 
-#include "service/config/file_shares.h"
 #include "service/config/settings.h"
+#include "service/config/shares.h"
 #include "service/http/cors.h"
 #include "service/http/request_body.h"
 #include "service/message/access.h"

@@ -6,8 +6,8 @@
 
 #include <stdlib.h>
 
-#include "service/config/file_shares.h"
 #include "service/config/settings.h"
+#include "service/config/shares.h"
 #include "service/net/connection.h"
 #include "service/scan/scan.h"
 

@@ -44,8 +44,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "service/config/file_shares.h"
 #include "service/config/settings.h"
+#include "service/config/shares.h"
 #include "service/http/wire.h"
 
 /* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their

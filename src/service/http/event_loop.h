@@ -24,7 +24,7 @@
 #include "service/core/service.h"
 #include "service/http/handshakes.h"
 #include "service/http/lifecycle.h"
-#include "service/log/limit.h"
+#include "service/log/logger.h"
 #include "service/net/connection.h"
 #include "service/net/half_closed.h"
 #include "service/net/mailbox.h"

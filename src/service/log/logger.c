@@ -5,9 +5,15 @@
  */
 #include "service/log/logger.h"
 
+#include <inttypes.h>
+#include <signal.h>
 #include <stdarg.h>
+#include <stdatomic.h>
+#include <stddef.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -15,7 +21,6 @@
 
 #include "base/escape.h"
 #include "service/config/config.h"
-#include "service/log/journald.h"
 #include "service/log/writer.h"
 
 #define TARGET_BYTES_SHOWN 512u
@@ -226,4 +231,102 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     if (json)
         line_add(&line, "\"");
     line_end(&line, logger, VARVE_LOG_WARNING);
+}
+
+/*
+ * The handler writes nothing itself; it gives the log's writer thread time to write the queued
+ * lines. If the writer thread itself crashed, or a crashed thread holds the writer's lock, the wait
+ * times out. The signal's default action is restored on entry to the handler, so a second signal
+ * ends the process.
+ */
+
+#define LOG_TIMEOUT_MS 1000
+
+static _Atomic(const struct log_writer *) writer_to_settle;
+
+static void on_fatal(int number)
+{
+    const struct log_writer *writer = atomic_load(&writer_to_settle);
+    if (writer != NULL)
+        (void)log_writer_flush(writer, LOG_TIMEOUT_MS);
+    (void)raise(number); /* takes effect when the handler returns */
+}
+
+void crash_save_log(const struct logger *logger)
+{
+    static const int fatal[] = {SIGSEGV, SIGABRT, SIGBUS, SIGFPE, SIGILL};
+    atomic_store(&writer_to_settle, logger->writer);
+    for (size_t i = 0; i < ARRAY_COUNT(fatal); i++) {
+        struct sigaction before = {0};
+        struct sigaction action = {.sa_handler = on_fatal, .sa_flags = (int)SA_RESETHAND};
+        if (sigaction(fatal[i], NULL, &before) == 0 && before.sa_handler == SIG_DFL)
+            (void)sigaction(fatal[i], &action, NULL);
+    }
+}
+
+void crash_forget_log(void)
+{
+    atomic_store(&writer_to_settle, NULL);
+}
+
+/* A window begins with its first line instead of at fixed times, so that a short burst never spans
+ * two windows. */
+
+static bool is_over(const struct log_limit *limit, uint64_t now_ms)
+{
+    return now_ms - limit->since_ms >= LOG_LIMIT_WINDOW_MS;
+}
+
+bool log_limit_passes(struct log_limit *limit, uint64_t now_ms)
+{
+    if (limit->lines == 0 || is_over(limit, now_ms)) {
+        limit->since_ms = now_ms;
+        limit->lines = 0;
+    }
+    if (limit->lines == LOG_LIMIT_LINES) {
+        limit->left_out++;
+        return false;
+    }
+    limit->lines++;
+    return true;
+}
+
+uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms)
+{
+    uint64_t left_out = limit->left_out;
+    if (left_out == 0 || !is_over(limit, now_ms))
+        return 0;
+    limit->left_out = 0;
+    return left_out;
+}
+
+/*
+ * systemd puts the device and inode of its log stream into JOURNAL_STREAM, so that a process whose
+ * output was redirected later can detect that.
+ */
+
+bool journald_reads(int fd)
+{
+    char name[64];
+    struct stat info = {0};
+    const char *stream = getenv("JOURNAL_STREAM");
+    if (stream == NULL || fstat(fd, &info) != 0)
+        return false;
+    snprintf(name, sizeof name, "%" PRIu64 ":%" PRIu64, info.st_dev, info.st_ino);
+    return strcmp(stream, name) == 0;
+}
+
+const char *journald_prefix(enum varve_log_level level)
+{
+    switch (level) {
+    case VARVE_LOG_ERROR:
+        return "<3>";
+    case VARVE_LOG_WARNING:
+        return "<4>";
+    case VARVE_LOG_INFO:
+        return "<6>";
+    case VARVE_LOG_DEBUG:
+        return "<7>";
+    }
+    return "";
 }

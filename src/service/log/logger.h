@@ -24,7 +24,7 @@ struct logger {
     int fd;            /* borrowed; without `writer`, each line is one write call */
     _Atomic int level; /* enum varve_log_level; may change at any time */
     enum config_log_format format;
-    bool for_journald; /* lines begin with their level for journald (service/log/journald.h) */
+    bool for_journald;         /* lines begin with their level for journald */
     struct log_writer *writer; /* from logger_start_writer; NULL: callers write directly */
 };
 
@@ -67,5 +67,48 @@ struct logger_audit {
 };
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
+
+/*
+ * Detects whether systemd's journal reads a descriptor, and has the
+ * prefixes that tell it the level of a line. It writes nothing. Thread safe.
+ */
+
+/* Returns whether `fd` is the log stream that the variable JOURNAL_STREAM names. */
+bool journald_reads(int fd);
+
+/* Returns the prefix, such as "<4>", that marks a line's level. The journal strips the prefix. */
+const char *journald_prefix(enum varve_log_level level);
+
+/*
+ * Saves the last log lines when the process crashes. A handler for fatal
+ * signals waits briefly for the queued lines to be written.
+ */
+
+/* Installs a handler for fatal signals (such as SIGSEGV or SIGABRT). It waits briefly for the
+ * queued log lines to be written, then ends the process. Signals that already have a handler keep
+ * it. `logger` is borrowed and must keep its writer until crash_forget_log. For the main thread. */
+void crash_save_log(const struct logger *logger);
+void crash_forget_log(void);
+
+/*
+ * Limits the rate of log lines that any client can cause. Each window allows
+ * LOG_LIMIT_LINES lines of a kind; the others are counted and reported in one line. It writes no
+ * lines itself. A zeroed struct is ready for use. Not thread safe.
+ */
+
+#define LOG_LIMIT_LINES 20u
+#define LOG_LIMIT_WINDOW_MS 10000u
+
+struct log_limit {
+    uint64_t since_ms; /* when the window began */
+    unsigned lines;    /* lines written in this window */
+    uint64_t left_out; /* suppressed lines that have not been reported yet */
+};
+
+/* Returns whether a line may be written now. If not, counts the line as suppressed. */
+bool log_limit_passes(struct log_limit *limit, uint64_t now_ms);
+
+/* Returns the number of suppressed lines and resets it. Returns 0 until the window has ended. */
+uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms);
 
 #endif

@@ -12,7 +12,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "service/config/file_shares.h"
+#include "service/config/shares.h"
 #include "service/core/resources.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"

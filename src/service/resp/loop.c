@@ -15,8 +15,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "service/config/file_shares.h"
 #include "service/config/limits.h"
+#include "service/config/shares.h"
 #include "service/core/service.h"
 #include "service/net/half_closed.h"
 #include "service/net/mailbox.h"

@@ -25,7 +25,7 @@
 #include "service/config/tokens.h"
 #include "service/core/meter.h"
 #include "service/core/service.h"
-#include "service/log/limit.h"
+#include "service/log/logger.h"
 #include "service/net/connection.h"
 #include "service/net/transport.h"
 #include "service/resp/input.h"

@@ -1,5 +1,5 @@
 /* File descriptors are divided so that the store always has enough. */
-#include "service/config/file_shares.h"
+#include "service/config/shares.h"
 
 #include "support.h"
 

@@ -1,5 +1,5 @@
 /* The service finds cgroup memory limits and shrinks the store's default sizes to fit them. */
-#include "service/config/memory_shares.h"
+#include "service/config/shares.h"
 
 #include <stdio.h>
 #include <sys/stat.h>

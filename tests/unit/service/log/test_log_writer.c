@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "os/sync.h"
-#include "service/log/limit.h"
+#include "service/log/logger.h"
 #include "support.h"
 
 #define LINE_BYTES 1000
