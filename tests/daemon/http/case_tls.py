@@ -97,7 +97,7 @@ class Sessions(TlsCase):
         shown = subprocess.run(["openssl", "x509", "-in", self.path("server.pem"), "-noout",
                                 "-enddate"], capture_output=True, text=True, check=True).stdout
         self.assertEqual(expires, ssl.cert_time_to_seconds(shown.strip().partition("=")[2]))
-        self.assertIn(" is valid until ", self.daemon.log())
+        self.daemon.log_lines(" is valid until ")
 
 
 class BothPortsCase(TlsCase):
@@ -243,6 +243,7 @@ class Starting(TlsCase):
         self.assertEqual(self.daemon.request("GET", "/stats").status, 401)
         self.assertEqual(self.daemon.request("GET", "/stats", headers=bearer("reader")).status,
                          200)
+        self.daemon.stop()  # completes the log
         self.assertNotIn("insecure", self.daemon.log())
 
     def start_with(self, peer, *args, count=1):

@@ -299,13 +299,14 @@ class HangingDisk(unittest.TestCase):
         switches.set("read_hangs", ALWAYS)
         with daemon.connect() as conn:
             conn.send(b"GET /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            while (health := daemon.request("GET", "/health")).status == 200:
-                time.sleep(0.05)
+            daemon.until(lambda: daemon.request("GET", "/health").status != 200)
+            health = daemon.request("GET", "/health")
             self.assertEqual(health.json()["status"], "stalled")
             self.assertIn("a read has waited", health.json()["reason"])
             switches.clear()
             self.assertEqual(conn.response().status, 200)
-        self.assertEqual(daemon.request("GET", "/health").status, 200)
+        # The response can be sent before the worker has returned to its pool.
+        daemon.until(lambda: daemon.request("GET", "/health").status == 200, "it stays stalled")
         daemon.stop()
 
 

@@ -109,7 +109,7 @@ class Settings(ReloadCase):
         self.configure(log_level="debug")
         self.reload()
         self.daemon.request("GET", "/kv/after", headers=[("X-Request-Id", "id-after")])
-        self.until(lambda: "id-after" in self.daemon.log(), "no debug line")
+        self.daemon.log_lines("id-after")
         self.assertNotIn("id-before", self.daemon.log())
 
     def test_more_connections_than_at_the_start(self):
@@ -215,7 +215,7 @@ class Settings(ReloadCase):
         with open(self.config_path, "wb"):  # varved is reading its settings
             self.daemon.signal(signal.SIGHUP)
         self.daemon.wait_ready()
-        self.until(lambda: "SIGHUP" in self.daemon.log(), "SIGHUP is lost")
+        self.daemon.log_lines("SIGHUP")
 
     def test_file_that_a_crash_filled_with_zeros(self):
         self.write_config("\0" * 40)
@@ -226,7 +226,7 @@ class Settings(ReloadCase):
         self.reload()
         before = len(self.daemon.log())
         self.daemon.signal(signal.SIGTERM)
-        self.until(lambda: "shutting down" in self.daemon.log(), "SIGTERM is not seen")
+        self.daemon.log_lines("shutting down")
         for _ in range(10):
             self.daemon.signal(signal.SIGHUP)
             time.sleep(0.05)

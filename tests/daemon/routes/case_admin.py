@@ -251,7 +251,6 @@ class DamagedTable(unittest.TestCase):
         for _ in range(2):
             answer = self.daemon.request("POST", "/admin/compact?wait=true")
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
-        self.assertEqual(self.daemon.log().count(table + " is damaged at byte 0"), 1)
         self.assertIn("varve-tool repair", self.daemon.request("GET", "/health").json()["reason"])
         self.put("b")
         for _ in range(2):
@@ -261,5 +260,6 @@ class DamagedTable(unittest.TestCase):
             self.assertEqual(self.daemon.request("GET", "/kv/b").status, 200)
             self.assertEqual(self.daemon.request("GET", "/kv/none").status, 404)
             self.daemon.stop()
+            self.assertEqual(self.daemon.log().count(table + " is damaged at byte 0"), 1)
             self.daemon.start()
-        self.assertIn(table + " is marked as damaged", self.daemon.log())
+        self.daemon.log_lines(table + " is marked as damaged")

@@ -199,10 +199,7 @@ class NoFolder(unittest.TestCase):
         daemon = Daemon(["--backup-dir", "/proc/sys"])  # not even root may write there
         self.addCleanup(daemon.remove)
         daemon.start()
-        deadline = time.monotonic() + 60
-        while "backup_dir = /proc/sys cannot be used" not in daemon.log():
-            self.assertLess(time.monotonic(), deadline, daemon.log())
-            time.sleep(0.01)
+        daemon.log_lines("backup_dir = /proc/sys cannot be used")
 
 
 class DamagedStore(unittest.TestCase):
@@ -249,9 +246,7 @@ class Intervals(unittest.TestCase):
             begin = int(time.time())
             daemon.args += ["--backup-interval-ms", "1s"]
             daemon.start()
-            until = time.monotonic() + 60
-            while daemon.log().count("removed backup auto-") < 2 and time.monotonic() < until:
-                time.sleep(0.01)
+            daemon.until(lambda: daemon.log().count("removed backup auto-") >= 2)
             names = sorted(os.listdir(backups))
             self.assertRegex(names[0], "^auto-20[0-9]{6}T[0-9]{6}Z$")
             self.assertEqual(names[1:], ["auto-mine", "lost+found", "mine"])
@@ -261,10 +256,7 @@ class Intervals(unittest.TestCase):
 
             other = Daemon(["--backup-interval-ms", "1s"], {"VARVE_BACKUP_DIR": backups}).start()
             self.addCleanup(other.remove)
-            until = time.monotonic() + 60
-            while "no backup was made: another server" not in other.log():
-                self.assertLess(time.monotonic(), until)
-                time.sleep(0.01)
+            other.log_lines("no backup was made: another server")
             other.stop()
             daemon.stop()
 
@@ -293,10 +285,7 @@ class Retention(unittest.TestCase):
         """Returns which of DAYS are left after a scheduled backup."""
         daemon.args += ["--backup-interval-ms", "1s"]
         daemon.start()
-        until = time.monotonic() + 60
-        while "removed backup " not in daemon.log():
-            self.assertLess(time.monotonic(), until)
-            time.sleep(0.01)
+        daemon.log_lines("removed backup ")
         daemon.stop()
         return [day for day in self.DAYS if day in os.listdir(self.backups)]
 
@@ -369,9 +358,7 @@ class CutShort(unittest.TestCase):
                         pass
             daemon = Daemon(env={"VARVE_BACKUP_DIR": backups}).start()
             self.addCleanup(daemon.remove)
-            until = time.monotonic() + 30
-            while "removed 1 incomplete" not in daemon.log() and time.monotonic() < until:
-                time.sleep(0.01)
+            daemon.log_lines("removed 1 incomplete")
             self.assertEqual(os.listdir(backups), ["mine.partial"])
             self.assertEqual(os.listdir(kept), ["000007.sst"])
             daemon.stop()

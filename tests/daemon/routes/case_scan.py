@@ -482,7 +482,7 @@ class StreamOfMany(Case):
         conn = self.open_stream(daemon)
         self.assert_cut_off(conn)
         wait_for(lambda: cut_off(daemon, "error") == 1)
-        wait_for(lambda: "the stream was cut off after" in daemon.log())
+        daemon.log_lines("the stream was cut off after")
         self.assert_all_gone(daemon)
         self.assert_problem(daemon.request("GET", "/kv/range?count_only=true"), 500, "corruption")
         daemon.stop()
