@@ -36,7 +36,8 @@ info:
     | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no modification time: use `If-Match` |
     | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
-    | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity` |
+    | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity`, `none` and `utf-8` |
+    | `Accept` | the highest `q` wins, then a named type before a wildcard; 406 if no form of the response is acceptable |
     | `Content-Type` | a `charset` of JSON other than UTF-8 is a 415 |
     | `Content-MD5`, `Content-Digest`, `Repr-Digest`, `Digest` | the body is verified by MD5, SHA-256 and SHA-512; a mismatch is a 400 (`digest_mismatch`) |
     | `Expect` | 417 (`expectation_failed`), except `100-continue` |

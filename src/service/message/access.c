@@ -43,11 +43,9 @@ static bool find_token(struct varve_slice value, struct varve_slice *ret_token)
 {
     size_t size = strlen(SCHEME);
     if (value.size < size || strncasecmp((const char *)value.data, SCHEME, size) != 0 ||
-        (value.size > size && value.data[size] != ' '))
+        (value.size > size && value.data[size] != ' ' && value.data[size] != '\t'))
         return false;
-    while (size < value.size && value.data[size] == ' ')
-        size++;
-    *ret_token = varve_slice_of(value.data + size, value.size - size);
+    *ret_token = slice_trim(slice_skip(value, size));
     return ret_token->size > 0;
 }
 

@@ -50,7 +50,7 @@ static const char method_itself[] = "the request's own method";
 struct refusal {
     enum field field;
     unsigned uses;        /* kinds of requests for which the field is refused */
-    const char *harmless; /* the one value that is still accepted; NULL if there is none */
+    const char *harmless; /* a list of the values that are still accepted; may be NULL */
     enum problem_code code;
     const char *advice;
 };
@@ -63,7 +63,8 @@ static const struct refusal refusals[] = {
      "partial writes are not supported; send the whole value in one request"},
     {FIELD_RANGE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "partial writes and deletes are not supported"},
-    {FIELD_CONTENT_ENCODING, FIELD_USE_PUT | FIELD_USE_POST, "identity",
+    /* Many programs take this field for the character set. */
+    {FIELD_CONTENT_ENCODING, FIELD_USE_PUT | FIELD_USE_POST, "identity, none, utf-8, utf8",
      PROBLEM_UNSUPPORTED_ENCODING, "send the body without a content coding"},
     {FIELD_IF_MATCH, FIELD_USE_READ | FIELD_USE_POST, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "only single keys have entity tags; in a batch, use a \"check\" operation"},
@@ -146,7 +147,7 @@ const struct header *fields_next(const struct fields *fields, enum field field,
     return NULL;
 }
 
-/* Returns whether every value that the request gives for `refusal->field` is the harmless one. */
+/* Returns whether every value that the request gives for `refusal->field` is harmless. */
 static bool is_harmless(const struct refusal *refusal, const struct fields *fields,
                         const char *method)
 {
@@ -157,7 +158,7 @@ static bool is_harmless(const struct refusal *refusal, const struct fields *fiel
          header = fields_next(fields, refusal->field, header)) {
         struct varve_slice rest = header->value, part = {0};
         while (slice_take_part(&rest, ',', &part)) {
-            if (part.size > 0 && !header_value_is(part, harmless))
+            if (part.size > 0 && !header_value_is_among(part, harmless))
                 return false;
         }
     }
@@ -185,6 +186,17 @@ bool header_value_is(struct varve_slice value, const char *text)
 {
     return value.size == strlen(text) &&
            strncasecmp((const char *)value.data, text, value.size) == 0;
+}
+
+bool header_value_is_among(struct varve_slice value, const char *list)
+{
+    struct varve_slice rest = varve_slice_str(list), word = {0};
+    while (slice_take_part(&rest, ',', &word)) {
+        if (word.size == value.size &&
+            strncasecmp((const char *)value.data, (const char *)word.data, word.size) == 0)
+            return true;
+    }
+    return false;
 }
 
 bool header_is_token(struct varve_slice s)

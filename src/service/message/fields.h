@@ -23,6 +23,8 @@ struct header {
 
 /* Returns whether a name or value equals `text`, ignoring case. */
 bool header_value_is(struct varve_slice value, const char *text);
+/* The same for any word of a list with commas. */
+bool header_value_is_among(struct varve_slice value, const char *list);
 bool header_is_token(struct varve_slice text);
 
 /* Columns: enum suffix, field name, whether the field may occur only once. */

@@ -62,57 +62,77 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
     return VARVE_OK;
 }
 
-/* Parses a q-value, 0 to 1 with up to three decimals, into thousandths. */
-static bool parse_quality(struct varve_slice text, int *ret_quality)
+/* Returns whether the parameter `part` has that name, and sets its value without quotes. */
+static bool parameter_is(struct varve_slice part, const char *name, struct varve_slice *ret_value)
 {
-    if (text.size == 0 || text.size > 5 || text.data[0] < '0' || text.data[0] > '1' ||
-        (text.size > 1 && text.data[1] != '.'))
+    struct varve_slice found = {0};
+    if (!slice_take_part(&part, '=', &found) || !header_value_is(found, name))
         return false;
-    int quality = (text.data[0] - '0') * QUALITY_MAX;
-    int unit = 100;
-    for (size_t i = 2; i < text.size; i++, unit /= 10) {
-        if (text.data[i] < '0' || text.data[i] > '9')
-            return false;
-        quality += (text.data[i] - '0') * unit;
-    }
-    *ret_quality = quality;
-    return quality <= QUALITY_MAX;
+    part = slice_trim(part);
+    bool is_quoted = part.size >= 2 && (part.data[0] == '"' || part.data[0] == '\'') &&
+                     part.data[part.size - 1] == part.data[0];
+    *ret_value = is_quoted ? varve_slice_of(part.data + 1, part.size - 2) : part;
+    return true;
 }
 
-/* Returns how specifically a media range matches `type`: 3 for an exact match, 2 for a wildcard
- * subtype, 1 for the full wildcard, and 0 for no match. */
+/* Parses a q-value into thousandths. Any decimal number will do, because clients are not exact:
+ * Java 8 sends ".2", and others print a float. Only zero means "not acceptable". */
+static bool parse_quality(struct varve_slice text, int *ret_quality)
+{
+    int quality = 0, unit = QUALITY_MAX;
+    bool has_point = false, is_zero = true;
+    for (size_t i = 0; i < text.size; i++) {
+        int digit = text.data[i] - '0';
+        if (text.data[i] == '.' && !has_point) {
+            has_point = true;
+            continue;
+        }
+        if (digit < 0 || digit > 9)
+            return false;
+        is_zero = is_zero && digit == 0;
+        unit /= has_point ? 10 : 1;
+        quality = quality * (has_point ? 1 : 10) + digit * unit;
+        quality = quality < QUALITY_MAX ? quality : QUALITY_MAX;
+    }
+    *ret_quality = quality == 0 && !is_zero ? 1 : quality;
+    return text.size > (has_point ? 1u : 0u);
+}
+
+enum { FIT_NONE, FIT_ANY, FIT_FAMILY, FIT_EXACT };
+
+/* Returns how specifically a media range matches `type`. Java sends a lone star for any type. */
 static int range_fit(struct varve_slice range, const char *type)
 {
     if (header_value_is(range, type))
-        return 3;
-    if (header_value_is(range, "*/*"))
-        return 1;
+        return FIT_EXACT;
+    if (header_value_is(range, "*/*") || header_value_is(range, "*"))
+        return FIT_ANY;
     size_t family = (size_t)(strchr(type, '/') - type) + 1;
     if (range.size == family + 1 && range.data[family] == '*' &&
         strncasecmp((const char *)range.data, type, family) == 0)
-        return 2;
-    return 0;
+        return FIT_FAMILY;
+    return FIT_NONE;
 }
 
 /* Parses one element of Accept. Returns false if its q is malformed; the element is then
  * ignored. */
 static bool parse_range(struct varve_slice element, struct varve_slice *ret_range, int *ret_quality)
 {
-    struct varve_slice part = {0};
+    struct varve_slice part = {0}, text = {0};
     *ret_quality = QUALITY_MAX;
     if (!slice_take_part(&element, ';', ret_range))
         return false;
     while (slice_take_part(&element, ';', &part)) {
-        if (part.size >= 2 && (part.data[0] | 0x20) == 'q' && part.data[1] == '=' &&
-            !parse_quality(varve_slice_of(part.data + 2, part.size - 2), ret_quality))
+        if (parameter_is(part, "q", &text) && !parse_quality(text, ret_quality))
             return false;
     }
     return true;
 }
 
-/* Returns the q of the most specific range that matches `type`; 0 if none does. Sets `ret_elements`
- * to the number of elements in all Accept fields. */
-static int accept_quality(const struct fields *fields, const char *type, size_t *ret_elements)
+/* Returns how much the client wants `type`; 0 if it does not. The q of the most specific range that
+ * matches decides, and then how specific that range is. Sets `ret_elements` to the number of
+ * elements in all Accept fields. */
+static int accept_rank(const struct fields *fields, const char *type, size_t *ret_elements)
 {
     int best_fit = 0, best_quality = 0;
     *ret_elements = 0;
@@ -133,7 +153,7 @@ static int accept_quality(const struct fields *fields, const char *type, size_t 
             }
         }
     }
-    return best_quality;
+    return best_quality > 0 ? best_quality * (FIT_EXACT + 1) + best_fit : 0;
 }
 
 /* Returns whether Accept is missing or is just the full wildcard, which most clients send. */
@@ -154,9 +174,9 @@ enum varve_status accept_choose(const struct fields *fields, const char *const *
         return VARVE_OK;
     }
     for (size_t i = 0; i < offer_count; i++) {
-        int quality = accept_quality(fields, offers[i], &elements);
-        if (quality > best) {
-            best = quality;
+        int rank = accept_rank(fields, offers[i], &elements);
+        if (rank > best) {
+            best = rank;
             choice = i;
         }
     }
@@ -175,19 +195,10 @@ enum varve_status accept_choose(const struct fields *fields, const char *const *
 /* JSON must be UTF-8 (RFC 8259 section 8.1), so another `charset` is refused. */
 static enum varve_status check_charset(struct varve_slice parameters, struct problem *ret_problem)
 {
-    static const char name[] = "charset=";
-    static const char *const good[] = {"utf-8",    "\"utf-8\"", "utf8",
-                                       "\"utf8\"", "us-ascii",  "\"us-ascii\""};
-    struct varve_slice part = {0};
+    struct varve_slice part = {0}, charset = {0};
     while (slice_take_part(&parameters, ';', &part)) {
-        size_t size = strlen(name);
-        if (part.size < size || strncasecmp((const char *)part.data, name, size) != 0)
-            continue;
-        struct varve_slice charset = varve_slice_of(part.data + size, part.size - size);
-        bool is_good = false;
-        for (size_t i = 0; i < ARRAY_COUNT(good); i++)
-            is_good = is_good || header_value_is(charset, good[i]);
-        if (!is_good)
+        if (parameter_is(part, "charset", &charset) &&
+            !header_value_is_among(charset, "utf-8, utf8, us-ascii, ascii"))
             return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
                                "application/json must be in UTF-8");
     }
@@ -315,7 +326,8 @@ enum list_step { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
 
 /*
  * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` to true before the first
- * call, and this function clears it.
+ * call, and this function clears it. Libraries that quote every tag also quote the star; taken for
+ * an unknown tag, it would let a write that is meant to create a key overwrite it.
  */
 static enum list_step take_element(struct varve_slice *list, bool *first,
                                    struct varve_slice *ret_tag, bool *ret_weak)
@@ -323,6 +335,8 @@ static enum list_step take_element(struct varve_slice *list, bool *first,
     bool begins = *first;
     *first = false;
     skip(list, " \t");
+    if (begins && slice_is(slice_trim(*list), "\"*\""))
+        return LIST_ANY;
     if (begins && list->size > 0 && list->data[0] == '*') {
         take(list, 1);
         skip(list, " \t");

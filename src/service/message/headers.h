@@ -30,8 +30,9 @@ MUST_CHECK enum varve_status framing_check(const struct fields *fields, struct f
                                            struct problem *ret_problem);
 
 /* Chooses the media type in `offers` that best matches the ranges and q-values of all Accept
- * fields. The highest q wins, then the earlier offer. Without Accept, the first offer is chosen. If
- * no offer is acceptable, sets a 406 problem that lists all offers. */
+ * fields. The highest q wins, then a named type before one that a wildcard matches, then the
+ * earlier offer. Without Accept, the first offer is chosen. If no offer is acceptable, sets a 406
+ * problem that lists all offers. */
 MUST_CHECK enum varve_status accept_choose(const struct fields *fields, const char *const *offers,
                                            size_t offer_count, size_t *ret_choice,
                                            struct problem *ret_problem);

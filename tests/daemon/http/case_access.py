@@ -151,7 +151,7 @@ class Authorization(AccessCase):
         token = TOKENS["root"][1]
         for value, status, code in (
                 ("Bearer " + token, 200, None), ("bearer " + token, 200, None),
-                ("BEARER  " + token, 200, None),
+                ("BEARER  " + token, 200, None), ("Bearer\t%s " % token, 200, None),
                 ("Bearer " + token[:-1], 401, "invalid_token"),
                 ("Bearer " + token + "x", 401, "invalid_token"),
                 ("Bearer " + token.upper(), 401, "invalid_token"),

@@ -45,7 +45,7 @@ class Fields(Case):
         for coding in ("gzip", "br", "aws-chunked", "identity, gzip", "GZIP"):
             self.refuses(("Content-Encoding", coding), 415, "unsupported_encoding",
                          ("PUT", "POST"))
-        for coding in ("identity", "Identity", ""):
+        for coding in ("identity", "Identity", "", "UTF-8", "none"):
             self.takes("PUT", ("Content-Encoding", coding), body=b"v")
         packed = gzip.compress(b'{"value":"aGk="}')
         with self.connect() as conn:

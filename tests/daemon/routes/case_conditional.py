@@ -118,6 +118,7 @@ class ConditionalWrites(Case):
         self.holds("a", ("If-None-Match", "*"))
         revision = self.put(self.key("a"), b"old")
         self.fails("a", revision, ("If-None-Match", "*"))
+        self.fails("a", revision, ("If-None-Match", '"*"'))
 
     def test_if_none_match(self):
         """Weak tags count too (RFC 9110 section 13.1.2)."""

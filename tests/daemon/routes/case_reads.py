@@ -181,6 +181,15 @@ class AcceptForms(Case):
         self.assertEqual(self.kind("*/*;q=0, application/json"), "json")
         self.assertIsNone(self.kind("application/*;q=0, */*"))
 
+    def test_named_type_beats_a_wildcard(self):
+        self.assertEqual(self.kind("*/*, application/octet-stream"), "octet-stream")
+        answer = self.request("GET", "/kv/range?limit=1", None,
+                              [("Accept", "application/x-ndjson, */*")])
+        self.assertEqual(answer.header("Content-Type"), "application/x-ndjson")
+
+    def test_default_of_java_8(self):
+        self.assertEqual(self.kind("text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"), "json")
+
     def test_space_and_empty_members(self):
         for value in ("application/json ; q=0.5", " application/json ", ",application/json,",
                       "application/json;Q=0.5", "\tapplication/json\t;\tq=1"):

@@ -180,6 +180,15 @@ TEST(accept_json)
         "text/x;a=\"b,c;q=0\", application/json",
         "application/json, application/octet-stream",
         "application/octet-stream, application/json",
+        "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2", /* Java 8 */
+        "application/json, text/plain, */*",                    /* axios */
+        "*",
+        "application/json;q=2",
+        "application/json;q=1.",
+        "application/json;q=99999999999999999999",
+        "application/json;q=0.0000001",
+        "application/json;q=\"0.5\"",
+        "application/json;q=1.1, application/octet-stream;q=7",
     };
     for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_JSON);
@@ -199,6 +208,11 @@ TEST(accept_raw)
         "text/plain, application/octet-stream",
         "application/*;q=0.5, application/json;q=0.4",
         ", ,application/octet-stream,",
+        "application/octet-stream, */*",
+        "*/*, application/octet-stream",
+        "application/*;q=0.5, application/octet-stream;q=0.5",
+        "application/json;q=.3, application/octet-stream;q=0.30100000001",
+        "application/json ; q = 0, */*",
     };
     for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_RAW);
@@ -220,13 +234,12 @@ TEST(accept_none)
         "text/*, image/png",
         "*/*;q=0",
         "application",
-        "*",
         "*/json",
-        "application/json;q=2",
+        "application/json;q=.",
+        "application/json;q=.0",
+        "application/json;q=0.5.1",
         "application/json;q=-1",
         "application/json;q=",
-        "application/json;q=0.1234",
-        "application/json;q=1.1",
         "application/json;q=abc",
         "application/ json",
         "\"application/json\"",
@@ -267,6 +280,9 @@ TEST(content_types)
         "application/json;charset=\"utf-8\"",
         "application/json; a=b; Charset=US-ASCII",
         " application/json ;x=y",
+        "application/json;",
+        "application/json; charset = UTF8",
+        "application/json; charset='utf-8'",
         "application/x-www-form-urlencoded",
         "application/x-www-form-urlencoded; charset=UTF-8",
     };
@@ -291,6 +307,7 @@ TEST(content_types)
                                         "application/json; charset=iso-8859-1",
                                         "application/json; a=b; Charset=\"utf-16\"",
                                         "application/x-www-form-urlencoded; charset=",
+                                        "application/json; charset = latin1",
                                         "application/json; charset=utf-8x"};
     for (size_t i = 0; i < COUNT_OF(other); i++) {
         ck_type(other[i], true, -1);
