@@ -909,7 +909,7 @@ components:
       description: |
         `utf8` gives values as text where they are UTF-8 without NUL, else as base64. `json` gives
         JSON documents as they are, and others as utf8 does; so it does, in streams, those with a
-        line feed or with blanks around them.
+        line break of any kind or with blanks around them.
       schema: {$ref: '#/components/schemas/Encoding'}
     sync:
       name: sync

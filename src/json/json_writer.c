@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/escape.h"
+#include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
 #include "json/digits.h"
@@ -112,20 +113,45 @@ void json_write_name(struct json_writer *writer, const char *name)
     writer->comma = false;
 }
 
-static const bool needs_escape[256] = {[0 ... 0x1f] = true, ['"'] = true, ['\\'] = true};
+/* The bytes that need an escape, and the first bytes of Unicode's line breaks. */
+static const bool needs_look[256] = {
+    [0 ... 0x1f] = true, ['"'] = true, ['\\'] = true, [0xc2] = true, [0xe2] = true};
 
-static void append_escape(struct json_writer *writer, uint8_t byte)
+/* Returns the code of the character at the front of `text` if it is U+0085 (next line), U+2028
+ * (line separator) or U+2029 (paragraph separator); else 0. */
+static unsigned unicode_line_break(struct varve_slice text)
+{
+    const uint8_t *at = text.data;
+    if (text.size >= 2 && at[0] == 0xc2 && at[1] == 0x85)
+        return 0x85;
+    if (text.size >= 3 && at[0] == 0xe2 && at[1] == 0x80 && (at[2] == 0xa8 || at[2] == 0xa9))
+        return at[2] == 0xa8 ? 0x2028 : 0x2029;
+    return 0;
+}
+
+bool json_is_one_line(struct varve_slice json)
+{
+    for (size_t at = 0; at < json.size; at++) {
+        uint8_t byte = json.data[at];
+        if (needs_look[byte] &&
+            (byte == '\n' || byte == '\r' || unicode_line_break(slice_skip(json, at)) != 0))
+            return false;
+    }
+    return true;
+}
+
+static void append_escape(struct json_writer *writer, unsigned code)
 {
     static const char short_forms[] = "\"\"\\\\\bb\ff\nn\rr\tt"; /* pairs: byte, escape letter */
     for (const char *form = short_forms; *form != '\0'; form += 2) {
-        if ((uint8_t)form[0] == byte) {
+        if ((uint8_t)form[0] == code) {
             append_byte(writer, '\\');
             append_byte(writer, form[1]);
             return;
         }
     }
-    char text[8];
-    int size = snprintf(text, sizeof text, "\\u%04X", byte);
+    char text[12];
+    int size = snprintf(text, sizeof text, "\\u%04X", code);
     append(writer, text, (size_t)size);
 }
 
@@ -133,15 +159,18 @@ static void append_escape(struct json_writer *writer, uint8_t byte)
  * are copied at once. */
 static void append_escaped(struct json_writer *writer, struct varve_slice utf8)
 {
-    size_t at = 0;
-    while (at < utf8.size) {
-        size_t from = at;
-        while (at < utf8.size && !needs_escape[utf8.data[at]])
-            at++;
+    size_t from = 0;
+    for (size_t at = 0; at < utf8.size; at++) {
+        unsigned code = utf8.data[at];
+        if (!needs_look[code] ||
+            (code >= 0x80 && (code = unicode_line_break(slice_skip(utf8, at))) == 0))
+            continue;
         append(writer, utf8.data + from, at - from);
-        if (at < utf8.size)
-            append_escape(writer, utf8.data[at++]);
+        append_escape(writer, code);
+        from = at + utf8_char_size(slice_skip(utf8, at));
     }
+    if (from < utf8.size)
+        append(writer, utf8.data + from, utf8.size - from);
 }
 
 void json_write_string_begin(struct json_writer *writer)

@@ -1,7 +1,8 @@
 /*
- * json/json_writer.h: writes JSON into a buf, byte for byte as jansson with JSON_COMPACT
- * would. Commas are added automatically. The writer remembers a failed append (VARVE_NO_MEMORY), so
- * that callers check for it only once, at the end. Not thread safe.
+ * json/json_writer.h: writes compact JSON into a buf. The text is one line for every reader:
+ * strings also have Unicode's line breaks escaped, at which Python, Java and others split lines.
+ * Commas are added automatically. The writer remembers a failed append (VARVE_NO_MEMORY), so that
+ * callers check for it only once, at the end. Not thread safe.
  *
  *     struct json_writer w;
  *     json_writer_init(&w, &out);
@@ -56,14 +57,16 @@ void json_write_uint(struct json_writer *writer, uint64_t number);
 void json_write_double(struct json_writer *writer, double number);
 void json_write_bool(struct json_writer *writer, bool value);
 void json_write_null(struct json_writer *writer);
-/* The next four functions write a string in parts. Text may be split anywhere. Bytes for base64 may
- * be split only after a multiple of three. */
+/* The next four functions write a string in parts. Text may be split between characters, and bytes
+ * for base64 after a multiple of three. */
 void json_write_string_begin(struct json_writer *writer);
 void json_write_string_part(struct json_writer *writer, struct varve_slice utf8);
 void json_write_base64_part(struct json_writer *writer, struct varve_slice bytes);
 void json_write_string_end(struct json_writer *writer);
 /* Writes a value that is already encoded as JSON. */
 void json_write_raw(struct json_writer *writer, struct varve_slice json);
+/* Returns whether encoded JSON is free of line breaks, like the text that this file writes. */
+bool json_is_one_line(struct varve_slice json);
 
 /* Each json_member_X writes an object member: the name, then the value with json_write_X. */
 static inline void json_member_uint(struct json_writer *writer, const char *name, uint64_t number)

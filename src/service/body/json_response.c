@@ -39,12 +39,12 @@ static void write_encoding(struct json_writer *w, enum value_encoding encoding)
     json_member_text(w, "encoding", value_encoding_name(encoding));
 }
 
-/* Returns whether a JSON value can be embedded unchanged in an NDJSON line. A line feed would end
- * the line, and an import would drop leading and trailing white space. */
+/* Returns whether a JSON value can be embedded unchanged in an NDJSON line. A line break would let
+ * the value forge a line, and an import would drop leading and trailing white space. */
 static bool fits_into_line(struct varve_slice value)
 {
     return value.size > 0 && value.data[0] > ' ' && value.data[value.size - 1] > ' ' &&
-           memchr(value.data, '\n', value.size) == NULL;
+           json_is_one_line(value);
 }
 
 /* Returns the encoding that is used for this value if `wanted` was requested. */
@@ -266,6 +266,10 @@ static void write_value_part(struct json_writer *w, struct json_item_parts *part
                                                   : room / 4 * 3;
     struct varve_slice part =
         varve_slice_of(parts->value.data + parts->done, size < rest ? size : rest);
+    /* Complete the last character. It takes no more room than its first byte may. */
+    while (parts->encoding == VALUE_UTF8 && part.size < rest &&
+           (part.data[part.size] & 0xc0) == 0x80)
+        part.size++;
     if (parts->encoding == VALUE_JSON)
         w->status = w->status == VARVE_OK ? buf_append_slice(w->out, part) : w->status;
     else if (parts->encoding == VALUE_UTF8)

@@ -26,7 +26,7 @@ enum value_encoding {
     VALUE_BASE64,
     VALUE_UTF8, /* a string */
     VALUE_JSON, /* embedded as a JSON value */
-    /* For NDJSON: embedded only if the value contains no line feed and has no blanks around it. */
+    /* For NDJSON: embedded only if the value contains no line break and has no blanks around it. */
     VALUE_JSON_LINE,
 };
 

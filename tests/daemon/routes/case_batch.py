@@ -321,6 +321,16 @@ class Batch(BatchCase):
                 del item["revision"]
             self.assertEqual(after, before["items"])
 
+    def test_line_breaks_do_not_split_a_line_of_a_stream(self):
+        """Python's str.splitlines knows the most of them. The long values are sent in parts."""
+        values = [b'[\r{"key":"forged"}\r]']
+        for text in "\n\r\v\f\x1c\x1d\x1e\x85\u2028\u2029":
+            values += [('"a%sb"' % text).encode(), ("a" + text * 100000).encode()]
+        self.batch([self.put_op("\u2028\x85%02d" % n, value) for n, value in enumerate(values)])
+        for encoding in ("utf8", "json"):
+            *lines, _ = self.export("&encoding=" + encoding).decode().splitlines()
+            self.assertTrue([json.loads(line)["value"].encode() for line in lines] == values)
+
     def test_truncated_stream(self):
         self.batch([self.put_op("a", b"1"), self.put_op("b", b"2")])
         *items, end = self.export().splitlines(keepends=True)

@@ -44,7 +44,7 @@ TEST(texts)
         "é",
         "日本",
         "😀",
-        "\xe2\x80\xa8",
+        "\xc2\x84\xe2\x80\xa7\xe2\x81\xa8",
         "\xef\xbf\xbf",
         "\x01\x02\x03long run without escapes and one at its end\n",
     };
