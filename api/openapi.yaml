@@ -546,7 +546,8 @@ paths:
                 The stream of a range can be sent as it is, in parts if it exceeds a limit: a line
                 without `op` is an item to put. Its `revision` is ignored, and it expires at its
                 `expires_at`. A StreamEnd is no operation; it may only be the last line, and is
-                refused if it is `truncated`.
+                refused if it is `truncated` or if its `count` is not that of the lines before it.
+                So parts are sent without it.
             example: |
               {"op":"put","key":"user/2","value":"Grace","encoding":"utf8"}
               {"op":"get","key":"user/1"}

@@ -334,12 +334,19 @@ class Batch(BatchCase):
     def test_truncated_stream(self):
         self.batch([self.put_op("a", b"1"), self.put_op("b", b"2")])
         *items, end = self.export().splitlines(keepends=True)
-        for part, count in ((items[0], 1), (b"".join(items), 2), (items[1] + end, 1), (end, 0),
+        for part, count in ((items[0], 1), (b"".join(items), 2), (b'{"count":0}', 0),
                             (items[0] + b'{"count":1}', 1)):
             answer = self.post_lines(part)
             self.assertEqual((answer.status, len(answer.json()["results"])), (200, count))
         problem = self.assert_problem(self.post_lines(self.export("&limit=1")), 400, "invalid_body")
         self.assertEqual(problem["errors"][0]["pointer"], "/ops/1/truncated")
+        self.delete(self.key("a"))
+        for last, member in ((end, "count"), (b'{"count":0}', "count"), (b'{"count":"1"}', "count"),
+                             (b'{"count":null}', "count"), (b'{"count":1,"key":"a"}', "key")):
+            problem = self.assert_problem(self.post_lines(items[0] + last), 400, "invalid_body")
+            self.assertEqual(problem["errors"][0]["pointer"], "/ops/1/" + member)
+        self.assertIsNone(self.get(self.key("a")))
+        self.assert_problem(self.post_lines(end), 400, "invalid_body")
         self.assert_problem(self.post_lines(end + items[0]), 400, "invalid_body")
         self.assert_problem(self.post_lines(self.export("&keys_only=true")), 400, "invalid_body")
 

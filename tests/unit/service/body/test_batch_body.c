@@ -246,7 +246,7 @@ TEST(lines_of_a_stream)
     struct problem problem = {0};
     struct batch_ops ops = {0};
     const char *const item = "{\"key\":\"a\",\"value\":\"\",\"revision\":7,\"expires_at\":9}\n";
-    const char *const end = "{\"count\":1,\"revision\":8,\"truncated\":false}\n";
+    const char *const end = "{\"count\":10000,\"revision\":8,\"truncated\":false}\n";
     struct buf body = {0};
     repeat(&body, item, LIMIT_BATCH_OPS);
     ck_ok(buf_append(&body, end, strlen(end))); /* the last line is not an operation */
@@ -257,7 +257,7 @@ TEST(lines_of_a_stream)
     ck_assert_uint_eq(ops.ops[0].revision, 0);
     batch_ops_deinit(&ops);
     buf_deinit(&body);
-    ck_ok(batch_body_parse(varve_slice_str(end), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_ok(batch_body_parse(L("{\"count\":0}"), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, 0);
     batch_ops_deinit(&ops);
 
@@ -266,6 +266,7 @@ TEST(lines_of_a_stream)
     } refused[] = {
         {"{\"count\":1,\"truncated\":true}", "/ops/0/truncated"},
         {"{\"count\":1,\"truncated\":1}", "/ops/0/truncated"},
+        {"{\"count\":1}", "/ops/0/count"},
         {"{\"key\":\"a\",\"revision\":7}", "/ops/0"},
         {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":0}", "/ops/0/expires_at"},
         {"{\"key\":\"a\",\"value\":\"\",\"expires_at\":9,\"ttl\":9}", "/ops/0/expires_at"},
