@@ -94,15 +94,14 @@ tags:
     description: Maintenance.
 paths:
   /kv/{key}:
-    description: |
-      The key is everything behind `/kv/` up to the `?`, percent-decoded exactly once: `/`, `//`,
-      `.`, `..` and `+` are literal bytes, and `%00` and `%2F` are legal. Two names are reserved for
-      some methods, see `/kv/range` and `/kv/batch`.
     parameters:
       - name: key
         in: path
         required: true
-        description: 1 to 4,096 bytes.
+        description: |
+          1 to 4,096 bytes: everything behind `/kv/` up to the `?`, percent-decoded exactly once. `/`,
+          `//`, `.`, `..` and `+` are literal bytes, and `%00` and `%2F` are legal. Two names are
+          reserved for some methods, see `/kv/range` and `/kv/batch`.
         schema: {type: string, minLength: 1}
         example: user/1
     get:
@@ -275,7 +274,6 @@ paths:
         '503': {$ref: '#/components/responses/WriteUnavailable'}
         '507': {$ref: '#/components/responses/NoSpace'}
   /kv:
-    description: The key in the query instead of the path, in exactly one of two forms.
     parameters:
       - name: key
         in: query
@@ -284,7 +282,7 @@ paths:
         example: user/1
       - name: key64
         in: query
-        description: The key in base64url, padding optional.
+        description: The key in base64url, padding optional; not with key.
         schema: {$ref: '#/components/schemas/Base64Url'}
     get:
       tags: [keys]
@@ -1283,7 +1281,7 @@ components:
       type: object
       description: |
         What the store counts is left out while it is being recovered. `GET /metrics` has the same
-        numbers, each with a line that explains it.
+        numbers, each with a line that explains it. Members that are not listed here are numbers.
       required: [server, config, ops]
       properties:
         server:
@@ -1300,7 +1298,7 @@ components:
               type: object
               description: Scans of a whole range, now and those given up, by reason.
               additionalProperties: {type: integer}
-          additionalProperties: {type: number}
+          additionalProperties: true
         config:
           type: object
           description: The settings in force, by name.
@@ -1327,7 +1325,7 @@ components:
                 How far the time that expiry is judged by is ahead of the wall clock, after that was
                 set back; negative after it was set ahead by more than a day. Keys keep the time to
                 live that they have left.
-          additionalProperties: {type: number}
+          additionalProperties: true
         recovery:
           type: object
           description: What the last open found and did.
@@ -1347,7 +1345,7 @@ components:
           properties:
             sync: {$ref: '#/components/schemas/Latency'}
             group: {$ref: '#/components/schemas/Latency'}
-          additionalProperties: {type: number}
+          additionalProperties: true
         levels:
           type: array
           description: The table files, by level.
@@ -1372,7 +1370,7 @@ components:
                   bytes_written: {type: integer}
                   seconds: {type: number}
                 additionalProperties: false
-          additionalProperties: {type: number}
+          additionalProperties: true
         amplification:
           type: object
           description: |
@@ -1399,7 +1397,7 @@ components:
           properties:
             state: {enum: [none, slowed, stopped]}
             cause: {enum: [nothing, level0, memtables, tiers, memory]}
-          additionalProperties: {type: number}
+          additionalProperties: true
         disk:
           type: object
           description: What the store takes.

@@ -84,6 +84,21 @@ class Document(unittest.TestCase):
                 with self.subTest(operation=operation.id, status=status):
                     self.assertIn("X-Request-Id", response["headers"])
 
+    def test_generators_of_typescript_can_use_it(self):
+        """They turn typed additionalProperties into an index signature, which every named member
+        must satisfy. One of them takes the description of a path for an operation."""
+        def walk(node, where):
+            rest = node.get("additionalProperties")
+            if isinstance(rest, dict) and "properties" in node:
+                self.fail(where + " has named members beside typed ones")
+            for name, part in node.items():
+                for inner in part if isinstance(part, list) else [part]:
+                    if isinstance(inner, dict):
+                        walk(inner, "%s/%s" % (where, name))
+        walk(self.api.document, "")
+        for path, item in self.api.document["paths"].items():
+            self.assertFalse({"description", "summary"} & set(item), path)
+
     def test_paths_are_those_of_the_router(self):
         routed = set(re.findall(r'\{"(/[^"]*)", (?:true|false),',
                                 read_text("src/service/routes/router.c")))
