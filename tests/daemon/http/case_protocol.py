@@ -1,4 +1,4 @@
-"""HTTP itself: framing, smuggling, methods, keep-alive, pipelining, chunks, ids, errors."""
+"""HTTP itself: framing, smuggling, keep-alive, pipelining, chunks, ids, errors."""
 
 from harness import Case, ClosedError, b64, chunked, make_request
 
@@ -138,26 +138,6 @@ class Framing(Case):
                 self.assertNotIn(b" 200 ", conn.read_to_end())
         self.assertEqual(self.request("GET", "/health").status, 200)
 
-    def test_header_section_over_its_limit(self):
-        for headers in ([("X-Big", "x" * 40000)], [("X-%d" % i, "x" * 100) for i in range(400)]):
-            with self.connect() as conn:
-                try:
-                    conn.send(make_request("GET", "/health", None, headers))
-                    answer = conn.response()
-                except (ClosedError, BrokenPipeError, ConnectionResetError):
-                    # If the connection closes while the request is sent, the response can be lost.
-                    continue
-                self.assertIn(answer.status, (413, 431), answer)
-                self.assertTrue(answer.says_close(), answer)
-
-    def test_header_over_16_kib_gets_431(self):
-        headers = [("X-%03d" % i, "x" * 100) for i in range(160)]
-        with self.connect() as conn:
-            conn.send(make_request("GET", "/health", None, headers))
-            answer = conn.response()
-            self.assertEqual(answer.status, 431)
-            self.assertTrue(answer.says_close(), answer)
-
     def test_transfer_encoding_of_http_1_0(self):
         with self.connect() as conn:
             conn.send(b"PUT /kv/x HTTP/1.0\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -292,50 +272,6 @@ class LengthRequired(Case):
         self.refused("POST", "/kv/batch", 411, None)
 
 
-class Methods(Case):
-    def allowed(self, method, target, expected):
-        with self.connect() as conn:
-            answer = conn.request(method, target)
-            self.assert_problem(answer, 405)
-            allow = {name.strip() for name in answer.header("Allow").split(",")}
-            self.assertTrue(set(expected.split()) <= allow, (method, target, allow))
-            self.assertNotIn(method, allow)
-            if answer.says_close():
-                self.assertTrue(conn.closed())
-            else:
-                self.assertEqual(conn.request("GET", "/health/live").status, 200)
-
-    def test_methods_that_a_key_does_not_have(self):
-        for method in ("POST", "PATCH", "TRACE", "PROPFIND", "FOO"):
-            self.allowed(method, "/kv/" + self.prefix, "GET HEAD PUT DELETE")
-            self.allowed(method, "/kv?key=a", "GET HEAD PUT DELETE")
-
-    def test_post_to_range(self):
-        self.allowed("POST", "/kv/range", "GET HEAD PUT DELETE")
-
-    def test_patch_of_the_batch(self):
-        self.allowed("PATCH", "/kv/batch", "GET PUT DELETE POST")
-
-    def test_methods_are_case_sensitive(self):
-        for method in ("get", "Put", "delete"):
-            status = self.request(method, "/kv/" + self.prefix).status
-            self.assertIn(status, (400, 405, 501), method)
-
-    def test_service_resources_are_read_only(self):
-        for target in ("/health", "/health/live", "/health/ready", "/stats", "/metrics",
-                       "/version"):
-            for method in ("DELETE", "PATCH"):
-                self.allowed(method, target, "GET")
-
-    def test_flush_is_post_only(self):
-        for method in ("GET", "DELETE"):
-            self.allowed(method, "/admin/flush", "POST")
-
-    def test_put_with_a_body_to_a_read_only_resource(self):
-        answer = self.request("PUT", "/health", b"body", RAW)
-        self.assert_problem(answer, 405)
-
-
 class KeepAlive(Case):
     def test_many_requests_on_one_connection(self):
         with self.connect() as conn:
@@ -344,28 +280,6 @@ class KeepAlive(Case):
                 answer = conn.request("PUT", target + "?sync=false", b"%d" % turn, RAW)
                 self.assertEqual(answer.status, 200)
                 self.assertEqual(conn.request("GET", target + "?raw").body, b"%d" % turn)
-
-    def test_connection_continues_after_each_kind_of_error(self):
-        with self.connect() as conn:
-            for method, target, body, headers, status in (
-                    ("GET", "/kv/" + self.prefix, None, (), 404),
-                    ("GET", "/none", None, (), 404),
-                    ("GET", "/kv/%zz", None, (), 400),
-                    ("GET", "/kv/a?colour=1", None, (), 400),
-                    ("GET", "/kv/a", None, [("Accept", "text/plain")], 406),
-                    ("DELETE", "/stats", None, (), 405),
-                    ("PUT", "/kv/a", "{", (), 400),
-                    ("PUT", "/kv/a", '{"value":"?"}', (), 400),
-                    ("PUT", "/kv/a", "", (), 400),
-                    ("POST", "/kv/batch", '{"ops":[]}', (), 400),
-                    ("POST", "/kv/batch", {"ops": [{"op": "put", "key": "", "value": ""}]}, (),
-                     400),
-                    ("GET", "/kv/range?cursor=x", None, (), 400),
-                    ("GET", "/kv/range?limit=0", None, (), 400)):
-                answer = conn.request(method, target, body, headers)
-                self.assert_problem(answer, status)
-                self.assertFalse(answer.says_close(), (method, target, answer))
-                self.assertEqual(conn.request("GET", "/health/live").status, 200, (method, target))
 
     def test_connection_close_is_honoured(self):
         for method, body in (("GET", None), ("PUT", b"v"), ("DELETE", None)):
@@ -508,23 +422,3 @@ class Problems(Case):
         """Text from a client is escaped in responses."""
         for name in ("%22", "%5C", "%0A", "%00", "%FF", "%3Cscript%3E", "%E2%80%A8"):
             self.refused_and_kept("GET", "/kv/a?" + name + "=1", 400)
-
-    def test_code_and_type_match_for_each_status(self):
-        seen = {}
-        for method, target, body, headers, status in (
-                ("GET", "/kv/" + self.prefix, None, (), 404), ("GET", "/kv/", None, (), 400),
-                ("PATCH", "/kv/a", None, (), 405), ("PUT", "/kv/a", None, (), 411),
-                ("GET", "/kv/a", None, [("Accept", "text/plain")], 406),
-                ("PUT", "/kv/a", b"", [("Content-Type", "text/html")], 415),
-                ("PUT", "/kv/a", b"x" * ((16 << 20) + 1), RAW, 413)):
-            try:
-                problem = self.assert_problem(self.request(method, target, body, headers), status)
-            except (BrokenPipeError, ConnectionResetError, ClosedError):
-                continue  # a response that comes before the end of the body can get lost
-            seen[status] = problem["code"]
-        self.assertEqual(len(set(seen.values())), len(seen), seen)
-
-    def test_problem_of_head_has_the_headers(self):
-        answer = self.request("HEAD", "/kv/a?colour=1")
-        self.assertEqual(answer.status, 400)
-        self.assertEqual(answer.header("Content-Type"), "application/problem+json")

@@ -8,7 +8,10 @@ from case_process import ProcessCase
 from harness import Case, b64, budget_choose, chunked, make_request
 
 RAW = [("Content-Type", "application/octet-stream")]
+CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
 VALUE_BYTES_MAX = 16 << 20
+BODY_BYTES_MAX = 32 << 20
+TARGET_BYTES_MAX = 15 << 10
 OPS_MAX = 10000
 
 
@@ -25,9 +28,23 @@ class Closing(Case):
             self.assertTrue(conn.closed())
         return answer
 
-    def test_413_of_a_json_value(self):
-        body = json.dumps({"value": "x" * (VALUE_BYTES_MAX + 1), "encoding": "utf8"}).encode()
-        self.closes(make_request("PUT", "/kv/" + self.prefix, body), 413)
+    def test_413_of_a_value(self):
+        """As JSON; raw, by its length alone; and in chunks, which have no length in advance."""
+        self.put(self.key(), b"before")
+        value = bytes(VALUE_BYTES_MAX + 1)
+        for body, headers in (({"value": b64(value)}, []),
+                              (None, RAW + [("Content-Length", len(value))]),
+                              (chunked(value, [1 << 20]), CHUNKED)):
+            answer = self.closes(make_request("PUT", "/kv/" + self.prefix, body, headers), 413)
+            problem = self.assert_problem(answer, 413, "value_too_large")
+            self.assertEqual((problem["limit"], problem["actual"]), (VALUE_BYTES_MAX, len(value)))
+        self.assertEqual(self.get(self.key()), b"before")
+
+    def test_413_of_a_body_before_it_comes(self):
+        for headers in (RAW, []):
+            for length in (BODY_BYTES_MAX + 1, 1 << 40, (1 << 63) - 1):
+                request = make_request("PUT", "/kv/a", None, headers + [("Content-Length", length)])
+                self.assert_problem(self.closes(request, 413), 413)
 
     def test_413_of_a_batch_with_too_many_ops(self):
         ops = [{"op": "get", "key": "a"}] * (OPS_MAX + 1)
@@ -40,15 +57,16 @@ class Closing(Case):
         self.assertEqual(answer.json()["code"], "result_too_large")
         self.delete(self.key())
 
-    def test_413_of_a_chunked_body(self):
-        body = chunked(bytes(VALUE_BYTES_MAX + 1), [1 << 20])
-        self.closes(make_request("PUT", "/kv/" + self.prefix, body,
-                                 RAW + [("Transfer-Encoding", "chunked")]), 413)
-
     def test_414(self):
-        self.closes(make_request("GET", "/kv/" + "x" * (15 * 1024 - 3)), 414)
-        self.closes(make_request("PUT", "/kv/" + "x" * (15 * 1024 - 3), b"v", RAW), 414)
+        """Not with lengths near 20 KiB: if a request line almost fills the connection's memory,
+        libmicrohttpd may close the connection without a response."""
+        longest = "/kv/" + "x" * (TARGET_BYTES_MAX - 4)
+        self.refused_and_kept("GET", longest, 400)
+        self.assert_problem(self.closes(make_request("GET", longest + "x"), 414), 414)
+        self.closes(make_request("PUT", longest + "x", b"v", RAW), 414)
         self.closes(make_request("GET", "/kv/a?x=" + "y" * 16000), 414)
+        for length in (16 << 10, 21 << 10, 70 << 10):
+            self.closes(make_request("GET", "/kv/" + "x" * length), 414)
 
     def test_combined_limit_of_target_and_header(self):
         """18 KiB with 64 bytes per field. Neither the target nor the header exceeds its own
@@ -66,9 +84,9 @@ class Closing(Case):
                 self.assertEqual(answer.json()["code"], "invalid_parameter")
 
     def test_431(self):
-        headers = [("X-%03d" % number, "x" * 100) for number in range(160)]
-        self.closes(make_request("GET", "/health", None, headers), 431)
-        self.closes(make_request("GET", "/kv/a", None, [("X", "x" * 17000)]), 431)
+        for count, size in ((160, 100), (400, 100), (1, 17000), (1, 40000)):
+            headers = [("X-%03d" % number, "x" * size) for number in range(count)]
+            self.closes(make_request("GET", "/health", None, headers), 431)
 
     def test_header_that_leaves_no_memory_for_a_response(self):
         """Target and header are each within their limit. The write must not happen unanswered."""
@@ -87,16 +105,17 @@ class Closing(Case):
                 self.assertEqual(answer.status, 200, size)
         self.closes(make_request("GET", "/health", None, [("Cookie", "c" * 17000)]), 431)
 
-    def test_framing(self):
-        for lines in (b"Transfer-Encoding: gzip\r\n", b"Content-Length: 1\r\nContent-Length: 2\r\n",
-                      b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", b"Host: b\r\n"):
-            self.closes(b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n" + lines + b"\r\n", 400)
-
     def test_other_errors_keep_the_connection(self):
         revision = self.put(self.key(), b"v")
         batch = {"ops": [{"op": "check", "key": self.prefix, "revision": revision + 1}]}
         with self.connect() as conn:
             for method, target, body, headers, status in (
+                    ("GET", "/kv/%sabsent" % self.prefix, None, (), 404),
+                    ("GET", "/kv/%zz", None, (), 400),
+                    ("GET", "/kv/a", None, [("Accept", "text/plain")], 406),
+                    ("POST", "/kv/batch", {"ops": [{"op": "put", "key": "", "value": ""}]}, (),
+                     400),
+                    ("GET", "/kv/range?cursor=x", None, (), 400),
                     ("PUT", "/kv/" + self.prefix, b"v", RAW + [("If-Match", '"1"')], 412),
                     ("DELETE", "/kv/" + self.prefix, None, [("If-Match", '"1"')], 412),
                     ("PUT", "/kv/" + self.prefix, b"v", RAW + [("If-Match", "1")], 400),
@@ -149,9 +168,10 @@ class RefusedUploads(Case):
                                status)
         self.answer_behind(make_request("PUT", "/none", self.body, RAW), 404)
 
-    def test_chunked_body_that_exceeds_the_limit(self):
-        self.answer_behind(make_request("PUT", "/kv/" + self.prefix, chunked(self.body, [1 << 20]),
-                                        RAW + [("Transfer-Encoding", "chunked")]), 413)
+    def test_chunked_body_far_over_the_limit(self):
+        body = chunked(4 * self.body, [1 << 20])
+        self.answer_behind(make_request("PUT", "/kv/" + self.prefix, body, CHUNKED), 413)
+        self.assertIsNone(self.get(self.key()))
 
     def test_headers_without_end(self):
         """libmicrohttpd itself refuses such requests, without a media type."""
@@ -180,7 +200,11 @@ class Methods(Case):
 
     def test_allow_is_exact(self):
         for method, target, expected in (
-                ("PATCH", "/kv/a", "GET HEAD PUT DELETE"),
+                *((method, "/kv/a", "GET HEAD PUT DELETE")
+                  for method in ("POST", "PATCH", "TRACE", "PROPFIND", "FOO")),
+                ("POST", "/kv/range", "GET HEAD PUT DELETE"),
+                ("PATCH", "/health/live", "GET HEAD"), ("PATCH", "/health/ready", "GET HEAD"),
+                ("DELETE", "/admin/flush", "POST"),
                 ("POST", "/kv?key=a", "GET HEAD PUT DELETE"),
                 ("PATCH", "/kv/range", "GET HEAD PUT DELETE"),
                 ("PATCH", "/kv/batch", "GET HEAD PUT DELETE POST"),
@@ -190,6 +214,13 @@ class Methods(Case):
                 ("GET", "/admin/compact", "POST"), ("GET", "/admin/backup", "POST")):
             allowed = self.allow(method, target) - {"OPTIONS"}
             self.assertEqual(allowed, set(expected.split()), (method, target))
+
+    def test_methods_are_case_sensitive(self):
+        for method in ("get", "Put", "delete"):
+            self.assertIn(self.request(method, "/kv/a").status, (400, 405, 501), method)
+
+    def test_put_with_a_body_to_a_read_only_resource(self):
+        self.refused("PUT", "/health", 405, b"body", RAW)
 
     def test_allowed_methods_are_not_405(self):
         for target in ("/kv/a", "/kv/range", "/health", "/stats", "/metrics", "/version"):
@@ -264,13 +295,15 @@ class Documents(Case):
                 ("GET", "/kv/none", None, ()), ("GET", "/kv/", None, ()),
                 ("PATCH", "/kv/a", None, ()), ("PUT", "/kv/a", None, ()),
                 ("GET", "/kv/a", None, [("Accept", "text/plain")]),
+                ("PUT", "/kv/a", b"", [("Content-Type", "text/html")]),
+                ("PUT", "/kv/a", None, [("Content-Length", 1 << 30)]),
                 ("GET", "/kv/range?cursor=x", None, ()),
                 ("PUT", "/kv/" + self.prefix, {"value": ""}, [("If-None-Match", "*")]),
                 ("POST", "/kv/batch", {"ops": [{"op": "check", "key": "a", "revision": 9}]}, ())):
             answer = self.request(method, target, body, headers)
             problem = self.assert_problem(answer, answer.status)
             self.assertGreaterEqual(answer.status, 400)
-            seen.setdefault((problem["code"], problem["title"]), set()).add(answer.status)
+            seen.setdefault(problem["code"], set()).add(answer.status)
         for statuses in seen.values():
             self.assertEqual(len(statuses), 1, seen)
 

@@ -1,9 +1,8 @@
 """Keys and how requests name them: every byte, every encoding, and reserved names."""
 
-from harness import Case, b64, key_member, make_request, percent, url64
+from harness import Case, b64, key_member, percent, url64
 
 KEY_BYTES_MAX = 4096
-TARGET_BYTES_MAX = 15 * 1024
 RAW = [("Content-Type", "application/octet-stream")]
 
 
@@ -217,26 +216,6 @@ class Keys(Case):
             self.refused_and_kept("GET", target, 400)
             self.refused("PUT", target, 400, b"v", RAW)
             self.refused_and_kept("DELETE", target, 400)
-
-    def test_target_at_its_limit_is_not_too_long(self):
-        target = "/kv/" + "x" * (TARGET_BYTES_MAX - 4)
-        self.assertEqual(len(target), TARGET_BYTES_MAX)
-        self.refused_and_kept("GET", target, 400)
-
-    def test_target_over_its_limit(self):
-        """Not tested with lengths near 20 KiB: if a request line almost fills the connection's
-        memory, libmicrohttpd may close the connection without a response."""
-        for length in (TARGET_BYTES_MAX + 1, 16 * 1024, 21 * 1024, 70 * 1024):
-            with self.connect() as conn:
-                conn.send(make_request("GET", "/kv/" + "x" * (length - 4)))
-                answer = conn.response()
-                self.assertEqual(answer.status, 414, (length, answer))
-                self.assertTrue(answer.says_close(), answer)
-                self.assertTrue(conn.closed())
-
-    def test_target_over_its_limit_is_a_problem(self):
-        answer = self.request("GET", "/kv/" + "x" * (TARGET_BYTES_MAX - 3))
-        self.assert_problem(answer, 414)
 
     def test_key64_with_and_without_padding(self):
         for name in (b"p", b"pq", b"pqr"):

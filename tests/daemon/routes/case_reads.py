@@ -108,12 +108,29 @@ class HeadBesideGet(Case):
         self.same("/kv?raw&key64=" + url64(self.key()))
         self.same("/kv/" + self.prefix, [("Accept", "application/octet-stream")])
 
-    def test_empty_and_large_values(self):
-        for value in (b"", bytes(1 << 20), bytes(16 << 20)):
-            self.put(self.key(), value)
-            self.same("/kv/" + self.prefix)
-            self.same("/kv/" + self.prefix + "?raw")
+    def test_largest_value(self):
+        self.put(self.key(), bytes(16 << 20))
+        self.same("/kv/" + self.prefix)
+        self.same("/kv/" + self.prefix + "?raw")
         self.delete(self.key())
+
+    def test_length_is_that_of_get(self):
+        """Or there is no Content-Length, because the length of a long text as JSON is not known
+        in advance."""
+        for size in (0, 1, 2, 3, 4, 5, 1000, 1000001):
+            for value in (b"t" * size, b"\n" * size, b"\xff" * size):
+                self.put(self.key(), value, "?ttl=1000" if size % 2 else "")
+                for query in ("", "?raw", "?encoding=utf8"):
+                    full = self.request("GET", "/kv/" + self.prefix + query)
+                    head = self.request("HEAD", "/kv/" + self.prefix + query)
+                    same = self.request("GET", "/kv/" + self.prefix + query,
+                                        headers=[("If-None-Match", full.header("ETag"))])
+                    self.assertEqual((head.status, same.status), (200, 304))
+                    length = str(len(full.body))
+                    if size > 10000 and "utf8" in query:
+                        length = None
+                    for answer in (head, same):
+                        self.assertEqual(answer.header("Content-Length"), length, (size, query))
 
     def test_ranges(self):
         for number in range(3):
@@ -146,6 +163,8 @@ class HeadBesideGet(Case):
 
 
 class AcceptForms(Case):
+    """tests/unit/service/message/test_headers.c has all spellings of the field."""
+
     def setUp(self):
         super().setUp()
         self.put(self.key(), b"v")
@@ -157,7 +176,13 @@ class AcceptForms(Case):
             self.assert_problem(answer, 406)
             return None
         self.assertEqual(answer.status, 200, (values, answer))
-        return answer.header("Content-Type").split(";")[0].rpartition("/")[2]
+        kind = answer.header("Content-Type").split(";")[0].rpartition("/")[2]
+        if kind == "json":
+            self.assertEqual(answer.json()["value"], b64(b"v"))
+        else:
+            self.assertEqual((answer.body, answer.header("X-Content-Type-Options")),
+                             (b"v", "nosniff"))
+        return kind
 
     def test_none(self):
         self.assertEqual(self.kind(), "json")
@@ -194,6 +219,29 @@ class AcceptForms(Case):
         for value in ("application/json ; q=0.5", " application/json ", ",application/json,",
                       "application/json;Q=0.5", "\tapplication/json\t;\tq=1"):
             self.assertEqual(self.kind(value), "json", value)
+
+    def test_raw_parameter_beats_accept(self):
+        for accept in ("application/json", "text/plain", "*/*"):
+            answer = self.request("GET", "/kv/%s?raw" % self.prefix, None, [("Accept", accept)])
+            self.assertEqual((answer.status, answer.body), (200, b"v"), accept)
+
+    def test_vary_names_accept(self):
+        key = "/kv/" + self.prefix
+        tag = self.request("GET", key).header("ETag")
+        for target, status, field in ((key, 200, "Accept"), (key + "?encoding=utf8", 200, "Accept"),
+                                      (key + "absent", 404, "Accept"), (key + "?raw", 200, None),
+                                      ("/kv/range", 200, "Accept"), ("/stats", 200, "Accept"),
+                                      ("/stats?format=json", 200, None), ("/metrics", 200, None)):
+            for method in ("GET", "HEAD"):
+                answer = self.request(method, target)
+                self.assertEqual((answer.status, answer.header("Vary")), (status, field), target)
+        for accept, status in (("application/octet-stream", 200), ("image/png", 406)):
+            answer = self.request("GET", key, headers=[("Accept", accept)])
+            self.assertEqual((answer.status, answer.header("Vary")), (status, "Accept"))
+        answer = self.request("GET", key, headers=[("If-None-Match", tag)])
+        self.assertEqual((answer.status, answer.header("Vary")), (304, "Accept"))
+        answer = self.request("GET", "/kv/range", headers=[("Accept", "application/x-ndjson")])
+        self.assertEqual((answer.status, answer.header("Vary")), (200, "Accept"))
 
 
 class QueryForms(Case):
@@ -240,8 +288,8 @@ class QueryForms(Case):
                 self.assertTrue(found == key or item.get("key64") == url64(key), item)
 
     def test_repeated_parameter_of_either_form(self):
-        for query in ("key=a&key=a", "key64=YQ&key64=Yg", "key=a&%6bey=a"):
-            self.refused_and_kept("GET", "/kv?" + query, 400)
+        for query in ("key=a&key=a", "key64=YQ&key64=YQ", "key=a&%6bey=a"):
+            self.refused_and_kept("GET", "/kv?" + query, 400, names=query.partition("=")[0])
 
     def test_fragment_is_part_of_nothing(self):
         """Clients never send a fragment. If one does, it is refused or belongs to the key."""

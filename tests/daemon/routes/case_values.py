@@ -2,10 +2,9 @@
 
 import json
 
-from harness import Case, b64, chunked, make_request, percent
+from harness import Case, b64, percent
 
 VALUE_BYTES_MAX = 16 << 20
-BODY_BYTES_MAX = 32 << 20
 JSON_DEPTH_MAX = 64
 RAW = [("Content-Type", "application/octet-stream")]
 JSON = [("Content-Type", "application/json")]
@@ -71,35 +70,6 @@ class ReadJson(Case):
             document = self.request("GET", "/kv/" + self.prefix + "?encoding=utf8").json()
             self.assertEqual((document["value"], document["encoding"]), (b64(value), "base64"))
 
-    def test_accept_that_json_satisfies(self):
-        self.put(self.key(), b"v")
-        for accept in ("*/*", "application/json", "application/*", "APPLICATION/JSON",
-                       "text/html, */*;q=0.1", "application/json;q=0.5",
-                       "text/plain,application/json",
-                       "application/octet-stream;q=0.1, application/json",
-                       "application/json; q=1.000",
-                       "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"):
-            answer = self.request("GET", "/kv/" + self.prefix, headers=[("Accept", accept)])
-            self.assertEqual(answer.status, 200, (accept, answer))
-            self.assertEqual(answer.json()["value"], b64(b"v"), accept)
-
-    def test_accept_that_raw_satisfies(self):
-        self.put(self.key(), b"\0v")
-        for accept in ("application/octet-stream", "application/octet-stream;q=0.3",
-                       "application/json;q=0.1, application/octet-stream",
-                       "Application/Octet-Stream",
-                       "application/octet-stream, */*;q=0.5",
-                       "text/plain, application/octet-stream",
-                       "application/json;q=0, application/octet-stream"):
-            answer = self.request("GET", "/kv/" + self.prefix, headers=[("Accept", accept)])
-            self.assertEqual((answer.status, answer.body), (200, b"\0v"), (accept, answer))
-
-    def test_accept_that_nothing_satisfies(self):
-        self.put(self.key(), b"v")
-        for accept in ("text/plain", "image/*", "application/xml", "application/octet-stream;q=0",
-                       "application/json;q=0", "application/jsonx", "text/*, image/png", "*/*;q=0"):
-            self.refused_and_kept("GET", "/kv/" + self.prefix, 406, headers=[("Accept", accept)])
-
     def test_revisions_grow_strictly(self):
         last = 0
         for turn in range(50):
@@ -124,29 +94,12 @@ class ReadRaw(Case):
         self.assertEqual(answer.header("X-Content-Type-Options"), "nosniff")
         self.assertEqual(answer.header("Content-Length"), "1000")
 
-    def test_raw_by_accept_has_nosniff_too(self):
-        self.put(self.key(), b"<html>")
-        answer = self.request("GET", "/kv/" + self.prefix,
-                              headers=[("Accept", "application/octet-stream")])
-        self.assertEqual(answer.header("X-Content-Type-Options"), "nosniff")
-        self.assertEqual(answer.body, b"<html>")
-
-    def test_raw_parameter_beats_accept(self):
-        self.put(self.key(), b"v")
-        for accept in ("application/json", "text/plain", "*/*"):
-            answer = self.request("GET", "/kv/" + self.prefix + "?raw",
-                                  headers=[("Accept", accept)])
-            self.assertEqual((answer.status, answer.body), (200, b"v"), accept)
-
     def test_raw_with_encoding(self):
         for query in ("?raw&encoding=utf8", "?encoding=base64&raw"):
             self.refused_and_kept("GET", "/kv/" + self.prefix + query, 400)
 
     def test_raw_parameter_has_no_value(self):
         self.refused_and_kept("GET", "/kv/" + self.prefix + "?raw=1", 400, names="raw")
-
-    def test_raw_response_of_an_absent_key(self):
-        self.assert_problem(self.request("GET", "/kv/" + self.prefix + "?raw"), 404)
 
     def test_range_header_is_ignored(self):
         self.put(self.key(), b"0123456789")
@@ -158,84 +111,6 @@ class ReadRaw(Case):
         self.put(self.key(), b"v")
         for query in ("key=" + percent(self.key()) + "&raw", "raw&key=" + percent(self.key())):
             self.assertEqual(self.request("GET", "/kv?" + query).body, b"v")
-
-    def test_if_none_match_is_200_or_304(self):
-        revision = self.put(self.key(), b"v")
-        answer = self.request("GET", "/kv/" + self.prefix,
-                              headers=[("If-None-Match", '"%d-json"' % revision)])
-        self.assertIn(answer.status, (200, 304))
-
-
-class Vary(Case):
-    def test_vary_names_accept(self):
-        self.put(self.key(), b"v")
-        key = "/kv/" + self.prefix
-        tag = self.request("GET", key).header("ETag")
-        for target, status, field in ((key, 200, "Accept"), (key + "?encoding=utf8", 200, "Accept"),
-                                      (key + "absent", 404, "Accept"), (key + "?raw", 200, None),
-                                      ("/kv/range", 200, "Accept"), ("/stats", 200, "Accept"),
-                                      ("/stats?format=json", 200, None), ("/metrics", 200, None)):
-            for method in ("GET", "HEAD"):
-                answer = self.request(method, target)
-                self.assertEqual((answer.status, answer.header("Vary")), (status, field), target)
-        for accept, status in (("application/octet-stream", 200), ("image/png", 406)):
-            answer = self.request("GET", key, headers=[("Accept", accept)])
-            self.assertEqual((answer.status, answer.header("Vary")), (status, "Accept"))
-        answer = self.request("GET", key, headers=[("If-None-Match", tag)])
-        self.assertEqual((answer.status, answer.header("Vary")), (304, "Accept"))
-        answer = self.request("GET", "/kv/range", headers=[("Accept", "application/x-ndjson")])
-        self.assertEqual((answer.status, answer.header("Vary")), (200, "Accept"))
-
-
-class Head(Case):
-    def test_head_has_the_headers_of_get_and_no_body(self):
-        self.put(self.key(), pattern(500))
-        for query in ("", "?raw", "?encoding=utf8"):
-            target = "/kv/" + self.prefix + query
-            full = self.request("GET", target)
-            with self.connect() as conn:
-                head = conn.request("HEAD", target)
-                self.assertEqual(head.status, 200)
-                for name in ("Content-Type", "Content-Length", "ETag", "X-Varve-Revision"):
-                    self.assertEqual(head.header(name), full.header(name), (query, name))
-                self.assertEqual(conn.request("GET", target).body, full.body)
-
-    def test_length_is_that_of_get(self):
-        """Or there is no Content-Length, because the length of a long text as JSON is not known
-        in advance."""
-        for size in (0, 1, 2, 3, 4, 5, 1000, 1000001):
-            for value in (b"t" * size, b"\n" * size, b"\xff" * size):
-                self.put(self.key(), value, "?ttl=1000" if size % 2 else "")
-                for query in ("", "?raw", "?encoding=utf8"):
-                    full = self.request("GET", "/kv/" + self.prefix + query)
-                    head = self.request("HEAD", "/kv/" + self.prefix + query)
-                    same = self.request("GET", "/kv/" + self.prefix + query,
-                                        headers=[("If-None-Match", full.header("ETag"))])
-                    self.assertEqual((head.status, same.status), (200, 304))
-                    length = str(len(full.body))
-                    if size > 10000 and "utf8" in query:
-                        length = None
-                    for answer in (head, same):
-                        self.assertEqual(answer.header("Content-Length"), length, (size, query))
-
-    def test_head_of_an_absent_key(self):
-        with self.connect() as conn:
-            answer = conn.request("HEAD", "/kv/" + self.prefix)
-            self.assertEqual(answer.status, 404)
-            self.assertIsNone(answer.header("ETag"))
-            self.assertTrue(answer.header("X-Request-Id"))
-            self.assertEqual(conn.request("GET", "/health").status, 200)
-
-    def test_head_of_the_service(self):
-        for target in ("/health", "/version", "/stats"):
-            with self.connect() as conn:
-                self.assertEqual(conn.request("HEAD", target).status, 200, target)
-                self.assertEqual(conn.request("GET", "/health").status, 200, target)
-
-    def test_head_with_bad_parameters(self):
-        with self.connect() as conn:
-            self.assertEqual(conn.request("HEAD", "/kv/a?nonsense=1").status, 400)
-            self.assertEqual(conn.request("GET", "/health").status, 200)
 
 
 class PutJson(Case):
@@ -432,15 +307,6 @@ class PutJson(Case):
         self.assertTrue(document["value"] == b64(value), "the largest value came back changed")
         self.delete(self.key())
 
-    def test_value_over_the_limit_as_json(self):
-        self.put(self.key(), b"before")
-        problem = self.refused("PUT", self.target(), 413,
-                               '{"value":"%s"}' % b64(pattern(VALUE_BYTES_MAX + 1)), JSON,
-                               code="value_too_large")
-        self.assertEqual((problem["limit"], problem["actual"]),
-                         (VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1))
-        self.assert_untouched()
-
 
 class PutRaw(Case):
     def target(self):
@@ -477,55 +343,6 @@ class PutRaw(Case):
         self.put(self.key(), value)
         self.assertTrue(self.get(self.key()) == value, "the largest value came back changed")
         self.delete(self.key())
-
-    def test_one_byte_over_the_limit(self):
-        self.put(self.key(), b"before")
-        with self.connect() as conn:
-            conn.send(make_request("PUT", self.target(), None,
-                                   RAW + [("Content-Length", VALUE_BYTES_MAX + 1)]))
-            problem = self.assert_problem(answer := conn.response(), 413)
-            self.assertTrue(answer.says_close(), answer)
-            self.assertTrue(conn.closed())
-        self.assertEqual((problem["limit"], problem["actual"]),
-                         (VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1))
-        self.assertEqual(self.get(self.key()), b"before")
-
-    def test_body_over_its_limit_is_refused_before_it_comes(self):
-        for headers in (RAW, JSON):
-            for length in (BODY_BYTES_MAX + 1, 1 << 40, (1 << 63) - 1):
-                with self.connect() as conn:
-                    conn.send(make_request("PUT", self.target(), None,
-                                           headers + [("Content-Length", length)]))
-                    answer = conn.response()
-                    self.assert_problem(answer, 413)
-                    self.assertTrue(answer.says_close(), answer)
-                    self.assertTrue(conn.closed())
-
-    def test_chunked_body_over_the_limit(self):
-        self.put(self.key(), b"before")
-        body = pattern(VALUE_BYTES_MAX + 1000)
-        with self.connect() as conn:
-            conn.send(make_request("PUT", self.target(), chunked(body, [1 << 18]),
-                                   RAW + [("Transfer-Encoding", "chunked")]))
-            answer = conn.response()
-            self.assert_problem(answer, 413)
-            self.assertTrue(answer.says_close(), answer)
-            self.assertTrue(conn.closed())
-        self.assertEqual(self.get(self.key()), b"before")
-
-    def test_chunked_body_far_over_the_limit(self):
-        """The body is received completely and dropped, so that the client can read the 413."""
-        chunk = b"40000\r\n" + bytes(0x40000) + b"\r\n"
-        with self.connect() as conn:
-            conn.send(make_request("PUT", self.target(), b"",
-                                   RAW + [("Transfer-Encoding", "chunked")]))
-            for _ in range((BODY_BYTES_MAX + (64 << 20)) // 0x40000):
-                conn.send(chunk)
-            conn.send(b"0\r\n\r\n")
-            answer = conn.response()
-            self.assert_problem(answer, 413)
-            self.assertTrue(answer.says_close(), answer)
-        self.assertIsNone(self.get(self.key()))
 
     def test_put_and_delete_by_key_parameter(self):
         target = "/kv?key=" + percent(self.key())
@@ -585,15 +402,6 @@ class ReadParameters(Case):
                             ("encoding=utf8&raw&encoding=base64", "encoding")):
             self.refused_and_kept("GET", "/kv/a?" + query, 400, names=name)
 
-    def test_repeated_key_parameter(self):
-        self.refused_and_kept("GET", "/kv?key=a&key=a", 400, names="key")
-        self.refused_and_kept("GET", "/kv?key64=YQ&key64=YQ", 400, names="key64")
-
     def test_encoding_that_is_unknown(self):
         for text in ("hex", "UTF8", "utf-8", "", "base64url"):
             self.refused_and_kept("GET", "/kv/a?encoding=" + text, 400, names="encoding")
-
-    def test_encoded_parameter_name(self):
-        self.put(self.key(), b"v")
-        answer = self.request("GET", "/kv/" + self.prefix + "?%72aw")
-        self.assertEqual((answer.status, answer.body), (200, b"v"), answer)
