@@ -1,8 +1,5 @@
 """Commands of small educational databases, as their tutorials show them. Each session runs in a
-shell with links to varve and varve-tool, and the output must mean what the tutorial says.
-
-tests/programs/sessions.sh prints each session: where it is from, its commands and their output.
-"""
+shell with links to varve and varve-tool, and the output must mean what the tutorial says."""
 
 import json
 import os
@@ -20,14 +17,8 @@ TOOLS = {"varve-tool": ("lsm-stress", "lsm-dump", "lsm-wal-dump"),
          "varve": ("db", "lsm", "lsm-cli", "olive-cli"), "varve-bench": ("varve-bench",)}
 
 
-def show(*texts):
-    if os.environ.get("NAMES_SHOWN"):
-        print(*(text.rstrip("\n") for text in texts if text), sep="\n", flush=True)
-
-
 class Names(harness.unittest.TestCase):
     def setUp(self):
-        show("\n# " + self.shortDescription())
         self.dir = tempfile.mkdtemp(prefix="varve-names-")
         self.addCleanup(shutil.rmtree, self.dir)
         folder = os.path.dirname(varve_path())
@@ -44,13 +35,11 @@ class Names(harness.unittest.TestCase):
         env = dict(self.env, **({"VARVE_URL": url} if url else {}))
         done = subprocess.run(["sh", "-c", line], cwd=self.dir, env=env, input=typed, text=True,
                               capture_output=True, timeout=60, check=False)
-        show("$ " + line, *("> " + one for one in typed.splitlines()), done.stdout, done.stderr)
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stdout
 
     def serve(self, line):
         """Runs the line in the background until the test ends, on a free port."""
-        show("$ %s &" % line)
         with open(self.dir + "/log", "ab") as log:
             server = subprocess.Popen(["sh", "-c", "exec " + line], cwd=self.dir, env=self.env,
                                       stdout=log, stderr=log, stdin=subprocess.DEVNULL)

@@ -291,8 +291,7 @@ static void bytes_try_all(struct bytes *bytes)
     crash_env_each_file(bytes->crash, file_note, &files);
     for (size_t i = 0; i < files.count; i++)
         total += files.at[i].used;
-    uint64_t stride =
-        budget_is_long() ? 1 : budget_number("VARVE_BYTES_STRIDE", budget_choose(20, 4, 1));
+    uint64_t stride = budget_choose(20, 4, 1);
     uint64_t small_stride = (stride + 3) / 4;
     for (size_t i = 0; i < files.count; i++) {
         struct bytes before = *bytes;
