@@ -63,12 +63,16 @@ void reload_report_overridden(const struct logger *logger, const struct service_
 {
     struct config_setting setting;
     for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
-        if ((config->overridden >> i & 1) != 0)
+        if (setting.is_overridden)
             logger_print(
                 logger, VARVE_LOG_INFO,
                 "%s is %s: a flag or environment variable overrides the configuration file",
                 setting.name, setting.text);
     }
+    if (config->ignored_variables[0] != '\0')
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "ignoring variables that are no settings (Kubernetes sets such ones):%s",
+                     config->ignored_variables);
 }
 
 static enum varve_status load(const struct service_config *running,

@@ -57,7 +57,7 @@ WHOLE_STRUCTS = [
 SYSTEM_HEADERS = [
     (r'pthread\.h', {'os', 'engine', 'service'}),
     (r'threads\.h|semaphore\.h', set()),
-    (r'microhttpd\.h|gnutls/.*|ini\.h|systemd/.*', {'service'}),
+    (r'microhttpd\.h|gnutls/.*|systemd/.*', {'service'}),
     (r'b64/.*', {'json'}),
     (r'jansson\.h', {'client', 'service', 'programs'}),
     (r'curl/.*', {'client'}),

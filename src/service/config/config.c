@@ -10,8 +10,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/flags.h"
 #include "service/config/authority.h"
-#include "service/config/table.h"
 #include "service/config/value.h"
 
 #define PORT_MAX 65535u
@@ -25,34 +25,8 @@ const struct config_field config_fields[CONFIG_FIELD_COUNT] = {
 #undef CONFIG_FIELD
 };
 
-struct unit {
-    const char *text;
-    uint64_t factor;
-};
-/* Of the units with the same factor, the first is used for output. */
-static const struct unit size_units[] = {
-    {"GiB", 1u << 30}, {"G", 1u << 30}, {"MiB", 1u << 20}, {"M", 1u << 20},
-    {"KiB", 1u << 10}, {"K", 1u << 10}, {"", 1},           {NULL, 0},
-};
-static const struct unit time_units[] = {
-    {"h", 3600000}, {"m", 60000}, {"s", 1000}, {"ms", 1}, {"", 1}, {NULL, 0},
-};
-static const struct unit no_units[] = {{"", 1}, {NULL, 0}};
-
-/* Former names of settings, which are still accepted. */
-static const struct {
-    const char *before, *now;
-} former_names[] = {
-    {"answer_min_rate", "response_min_rate"},
-    {"answers_in_flight_bytes", "responses_in_flight_bytes"},
-};
-
 const struct config_field *config_field_find(const char *name)
 {
-    for (size_t i = 0; i < ARRAY_COUNT(former_names); i++) {
-        if (strcmp(former_names[i].before, name) == 0)
-            name = former_names[i].now;
-    }
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
         if (strcmp(config_fields[i].name, name) == 0)
             return &config_fields[i];
@@ -80,17 +54,20 @@ static bool refuse(char *ret_reason, const char *format, ...)
     return false;
 }
 
-static const struct unit *units_of(enum config_kind kind)
+/* Describes a number, a choice or a boolean for base/flags.h, which parses and formats these. */
+static struct flag flag_of(const struct config_field *field)
 {
-    switch (kind) {
-    case CONFIG_SIZE:
-    case CONFIG_BUDGET:
-        return size_units;
-    case CONFIG_MILLISECONDS:
-        return time_units;
-    default:
-        return no_units;
-    }
+    static const enum flag_kind kinds[] = {
+        [CONFIG_BOOL] = FLAG_SWITCH,           [CONFIG_COUNT] = FLAG_COUNT,
+        [CONFIG_THREADS] = FLAG_COUNT,         [CONFIG_SIZE] = FLAG_SIZE,
+        [CONFIG_BUDGET] = FLAG_SIZE,           [CONFIG_CHOICE] = FLAG_CHOICE,
+        [CONFIG_MILLISECONDS] = FLAG_DURATION,
+    };
+    return (struct flag){.name = field->name,
+                         .kind = kinds[field->kind],
+                         .form = field->choices,
+                         .least = field->least,
+                         .most = field->most};
 }
 
 /* Returns whether the type accepts "auto", which is stored as 0. */
@@ -99,93 +76,34 @@ static bool may_be_auto(enum config_kind kind)
     return kind == CONFIG_THREADS || kind == CONFIG_BUDGET;
 }
 
-/* Parses the digits at the beginning of `text` and returns the rest. NULL: there are no digits, or
- * the number is too large. */
-static const char *parse_digits(const char *text, uint64_t *ret_number)
-{
-    uint64_t number = 0;
-    const char *at = text;
-    for (; *at >= '0' && *at <= '9'; at++) {
-        if (__builtin_mul_overflow(number, 10, &number) ||
-            __builtin_add_overflow(number, (uint64_t)(*at - '0'), &number))
-            return NULL;
-    }
-    *ret_number = number;
-    return at > text ? at : NULL;
-}
-
-static bool parse_number(const char *text, const struct unit *units, uint64_t *ret_number)
-{
-    const char *unit = parse_digits(text, ret_number);
-    while (unit != NULL && units->text != NULL && strcmp(unit, units->text) != 0)
-        units++;
-    return unit != NULL && units->text != NULL &&
-           !__builtin_mul_overflow(*ret_number, units->factor, ret_number);
-}
-
-static void format_number(uint64_t number, const struct unit *units, char *ret_text)
-{
-    while (units->factor > 1 && (number == 0 || number % units->factor != 0))
-        units++;
-    const char *unit = number == 0 ? "" : units->text;
-    snprintf(ret_text, CONFIG_TEXT_BYTES, "%" PRIu64 "%s", number / units->factor, unit);
-}
-
-/*
- * Returns a description of the expected number format, to be shown in error messages. Most mistakes
- * are format errors, such as "64MB", "1.5G" or "1 h".
- */
-static const char *describe_number(enum config_kind kind)
-{
-    const struct unit *units = units_of(kind);
-    if (units == size_units)
-        return "size (digits, directly followed by K, M or G)";
-    return units == time_units ? "duration (digits, directly followed by ms, s, m or h)"
-                               : "number (digits only)";
-}
-
-static bool set_number(const struct config_field *field, size_t *ret_value, const char *text,
+static bool set_number(const struct config_field *field, void *member, const char *text,
                        char *ret_reason)
 {
+    const struct flag flag = flag_of(field);
+    const bool is_auto = may_be_auto(field->kind) && strcmp(text, "auto") == 0;
+    char reason[FLAG_TEXT_BYTES];
     uint64_t number = 0;
-    char least[CONFIG_TEXT_BYTES], most[CONFIG_TEXT_BYTES];
-    if (may_be_auto(field->kind) && strcmp(text, "auto") == 0) {
-        *ret_value = 0;
-        return true;
-    }
-    if (parse_number(text, units_of(field->kind), &number) && number >= field->least &&
-        number <= field->most) {
-        *ret_value = (size_t)number;
-        return true;
-    }
-    format_number(field->least, units_of(field->kind), least);
-    format_number(field->most, units_of(field->kind), most);
-    return refuse(ret_reason, "\"%.64s\" is not a %s from %.20s to %.20s%s", text,
-                  describe_number(field->kind), least, most,
-                  may_be_auto(field->kind) ? ", nor auto" : "");
+    if (!is_auto && !flag_read(&flag, text, &number, reason))
+        return refuse(ret_reason, "%s%s", reason, may_be_auto(field->kind) ? ", nor auto" : "");
+    if (field->kind == CONFIG_BOOL)
+        *(bool *)member = number != 0;
+    else if (field->kind == CONFIG_CHOICE)
+        *(unsigned *)member = (unsigned)number;
+    else
+        *(size_t *)member = (size_t)number;
+    return true;
 }
 
-/* Finds the index of `text` in `choices`, which has the form "a|b|c". */
-static bool find_choice(const char *choices, const char *text, int *ret_place)
+static void format_number(const struct config_field *field, const void *member, char *ret_text)
 {
-    size_t size = strlen(text);
-    for (int place = 0;; place++) {
-        size_t end = strcspn(choices, "|");
-        if (end == size && strncmp(choices, text, size) == 0) {
-            *ret_place = place;
-            return true;
-        }
-        if (choices[end] == '\0')
-            return false;
-        choices += end + 1;
-    }
-}
-
-static void format_choice(const char *choices, int place, char *ret_text)
-{
-    for (; place > 0; place--)
-        choices += strcspn(choices, "|") + 1;
-    snprintf(ret_text, CONFIG_TEXT_BYTES, "%.*s", (int)strcspn(choices, "|"), choices);
+    const struct flag flag = flag_of(field);
+    const uint64_t number = field->kind == CONFIG_BOOL     ? *(const bool *)member
+                            : field->kind == CONFIG_CHOICE ? *(const unsigned *)member
+                                                           : *(const size_t *)member;
+    if (may_be_auto(field->kind) && number == 0)
+        snprintf(ret_text, CONFIG_TEXT_BYTES, "auto");
+    else
+        flag_format(&flag, number, ret_text);
 }
 
 /* Accepts only text that a configuration file can contain, so that the output of --print-config can
@@ -243,12 +161,12 @@ static bool is_numeric_host(const char *host, bool bracketed)
 static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, const char *text,
                         char *ret_reason)
 {
+    static const struct flag ports = {"port", FLAG_COUNT, .least = 1, .most = PORT_MAX};
     char host[CONFIG_TEXT_BYTES];
     uint64_t port = 0;
     const char *colon = strrchr(text, ':');
     size_t size = colon != NULL ? (size_t)(colon - text) : 0;
-    const char *end = colon != NULL ? parse_digits(colon + 1, &port) : NULL;
-    if (end == NULL || *end != '\0' || port == 0 || port > PORT_MAX || size >= sizeof host)
+    if (colon == NULL || !flag_read(&ports, colon + 1, &port, ret_reason) || size >= sizeof host)
         return refuse(
             ret_reason,
             "\"%.64s\" is not address:port, such as 127.0.0.1:7070, with a port from 1 to %u", text,
@@ -270,20 +188,10 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
     return true;
 }
 
-static bool set_bool(bool *ret_value, const char *text, char *ret_reason)
-{
-    bool is_true = strcmp(text, "true") == 0;
-    if (!is_true && strcmp(text, "false") != 0)
-        return refuse(ret_reason, "\"%.64s\" is not true or false", text);
-    *ret_value = is_true;
-    return true;
-}
-
 bool config_field_set(const struct config_field *field, struct service_config *config,
                       const char *text, char *ret_reason)
 {
     void *member = (char *)config + field->offset;
-    int place = 0;
     switch (field->kind) {
     case CONFIG_ADDRESS:
         return set_address(member, config->listen_host, &config->listen_port, text, ret_reason);
@@ -299,29 +207,15 @@ bool config_field_set(const struct config_field *field, struct service_config *c
         return set_origins(member, text, ret_reason);
     case CONFIG_TEXT:
         return set_text(member, text, ret_reason);
-    case CONFIG_BOOL:
-        return set_bool(member, text, ret_reason);
-    case CONFIG_COUNT:
-    case CONFIG_THREADS:
-    case CONFIG_SIZE:
-    case CONFIG_BUDGET:
-    case CONFIG_MILLISECONDS:
+    default:
         return set_number(field, member, text, ret_reason);
-    case CONFIG_CHOICE:
-        if (!find_choice(field->choices, text, &place))
-            return refuse(ret_reason, "\"%.64s\" is not one of %s", text, field->choices);
-        memcpy(member, &place, sizeof place);
-        return true;
     }
-    return refuse(ret_reason, "unknown setting type");
 }
 
 void config_field_format(const struct config_field *field, const struct service_config *config,
                          char *ret_text)
 {
     const void *member = (const char *)config + field->offset;
-    size_t number = 0;
-    int place = 0;
     switch (field->kind) {
     case CONFIG_ADDRESS:
     case CONFIG_TEXT:
@@ -334,24 +228,8 @@ void config_field_format(const struct config_field *field, const struct service_
         snprintf(ret_text, CONFIG_TEXT_BYTES, "%s",
                  *(const char *)member != '\0' ? (const char *)member : NO_TEXT);
         return;
-    case CONFIG_BOOL:
-        snprintf(ret_text, CONFIG_TEXT_BYTES, "%s", *(const bool *)member ? "true" : "false");
-        return;
-    case CONFIG_COUNT:
-    case CONFIG_THREADS:
-    case CONFIG_SIZE:
-    case CONFIG_BUDGET:
-    case CONFIG_MILLISECONDS:
-        memcpy(&number, member, sizeof number);
-        if (may_be_auto(field->kind) && number == 0)
-            snprintf(ret_text, CONFIG_TEXT_BYTES, "auto");
-        else
-            format_number(number, units_of(field->kind), ret_text);
-        return;
-    case CONFIG_CHOICE:
-        memcpy(&place, member, sizeof place);
-        format_choice(field->choices, place, ret_text);
-        return;
+    default:
+        format_number(field, member, ret_text);
     }
 }
 
@@ -407,22 +285,22 @@ enum varve_status config_print(const struct service_config *config, struct buf *
 
 enum varve_status config_help(struct buf *out)
 {
-    enum varve_status status =
-        buf_append_format(out, "  --config=FILE\n        read settings from FILE\n"
-                               "  --check-config\n        check the settings and exit\n"
-                               "  --print-config\n        print all settings as a file and exit\n"
-                               "  --version\n        print the version and exit\n"
-                               "  --help\n        print this help and exit\n\n");
+    enum varve_status status = buf_append_format(
+        out, "  --config=FILE\n        read settings from FILE\n"
+             "  --accept-data-loss\n        drop the damaged parts of the log that "
+             "recovery skipped, and allow writes\n"
+             "  --check-config\n        check the settings and exit\n"
+             "  --print-config\n        print all settings as a file and exit\n"
+             "  --version\n        print the version and exit\n"
+             "  --help\n        print this help and exit\n\n");
     for (size_t i = 0; status == VARVE_OK && i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
-        char flag[64];
-        snprintf(flag, sizeof flag, "%s", field->name);
-        for (char *at = flag; *at != '\0'; at++)
-            *at = *at == '_' ? '-' : *at;
-        status = buf_append_format(out, "  --%s=%s\n        %s%s%s%s\n", flag, field->default_text,
-                                   field->help, field->choices != NULL ? " (" : "",
-                                   field->choices != NULL ? field->choices : "",
-                                   field->choices != NULL ? ")" : "");
+        const struct flag flag = {.name = field->name};
+        char name[FLAG_TEXT_BYTES];
+        status = buf_append_format(
+            out, "  %s=%s\n        %s%s%s%s\n", flag_spell(&flag, name), field->default_text,
+            field->help, field->choices != NULL ? " (" : "",
+            field->choices != NULL ? field->choices : "", field->choices != NULL ? ")" : "");
     }
     return status;
 }
@@ -434,6 +312,7 @@ bool config_setting_at(const struct service_config *config, size_t index,
         return false;
     const struct config_field *field = &config_fields[index];
     ret_setting->name = field->name;
+    ret_setting->is_overridden = config->overridden[index];
     ret_setting->help = field->help;
     ret_setting->default_text = field->default_text;
     config_field_format(field, config, ret_setting->text);

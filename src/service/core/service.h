@@ -46,7 +46,7 @@ struct service {
     struct scan_cursors *scan_cursors; /* shared by command_loops */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* runs scans, one step per job */
-    /* File descriptor budget for connections (file_shares.h); 0: unlimited. */
+    /* File descriptor budget for connections (config/shares.h); 0: unlimited. */
     size_t connection_files;
     uint64_t random;      /* identifies this process */
     bool on_local_socket; /* the server listens on a Unix socket */

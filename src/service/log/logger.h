@@ -68,21 +68,11 @@ struct logger_audit {
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
 
-/*
- * Detects whether systemd's journal reads a descriptor, and has the
- * prefixes that tell it the level of a line. It writes nothing. Thread safe.
- */
-
 /* Returns whether `fd` is the log stream that the variable JOURNAL_STREAM names. */
 bool journald_reads(int fd);
 
 /* Returns the prefix, such as "<4>", that marks a line's level. The journal strips the prefix. */
 const char *journald_prefix(enum varve_log_level level);
-
-/*
- * Saves the last log lines when the process crashes. A handler for fatal
- * signals waits briefly for the queued lines to be written.
- */
 
 /* Installs a handler for fatal signals (such as SIGSEGV or SIGABRT). It waits briefly for the
  * queued log lines to be written, then ends the process. Signals that already have a handler keep
@@ -90,12 +80,8 @@ const char *journald_prefix(enum varve_log_level level);
 void crash_save_log(const struct logger *logger);
 void crash_forget_log(void);
 
-/*
- * Limits the rate of log lines that any client can cause. Each window allows
- * LOG_LIMIT_LINES lines of a kind; the others are counted and reported in one line. It writes no
- * lines itself. A zeroed struct is ready for use. Not thread safe.
- */
-
+/* Limits the rate of log lines that any client can cause. Each window allows LOG_LIMIT_LINES lines
+ * of a kind; the others are counted. A zeroed struct is ready for use. Not thread safe. */
 #define LOG_LIMIT_LINES 20u
 #define LOG_LIMIT_WINDOW_MS 10000u
 

@@ -29,7 +29,7 @@ POLICIES = ("tiered", "leveled")
 # Flushes and compactions run all the time, and limits are low, so writers must wait for them.
 # Condition keys of waiting writes are then often read before the last flush.
 ENV = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_MAX_MEMTABLES": "2", "VARVE_TABLE_BYTES": "64KiB",
-       "VARVE_BLOCK_CACHE_BYTES": "1MiB", "VARVE_LEVEL0_STOP": "8", "VARVE_GROUP_BYTES": "64KiB"}
+       "VARVE_BLOCK_CACHE_BYTES": "1MiB", "VARVE_LEVEL0_STOP": "8"}
 
 
 class Faults(unittest.TestCase):

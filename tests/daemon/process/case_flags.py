@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import unittest
 
-from harness import clean_env, free_port, run_varved, varved_path
+from harness import Daemon, clean_env, free_port, run_varved, varved_path
 
 SETTING = re.compile(r"^([a-z][a-z0-9_]*)\s*=\s*(.*?)\s*$", re.MULTILINE)
 
@@ -138,8 +138,9 @@ class Flags(unittest.TestCase):
     def test_service_of_kubernetes_called_varve(self):
         link = {"VARVE_SERVICE_HOST": "10.96.0.17", "VARVE_PORT": "tcp://10.96.0.17:7070"}
         self.assertEqual(self.printed(env=link), self.printed())
-        self.assert_refused("--check-config", env={**link, "VARVE_PORT": "7070"},
-                            names="VARVE_PORT")
+        daemon = Daemon(env=link)
+        self.addCleanup(daemon.remove)
+        self.assertRegex(daemon.start().log(), "ignoring variables.* VARVE_PORT")
 
     def test_unit_checks_the_settings_before_a_reload(self):
         unit = os.path.join(self.root, "systemd", "varved.service")

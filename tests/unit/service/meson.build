@@ -3,7 +3,7 @@ service_support = static_library('varve-service-test-support', 'support.c',
 
 service_tests = {
   '.': ['stop_limit'],
-  'config': ['authority', 'config', 'config_field', 'config_name', 'config_value', 'file_shares',
+  'config': ['authority', 'config', 'config_field', 'config_value', 'file_shares',
     'memory_shares', 'tokens'],
   'log': ['log_writer', 'logger'],
   'net': ['transport'],

@@ -4,7 +4,6 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "service/config/table.h"
 #include "support.h"
 #include "tmpdir.h"
 
@@ -223,7 +222,6 @@ TEST(contradicting_settings_are_rejected)
     ck_refused(ARGS("--tls-key-file=k"), NULL, "tls_cert_file");
     ck_refused(ARGS("--tls-cert-file=c", "--tls-key-file=none"), NULL, "tls_key_file");
     ck_refused(ARGS("--bodies-in-flight-bytes=16M"), NULL, "bodies_in_flight_bytes");
-    ck_refused(ARGS("--create-if-missing=false", "--error-if-exists"), NULL, "error_if_exists");
     ck_refused(ARGS("--backup-dir=/a", "--data-dir=/a"), NULL, "backup_dir");
     ck_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NULL, "backup_dir");
     ck_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NULL, "backup_dir");
@@ -248,7 +246,8 @@ TEST(flags)
     ck_refused(ARGS("--colour=blue"), NULL, "--colour");
     ck_refused(ARGS("--listen"), NULL, "--listen: it needs a value");
     ck_refused(ARGS("--config"), NULL, "--config: it needs a value");
-    ck_refused(ARGS("--check-config=yes"), NULL, "--check-config: it takes no value");
+    ck_refused(ARGS("--check-config=yes"), NULL, "--check-config: \"yes\" is not true");
+    ck_refused(ARGS("--data-dir", "--sync=false"), NULL, "--data-dir: it needs a value");
     ck_refused(ARGS("stray"), NULL, "stray");
     ck_refused(ARGS("--insecure", "false"), NULL, "false");
     ck_refused(ARGS("-x"), NULL, "-x");
@@ -300,16 +299,27 @@ TEST(variables)
      * still reported. */
     ck_load(&config, NO_ARGS,
             ENV("VARVE_PORT=tcp://10.96.0.17:7070", "VARVE_SERVICE_HOST=10.96.0.17"));
-    ck_refused(NO_ARGS, ENV("VARVE_SERVICE_HOST=10.96.0.17", "VARVE_PORT=7070"), "VARVE_PORT: ");
+    ck_assert_str_eq(config.ignored_variables, " VARVE_PORT VARVE_SERVICE_HOST");
     ck_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
 }
 
-TEST(two_variables_for_one_setting_are_rejected)
+/* So that it cannot stay in a file or a unit, and give up data at some later start. */
+TEST(data_loss_is_accepted_only_by_a_flag)
 {
     struct service_config config = {0};
-    ck_refused(NO_ARGS, ENV("VARVE_RESPONSE_MIN_RATE=7K", "VARVE_ANSWER_MIN_RATE=5K"),
-               "already set by VARVE_RESPONSE_MIN_RATE");
-    ck_load(&config, NO_ARGS, ENV("VARVE_RESPONSE_MIN_RATE=7K", "VARVE_RESPONSE_MIN_RATE=7K"));
+    ck_load(&config, ARGS("--accept-data-loss"), NULL);
+    ck_assert(config.engine.accept_data_loss);
+    ck_refused(NO_ARGS, ENV("VARVE_ACCEPT_DATA_LOSS=true"), "only a flag");
+    ck_file_refused(L("accept_data_loss = true\n"), "only a flag");
+}
+
+TEST(largest_request_fits_into_a_batch_and_the_queue)
+{
+    struct service_config config = {0};
+    ck_load(&config, ARGS("--max-body-bytes=512M", "--bodies-in-flight-bytes=1G"), NULL);
+    ck_assert_uint_gt(config.engine.max_batch_bytes, config.max_body_bytes);
+    ck_assert_uint_ge(config.engine.write_queue_bytes, config.engine.max_batch_bytes);
+    ck_load(&config, ARGS("--max-body-bytes=1G", "--bodies-in-flight-bytes=1G"), NULL);
 }
 
 TEST(precedence)
@@ -374,6 +384,7 @@ TEST(invalid_files_are_rejected)
     ck_file_refused(L("log_level = loud\nno setting\n"), "line 1: log_level");
     ck_file_refused(L("[http\n"), "line 1");
     ck_file_refused(L("# a comment\rsync = false\r"), "line 1: it has a carriage return");
+    ck_file_refused(L("data_dir = ; none\n"), "line 1: data_dir: it is empty");
     ck_file_refused(L("log_level =\n"), "line 1: log_level");
     ck_file_refused(L("= info\n"), "line 1");
     ck_file_refused(L("Log_Level = info\n"), "line 1: Log_Level");
@@ -385,29 +396,13 @@ TEST(invalid_files_are_rejected)
                     "line 1: log_levle: there is no such setting; did you mean");
     ck_file_refused(L("\ndata_dir = \"a ;b\"\n"), "line 2: data_dir: its quote is not closed");
     struct buf text = {0};
-    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", 1000, 0));
+    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", 5000, 0));
     ck_file_refused(buf_slice(&text), "line 2: it is longer");
     buf_deinit(&text);
-    /* Only comments may be this long; the following line is still read. */
+    /* A comment may be longer than any value; the following line is still read. */
     ck_ok(buf_append_format(&text, "  # %0*d\n", 1000, 0));
     ck_ok(buf_append_format(&text, "log_level = loud\n"));
     ck_file_refused(buf_slice(&text), "line 2: log_level: \"loud\"");
-    buf_deinit(&text);
-}
-
-/* Tries comment lines from just below to just above libinih's limit on the line length. */
-TEST(long_comments_hide_no_settings)
-{
-    struct buf text = {0};
-    for (int length = 190; length < 210; length++) {
-        buf_clear(&text);
-        ck_ok(buf_append_format(&text, "#%0*d\r\nsync = maybe\n", length, 0));
-        ck_file_refused(buf_slice(&text), "line 2: sync");
-        text.data[length + 2] = ' ';
-        ck_file_refused(buf_slice(&text), "line 1: it has a carriage return");
-        text.data[length + 1] = '\0';
-        ck_file_refused(buf_slice(&text), "NUL");
-    }
     buf_deinit(&text);
 }
 

@@ -1,7 +1,7 @@
 /* The table of settings: each kind of value, with its units and bounds. */
 #include <stdio.h>
 
-#include "service/config/table.h"
+#include "service/config/config.h"
 #include "support.h"
 
 /* Defaults are written in the form in which values are printed, and they are within the bounds. */
@@ -21,14 +21,6 @@ TEST(table)
     struct config_setting beyond;
     ck_assert(!config_setting_at(&config, CONFIG_FIELD_COUNT, &beyond));
     ck_assert_ptr_null(config_field_find("colour"));
-}
-
-TEST(former_names)
-{
-    ck_assert_ptr_nonnull(config_field_find("answer_min_rate"));
-    ck_assert_ptr_eq(config_field_find("answer_min_rate"), config_field_find("response_min_rate"));
-    ck_assert_ptr_eq(config_field_find("answers_in_flight_bytes"),
-                     config_field_find("responses_in_flight_bytes"));
 }
 
 /* Every numeric setting is accepted at its bounds and rejected just beyond them. The store's own
@@ -130,7 +122,7 @@ TEST(sizes_and_durations)
         ck_assert_msg(config_field_set(duration, &config, durations[i].text, reason), "%s", reason);
         ck_assert_uint_eq(config.idle_timeout_ms, durations[i].value);
     }
-    static const char *const bad_durations[] = {"",    "s",    "1d",  "1S", "1 s",
+    static const char *const bad_durations[] = {"",    "s",    "1w",  "1S", "1 s",
                                                 "-1s", "1.5s", "1sm", "99"};
     for (size_t i = 0; i < COUNT_OF(bad_durations); i++)
         ck_assert_msg(!config_field_set(duration, &config, bad_durations[i], reason), "%s",

@@ -1,7 +1,7 @@
 /* Parsing of values with quotes and comments, as users and programs write them. */
 #include "service/config/value.h"
 
-#include "service/config/table.h"
+#include "service/config/config.h"
 #include "support.h"
 
 static void ck_read(const char *text, enum config_source source, const char *wanted)

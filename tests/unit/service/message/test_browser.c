@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "service/config/table.h"
+#include "service/config/config.h"
 #include "support.h"
 
 #define FIELDS_MAX 6
