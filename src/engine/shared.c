@@ -7,7 +7,6 @@
 #include <stdlib.h>
 
 #include "engine/core/background.h"
-#include "engine/core/limits.h"
 #include "engine/core/options.h"
 #include "os/process.h"
 

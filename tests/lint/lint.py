@@ -49,7 +49,7 @@ ORDERED_LAYERS = ['engine', 'service']
 # Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
-    ('src/engine/store.h', 'engine', r'\bdb->', {'api', 'api_read', 'api_write', 'db', 'stats'}),
+    ('src/engine/store.h', 'engine', r'\bdb->', {'api', 'api_read',  'db', 'stats'}),
 ]
 
 # Which layers may include a system header. The first matching pattern applies; a header without one

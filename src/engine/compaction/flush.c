@@ -5,7 +5,7 @@
 #include "engine/compaction/flush.h"
 
 #include "engine/compaction/merge.h"
-#include "engine/compaction/sweep_iterator.h"
+#include "engine/compaction/sweep.h"
 #include "engine/manifest/version_set.h"
 #include "engine/read/iterate.h"
 #include "engine/table/merge_iterator.h"

@@ -10,9 +10,7 @@
 
 #include "engine/compaction/damage.h"
 #include "engine/compaction/merge.h"
-#include "engine/compaction/quarantine.h"
-#include "engine/plan/around_damage.h"
-#include "engine/plan/pick.h"
+#include "engine/plan/planners.h"
 #include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
 

@@ -5,17 +5,302 @@
  */
 #include "engine/jobs/housekeeping.h"
 
+#include <errno.h>
+
+#include "base/hash.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
+#include "engine/manifest/check.h"
 #include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"
-#include "engine/plan/rewrite.h"
+#include "engine/plan/planners.h"
 #include "engine/read/iterate.h"
+#include "engine/table/cache.h"
 #include "engine/wal/reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/room.h"
 #include "engine/write/stall.h"
+#include "format/index_cursor.h"
+
+/*
+ * The active WAL segment serves as a canary: whatever removed it has probably removed the other
+ * segments too. A segment may be retired during the check, so a missing file only counts if the
+ * same segment is still active afterwards.
+ */
+
+#define CHECK_INTERVAL_US ((uint64_t)1000000)
+#define CHECK_TABLES 100u /* tables per check */
+
+static bool is_lost(enum varve_status status)
+{
+    return status == VARVE_NOT_FOUND || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED;
+}
+
+/* True if CURRENT names this manifest and the file has the expected size, so that the next open
+ * would find it complete. Also true if the check is inconclusive. */
+static bool manifest_is_in_place_locked(const struct core *core, const struct manifest *manifest)
+{
+    const struct manifest_writer *writer = &manifest->mu.writer;
+    const struct store_files files = {
+        .env = core->env, .dir = core->dir, .scan = {.has_current = true}};
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    uint64_t id = 0;
+    if (manifest->mu.broken) /* the next edit begins a new file */
+        return true;
+    enum varve_status status = store_check_current(&files, &id, NULL);
+    if (status == VARVE_OK)
+        status = filename_path(path, core->dir, FILE_MANIFEST, writer->manifest_id);
+    if (status == VARVE_OK)
+        status = env_info(core->env, path, &info);
+    return status == VARVE_OK ? id == writer->manifest_id && info.size_bytes == writer->offset
+                              : !is_lost(status);
+}
+
+static bool table_is_missing(const struct core *core, const struct table *table)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    return !table_is_quarantined(table) &&
+           filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK &&
+           env_info(core->env, path, &info) == VARVE_NOT_FOUND;
+}
+
+/* Checks the next CHECK_TABLES table files, and reports a missing one as suspected damage. */
+static void tables_check_locked(struct home_watch *watch)
+{
+    const struct version *version = watch->manifest->mu.state.version;
+    size_t at = 0, from = watch->next_table;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct run *run = &version->levels[l].runs[r];
+            for (size_t t = 0; t < run->table_count; t++, at++) {
+                if (at < from || at >= from + CHECK_TABLES ||
+                    !table_is_missing(watch->core, run->tables[t]))
+                    continue;
+                table_cache_suspect(watch->tables, run->tables[t], VARVE_CORRUPT);
+                return;
+            }
+        }
+    watch->next_table = from + CHECK_TABLES < at ? from + CHECK_TABLES : 0;
+}
+
+/* Rewrites the manifest from memory if it was removed or replaced with an older copy. Otherwise a
+ * restart would find an older state and lose acknowledged writes. */
+static void manifest_check(struct home_watch *watch)
+{
+    struct core *core = watch->core;
+    struct manifest *manifest = watch->manifest;
+    enum varve_status status = VARVE_OK;
+    if (!mutex_try_lock(&manifest->mu.lock)) /* do not wait: the holder may be doing I/O */
+        return;
+    bool in_place = manifest_is_in_place_locked(core, manifest);
+    if (in_place)
+        tables_check_locked(watch);
+    else
+        status = manifest_rotate_locked(manifest);
+    mutex_unlock(&manifest->mu.lock);
+    if (in_place)
+        return;
+    log_write(&core->log, VARVE_LOG_ERROR,
+              "%s: CURRENT or the manifest was removed or replaced while the store is open; %s%s. "
+              "Stop the store before you copy or remove its files, and verify it now",
+              core->dir, status == VARVE_OK ? "both were rewritten" : "rewriting them failed: ",
+              status == VARVE_OK ? "" : status_reason(status));
+}
+
+void home_watch_check(struct home_watch *watch)
+{
+    struct core *core = watch->core;
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    uint64_t now_us = env_mono_us(core->env), id = atomic_load(&core->figures.active_segment);
+    if (now_us - watch->checked_us < CHECK_INTERVAL_US || core_state(core) != VARVE_STATE_OK)
+        return;
+    watch->checked_us = now_us;
+    if (filename_path(path, core->dir, FILE_WAL, id) == VARVE_OK &&
+        env_info(core->env, path, &info) == VARVE_NOT_FOUND &&
+        id == atomic_load(&core->figures.active_segment)) { /* it was not retired meanwhile */
+        core_read_only(core, status_raise_errno(VARVE_IO, ENOENT),
+                       "the log was removed while in use");
+        return;
+    }
+    manifest_check(watch);
+    unsigned changes = store_dir_changes(&core->home), added = changes & ~watch->reported;
+    watch->reported = changes;
+    if ((added & STORE_DIR_MOVED) != 0)
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s is no longer the directory of this store: it was moved while in use. The "
+                  "store continues to work, but the next open will not find it here",
+                  core->dir);
+    if ((added & STORE_DIR_UNLOCKED) != 0)
+        log_write(&core->log, VARVE_LOG_WARNING,
+                  "%s/LOCK was removed while the store is open; never remove it by hand",
+                  core->dir);
+}
+
+/*
+ * Stratified sampling with probability proportional to size: the table files are treated as one
+ * byte sequence, and each sample point selects the entry at a byte offset. So the fraction of
+ * points that hit garbage estimates the fraction of garbage bytes, even if entry sizes vary widely.
+ */
+
+/* With this many points, the standard error is four percentage points at 20 % garbage. */
+#define POINTS 100u
+
+#define TABLE_BYTES_MIN ((uint64_t)4 << 20)
+
+struct sampler {
+    const struct lookup_env *env;
+    const struct snapshots_keep *keep;
+    struct read_state *read_state;
+    struct garbage_sample *sample;
+    unsigned garbage_points;
+};
+
+static void garbage_sample_deinit(struct garbage_sample *sample)
+{
+    buf_deinit(&sample->first);
+    buf_deinit(&sample->last);
+    sample->percent = 0;
+}
+
+/* False if the tables are too small to matter or some are damaged, or if no entry can have become
+ * garbage while the GC horizon moved from `before` to `keep`. Does no I/O. */
+static bool garbage_sample_pays(const struct version *version, const struct snapshots_keep *before,
+                                const struct snapshots_keep *keep)
+{
+    if (version_bytes(version) < TABLE_BYTES_MIN || version->quarantined_count > 0)
+        return false;
+    bool changed = keep->sequence != before->sequence;
+    for (size_t i = 0; !changed && i < version->by_id.count; i++) {
+        const struct manifest_table *meta = &version->by_id.tables[i]->meta;
+        changed = meta->expiry_min_s <= keep->time_ms / 1000 &&
+                  meta->expiry_max_s > before->time_ms / 1000;
+    }
+    return changed;
+}
+
+/* Counts the entry as garbage if even the oldest reader sees it as overwritten, deleted or expired.
+ * In that case, also widens the sample's key range to include it. */
+static enum varve_status entry_sample(struct sampler *sampler, struct varve_slice internal_key)
+{
+    const struct snapshots_keep *keep = sampler->keep;
+    const struct varve_slice key = entry_user_key(internal_key);
+    const uint64_t sequence = entry_tag_sequence(entry_key_tag(internal_key));
+    struct garbage_sample *sample = sampler->sample;
+    struct key_state newest = {0};
+    size_t bytes = 0;
+
+    if (sequence > keep->sequence)
+        return VARVE_OK;
+    enum varve_status status = lookup_key_state(sampler->env, sampler->read_state, keep->sequence,
+                                                key, false, &newest, &bytes);
+    const bool expired = newest.expires_at != 0 && newest.expires_at <= keep->time_ms / 1000;
+    if (status != VARVE_OK || (newest.revision == sequence && !expired))
+        return status;
+    if (sampler->garbage_points++ == 0 || user_key_compare(key, buf_slice(&sample->first)) < 0)
+        status = buf_assign(&sample->first, key);
+    if (status == VARVE_OK && user_key_compare(key, buf_slice(&sample->last)) > 0)
+        status = buf_assign(&sample->last, key);
+    return status;
+}
+
+/* Samples the entry that lies `fraction` of the way through the block, or else the last entry. */
+static enum varve_status block_sample(struct sampler *sampler, struct varve_slice block,
+                                      double fraction)
+{
+    uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
+    struct block_iterator it = {0};
+    block_iterator_use_key_buffer(&it, key_room);
+    enum varve_status status = block_iterator_init(&it, block);
+    if (status != VARVE_OK)
+        return status;
+    block_iterator_seek_first(&it);
+    while (it.base.valid && it.next_at < it.restarts_offset &&
+           it.next_at <= fraction * it.restarts_offset)
+        block_iterator_next(&it);
+    return it.base.valid ? entry_sample(sampler, it.base.key) : it.base.status;
+}
+
+/* Finds the last data block that begins at or before `offset`. */
+static enum varve_status block_find(struct index_cursor *index, uint64_t offset,
+                                    struct block_handle *ret_handle)
+{
+    size_t low = 0, high = index->count - 1;
+    while (low < high) {
+        const size_t middle = high - (high - low) / 2;
+        enum varve_status status = index_cursor_handle(index, middle, ret_handle);
+        if (status != VARVE_OK)
+            return status;
+        if (ret_handle->offset <= offset)
+            low = middle;
+        else
+            high = middle - 1;
+    }
+    return index_cursor_handle(index, low, ret_handle);
+}
+
+static enum varve_status table_sample(struct sampler *sampler, const struct table *table,
+                                      uint64_t offset)
+{
+    struct table_cache *tables = sampler->env->tables;
+    struct block_fetcher *fetcher = table_cache_fetcher(tables);
+    struct table_handle *open = NULL;
+    struct index_cursor index = {0};
+    struct block_handle handle = {0};
+    struct block_ref block = {0};
+
+    enum varve_status status = table_cache_acquire(tables, table, &open, NULL);
+    if (status != VARVE_OK)
+        return status;
+    index_cursor_init(&index, table_handle_reader(open), fetcher, false);
+    status = block_find(&index, offset, &handle);
+    if (status == VARVE_OK)
+        status = fetcher->fetch(fetcher, index.reader, handle, false, &block);
+    if (status == VARVE_OK)
+        status = block_sample(sampler, block.data,
+                              (double)(offset - handle.offset) / (double)handle.size);
+    else
+        table_cache_suspect(tables, table, status);
+    fetcher->release(fetcher, &block);
+    index_cursor_release(&index);
+    table_cache_release(tables, open);
+    return status;
+}
+
+/* Fills a zeroed sample, which the caller frees even on failure. Blocks on the disk. Returns
+ * VARVE_BUSY if the store is closing or no longer quiet, or an error of lookup_find. */
+static enum varve_status garbage_sample_take(const struct lookup_env *env,
+                                             const struct snapshots_keep *keep,
+                                             struct garbage_sample *sample)
+{
+    uint64_t visible = 0, table_begin = 0;
+    struct sampler sampler = {.env = env, .keep = keep, .sample = sample};
+    sampler.read_state = read_state_slot_acquire(env->read_state, &visible);
+    struct table *const *table = sampler.read_state->version->by_id.tables;
+    const uint64_t step = version_bytes(sampler.read_state->version) / POINTS;
+    enum varve_status status = VARVE_OK;
+
+    for (unsigned i = 0; status == VARVE_OK && step > 0 && i < POINTS; i++) {
+        /* Pick a random offset within the step, so that periodic data cannot hide garbage. */
+        const uint64_t point = i * step + hash_mix(keep->time_ms + i) % step;
+        for (; point - table_begin >= (*table)->meta.file_bytes; table++)
+            table_begin += (*table)->meta.file_bytes;
+        if (atomic_load(&env->core->closing) || !core_is_quiet(env->core))
+            status = VARVE_BUSY;
+        else
+            status = table_sample(&sampler, *table, point - table_begin);
+    }
+    sample->percent = sampler.garbage_points * 100 / POINTS;
+    read_state_unref(sampler.read_state);
+    return status;
+}
+
+/*
+ * What is due.
+ */
 
 /* A write rate up to this value, averaged over TRICKLE_WINDOW_US, is a trickle. */
 #define TRICKLE_BYTES_PER_S ((uint64_t)16384)

@@ -5,16 +5,53 @@
 #define ENGINE_JOBS_HOUSEKEEPING_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
-#include "engine/jobs/dir_watch.h"
-#include "engine/jobs/garbage_sample.h"
+#include "engine/core/snapshot.h"
+#include "engine/read/lookup.h"
 #include "os/thread_pool.h"
 
 struct core;
 struct iterators;
+struct manifest;
+struct table_cache;
 struct version_set;
 struct write_room;
+
+/*
+ * Notices when somebody moves or removes files of an open store. It does not read their entries.
+ */
+
+/* Only the commit thread uses it. */
+struct home_watch {
+    struct core *core;
+    struct manifest *manifest;
+    struct table_cache *tables;
+    size_t next_table; /* index of the next table to check, among all tables */
+    uint64_t checked_us;
+    unsigned reported; /* bits of enum store_dir_change that were logged */
+};
+
+/* Call it often; it checks about once a second. Logs once if the directory was moved or LOCK was
+ * removed. Rewrites CURRENT and the manifest if they are gone, and leaves missing tables to a
+ * background job to rewrite. If the active WAL segment is gone, acknowledged writes would be lost,
+ * so the store becomes read-only. */
+void home_watch_check(struct home_watch *watch);
+
+/*
+ * Estimates the share of garbage in the tables by sampling entries at evenly spaced offsets. It
+ * only reads; housekeeping.h schedules the sample and requests the compaction.
+ */
+
+struct garbage_sample {
+    unsigned percent;
+    struct buf first, last; /* the smallest and largest user key that was found to be garbage */
+};
+
+/*
+ * What is due.
+ */
 
 /* Only the commit thread uses it. Times are monotonic. */
 struct housekeeping {

@@ -8,8 +8,10 @@
 #ifndef ENGINE_MANIFEST_CHECK_H
 #define ENGINE_MANIFEST_CHECK_H
 
-#include "engine/core/store_files.h"
+#include "engine/core/store_dir.h"
 #include "engine/manifest/replay.h"
+#include "engine/table/version.h"
+#include "os/env.h"
 
 #define REPAIR_ADVICE "; restore a backup, or see what varve-tool repair --dry-run finds"
 
@@ -40,5 +42,16 @@ MUST_CHECK enum varve_status store_check_manifest(const struct store_files *file
 MUST_CHECK enum varve_status store_check_segment(const struct store_files *files,
                                                  const struct manifest_state *state, uint64_t id,
                                                  bool *ret_in_log, struct varve_error *ret_error);
+
+/*
+ * Checks that the tables of a version exist. It does not read their entries.
+ */
+
+/* Checks that each table's file exists and has the right length, and that its footer contains the
+ * table's id, except for tables in quarantine. Reads nothing else. VARVE_CORRUPT (the error names
+ * the file), VARVE_UNSUPPORTED, VARVE_NO_FILES, VARVE_IO. */
+MUST_CHECK enum varve_status store_check_tables(struct env *env, const char *dir,
+                                                const struct version *version,
+                                                struct varve_error *ret_error);
 
 #endif

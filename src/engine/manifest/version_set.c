@@ -6,7 +6,7 @@
 
 #include <assert.h>
 
-#include "engine/plan/rewrite.h"
+#include "engine/plan/planners.h"
 
 void version_set_init(struct version_set *versions, struct core *core, struct table_owner *owner,
                       void (*published)(struct version_set *versions, struct compaction_debt debt))

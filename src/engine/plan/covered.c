@@ -8,11 +8,10 @@
  * that it hides can be dropped now. The resulting compactions only move data down. Without new
  * writes they therefore terminate, after rewriting each entry at most once per level.
  */
-#include "engine/plan/covered.h"
+#include "engine/plan/planners.h"
 
 #include <stdlib.h>
 
-#include "engine/plan/rewrite.h"
 #include "engine/plan/units.h"
 
 /* The newer tables that overlap one older table. */

@@ -3,7 +3,7 @@
  * next level. Tables are picked round-robin by key, starting where the level's last compaction
  * ended.
  */
-#include "engine/plan/leveled.h"
+#include "engine/plan/planners.h"
 
 #include "engine/plan/units.h"
 

@@ -1,6 +1,6 @@
 /*
  * engine/plan/plan.h: compaction plans, and the policy that guides the planner. Planning
- * is a pure function of a version and a policy, so a script can test it. plan/pick.h makes
+ * is a pure function of a version and a policy, so a script can test it. plan/planners.h makes
  * plans.
  *
  * There are two styles. *Leveled*, as in LevelDB: below level 0 each level is one run, and

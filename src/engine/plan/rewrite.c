@@ -2,7 +2,7 @@
  * Compactions into the next level drop garbage and change the compression. Tables of the deepest
  * level have no next level, so they are rewritten in place.
  */
-#include "engine/plan/rewrite.h"
+#include "engine/plan/planners.h"
 
 #include "engine/plan/units.h"
 

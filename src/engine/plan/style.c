@@ -1,10 +1,5 @@
 /* Calls the planner of the configured style. */
-#include "engine/plan/style.h"
-
-#include "engine/plan/covered.h"
-#include "engine/plan/leveled.h"
-#include "engine/plan/rewrite.h"
-#include "engine/plan/tiered.h"
+#include "engine/plan/planners.h"
 
 /* Plans to move a table down if it hides many entries of older tables. */
 static enum varve_status plan_covered(const struct version *version,

@@ -14,7 +14,7 @@
  * the outputs of different compactions would overlap in a chain, until the whole level was one
  * unit.
  */
-#include "engine/plan/tiered.h"
+#include "engine/plan/planners.h"
 
 #include "engine/plan/units.h"
 

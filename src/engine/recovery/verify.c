@@ -7,7 +7,7 @@
 
 #include "engine/core/core.h"
 #include "engine/table/cache.h"
-#include "engine/table/verify.h"
+#include "engine/table/open.h"
 #include "engine/wal/replay.h"
 
 struct verify {

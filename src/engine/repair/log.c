@@ -1,6 +1,6 @@
 /* Damage is reported at the next intact frame, whose sequence shows which sequences are missing.
  * Unlike recovery, this does not depend on the manifest. */
-#include "engine/repair/log.h"
+#include "engine/repair/job.h"
 
 #include "engine/recovery/replay_buffer.h"
 #include "format/wal_reader.h"

@@ -2,12 +2,11 @@
  * The inputs may overlap in any way, and may contain the same entries. A table is open only while
  * the merge is within its key range, so about as many are open as the store had runs.
  */
-#include "engine/repair/merge.h"
+#include "engine/repair/job.h"
 
 #include <stdlib.h>
 
 #include "engine/table/open.h"
-#include "engine/table/verify.h"
 
 #define TABLE_BYTES ((uint64_t)64 << 20)
 #define LEVEL (VARVE_LEVELS_MAX - 1)

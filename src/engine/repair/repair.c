@@ -6,10 +6,8 @@
 #include "base/minmax.h"
 #include "engine/core/lineage.h"
 #include "engine/recovery/verify.h"
-#include "engine/repair/log.h"
-#include "engine/repair/merge.h"
+#include "engine/repair/job.h"
 #include "engine/repair/stage.h"
-#include "engine/repair/tables.h"
 #include "format/wal_writer.h"
 
 #define ID_MAX ((uint64_t)1 << 62) /* leaves room for the ids of new files */

@@ -1,9 +1,8 @@
 /* A damaged table is read into memory and searched for blocks, so it does not matter which of its
  * parts are damaged. The keys of the neighboring intact blocks bound each lost range. */
-#include "engine/repair/tables.h"
+#include "engine/repair/job.h"
 
 #include "engine/table/open.h"
-#include "engine/table/verify.h"
 #include "format/sstable_search.h"
 
 struct salvage {

@@ -4,7 +4,11 @@
  */
 #include "engine/table/open.h"
 
+#include <stdlib.h>
+
+#include "base/hash.h"
 #include "format/filename.h"
+#include "os/pages.h"
 
 /* The entry count is not compared for a table in quarantine, whose counts in `meta` are 0. */
 bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta)
@@ -67,4 +71,136 @@ struct manifest_table table_describe(const struct sstable_properties *properties
         .smallest = properties->smallest,
         .largest = properties->largest,
     };
+}
+
+/*
+ * Blocks are read from the file, not from the cache, because they may be damaged only on disk.
+ */
+
+static enum varve_status direct_fetch(struct block_fetcher *fetcher, struct sstable_reader *reader,
+                                      struct block_handle handle, bool fill, struct block_ref *ret)
+{
+    struct direct_fetcher *direct = (struct direct_fetcher *)(void *)fetcher;
+    uint8_t *data = NULL;
+    size_t size = 0;
+    (void)fill;
+    enum varve_status status = sstable_reader_read_block(reader, handle, &data, &size);
+    if (status != VARVE_OK) {
+        direct->failed_offset = handle.offset;
+        return status;
+    }
+    direct->blocks++;
+    *ret = (struct block_ref){.data = varve_slice_of(data, size), .pin = data, .was_read = true};
+    return VARVE_OK;
+}
+
+static void direct_release(struct block_fetcher *fetcher, struct block_ref *ref)
+{
+    (void)fetcher;
+    buffer_free(ref->pin);
+    *ref = (struct block_ref){0};
+}
+
+struct direct_fetcher direct_fetcher_make(void)
+{
+    return (struct direct_fetcher){.base = {.fetch = direct_fetch, .release = direct_release},
+                                   .failed_offset = STATUS_NO_OFFSET};
+}
+
+struct table_pass {
+    const char *path;
+    const struct manifest_table *meta;
+    const struct sstable_reader *reader;
+    const struct direct_fetcher *fetcher;
+    struct varve_error *error;
+    struct buf last_key;
+    uint64_t entries, tombstones, expiring;
+};
+
+static enum varve_status pass_damage(const struct table_pass *pass, const char *what)
+{
+    return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
+                     "entry %" PRIu64 " of the table: %s", pass->entries, what);
+}
+
+static enum varve_status entry_check(struct table_pass *pass, const struct entry_iterator *it)
+{
+    if (!entry_key_is_valid(it->key))
+        return pass_damage(pass, "its key is malformed");
+    struct varve_slice last = buf_slice(&pass->last_key);
+    uint64_t tag = entry_key_tag(it->key);
+    uint64_t sequence = entry_tag_sequence(tag);
+    if (pass->entries == 0 && varve_slice_compare(it->key, buf_slice(&pass->meta->smallest)) != 0)
+        return pass_damage(pass, "the first key differs from the smallest key in the manifest");
+    if (pass->entries > 0 && entry_key_compare(last, it->key) >= 0)
+        return pass_damage(pass, "its key is out of order");
+    if (sequence < pass->meta->sequence_min || sequence > pass->meta->sequence_max)
+        return pass_damage(pass, "its sequence is outside the range in the manifest");
+    if (!sstable_reader_may_contain(pass->reader, hash_slice(entry_user_key(it->key))))
+        return pass_damage(pass, "its key is missing from the Bloom filter");
+    if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING && it->value.size < ENTRY_EXPIRY_BYTES)
+        return pass_damage(pass, "its value is too short to hold its expiry time");
+    pass->tombstones += entry_tag_kind(tag) == ENTRY_DELETE;
+    pass->expiring += entry_tag_kind(tag) == ENTRY_PUT_EXPIRING;
+    pass->entries++;
+    return buf_assign(&pass->last_key, it->key);
+}
+
+static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator *it)
+{
+    enum varve_status status = VARVE_OK;
+    it->ops->seek_first(it);
+    while (status == VARVE_OK && it->valid) {
+        status = entry_check(pass, it);
+        if (status == VARVE_OK)
+            it->ops->next(it);
+    }
+    if (status != VARVE_OK)
+        return status;
+    if (it->status != VARVE_OK)
+        return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
+                         "the block after entry %" PRIu64 " of the table: %s", pass->entries,
+                         varve_status_text(it->status));
+    bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
+    if (counted && (pass->entries != pass->meta->entry_count ||
+                    pass->tombstones != pass->meta->tombstone_count ||
+                    pass->expiring != pass->meta->expiring_count))
+        return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
+                         "the number or kinds of entries differ: the table has %" PRIu64 " entries "
+                         "(%" PRIu64 " tombstones, %" PRIu64 " expiring), but "
+                         "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
+                         pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
+                         pass->meta->tombstone_count, pass->meta->expiring_count);
+    if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
+        return pass_damage(pass, "the last key differs from the largest key in the manifest");
+    return VARVE_OK;
+}
+
+enum varve_status table_verify(struct env *env, const char *dir, const struct manifest_table *meta,
+                               uint64_t *ret_blocks, struct varve_error *ret_error)
+{
+    struct direct_fetcher direct = direct_fetcher_make();
+    struct sstable_reader *reader = NULL;
+    struct entry_iterator *it = NULL;
+
+    enum varve_status status = table_open(env, dir, meta, &reader, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    struct table_pass pass = {.path = sstable_reader_path(reader),
+                              .meta = meta,
+                              .reader = reader,
+                              .fetcher = &direct,
+                              .error = ret_error};
+    status = sstable_reader_load_filter(reader, true, ret_error);
+    if (status == VARVE_OK)
+        status = sstable_iterator_new(reader, &direct.base, false, &it);
+    if (status == VARVE_OK)
+        status = pass_run(&pass, it);
+    if (status == VARVE_OK)
+        status = sstable_reader_verify_map(reader, ret_error);
+    *ret_blocks += direct.blocks;
+    entry_iterator_free(it);
+    sstable_reader_free(reader);
+    buf_deinit(&pass.last_key);
+    return status;
 }

@@ -10,7 +10,7 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "engine/core/core.h"
-#include "engine/wal/spares.h"
+#include "engine/wal/wal.h"
 
 /* The reserve's size is (table bytes + memtable_bytes) / 32, within the limits below. */
 #define RESERVE_STORE_FRACTION 32u

@@ -7,12 +7,217 @@
 #include "engine/wal/wal.h"
 
 #include <assert.h>
+#include <stdio.h>
 
 #include "base/minmax.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
 #include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"
+
+/*
+ * Flushes retire segments in the order of their ids, so a pinned segment has been retired if and
+ * only if its id is below `retired_end`. The pins and `retired_end` are read and changed under one
+ * lock. So exactly one caller recycles a segment: the flush that retires it, or the one that
+ * removes the last pin.
+ */
+
+static void wal_pins_init(struct wal_pins *pins)
+{
+    *pins = (struct wal_pins){0};
+    mutex_init(&pins->mu.lock);
+}
+
+static void wal_pins_deinit(struct wal_pins *pins)
+{
+    assert(pins->mu.first == NULL);
+    mutex_deinit(&pins->mu.lock);
+}
+
+static bool is_pinned_locked(const struct wal_pins *pins, uint64_t id)
+{
+    const struct wal_pin *pin = pins->mu.first;
+    while (pin != NULL && (id < pin->first || id > pin->last))
+        pin = pin->next;
+    return pin != NULL;
+}
+
+void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_t last)
+{
+    mutex_lock(&pins->mu.lock);
+    *pin = (struct wal_pin){.next = pins->mu.first, .first = first, .last = last};
+    pins->mu.first = pin;
+    mutex_unlock(&pins->mu.lock);
+}
+
+/* One step of wal_unpin. If the pin's first segment was retired while pinned, unpins that segment.
+ * Otherwise removes the pin from the list and sets *ret_done. Returns true if the caller must
+ * retire segment *ret_id. */
+static bool wal_pins_shrink(struct wal_pins *pins, struct wal_pin *pin, bool *ret_done,
+                            uint64_t *ret_id)
+{
+    bool mine = false;
+    mutex_lock(&pins->mu.lock);
+    *ret_done = pin->first > pin->last || pin->first >= pins->mu.retired_end;
+    if (*ret_done) {
+        struct wal_pin **link = &pins->mu.first;
+        while (*link != pin)
+            link = &(*link)->next;
+        *link = pin->next;
+    } else {
+        *ret_id = pin->first++;
+        mine = !is_pinned_locked(pins, *ret_id);
+    }
+    mutex_unlock(&pins->mu.lock);
+    return mine;
+}
+
+/* For wal_retire: if segment `id` is pinned, records that its retirement is deferred and returns
+ * true. Whoever removes its last pin then retires it. */
+static bool wal_pins_defer(struct wal_pins *pins, uint64_t id)
+{
+    mutex_lock(&pins->mu.lock);
+    bool pinned = is_pinned_locked(pins, id);
+    if (pinned && pins->mu.retired_end <= id)
+        pins->mu.retired_end = id + 1;
+    mutex_unlock(&pins->mu.lock);
+    return pinned;
+}
+
+/*
+ * Files are removed without the lock: nobody else uses a segment that was taken from the list.
+ */
+
+/* Spare segments may total at most an eighth of the free disk space. */
+#define SPARES_FREE_FRACTION 8u
+
+static void wal_spares_init(struct wal_spares *spares, struct core *core)
+{
+    *spares = (struct wal_spares){.core = core};
+    mutex_init(&spares->mu.lock);
+}
+
+static void wal_spares_deinit(struct wal_spares *spares)
+{
+    mutex_deinit(&spares->mu.lock);
+}
+
+/* If the free space is unknown, assumes that there is plenty. */
+static uint64_t free_bytes(const struct core *core)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    enum varve_status status = env_space(core->env, core->dir, &free_bytes, &total_bytes);
+    return status == VARVE_OK ? free_bytes : UINT64_MAX;
+}
+
+/* Keeps segment `id`, of size `bytes`, as a spare. Returns false if there are enough spares, none
+ * are wanted, or space is short; the caller then removes the file. */
+static bool wal_spares_keep(struct wal_spares *spares, uint64_t id, uint64_t bytes)
+{
+    struct core *core = spares->core;
+    if (!atomic_load(&spares->wanted) || core_state(core) != VARVE_STATE_OK)
+        return false;
+    uint64_t most = free_bytes(core) / SPARES_FREE_FRACTION;
+    mutex_lock(&spares->mu.lock);
+    bool keep = spares->mu.count < core->options.wal_segments_spare &&
+                atomic_load_explicit(&spares->bytes, memory_order_relaxed) + bytes <= most;
+    if (keep) {
+        spares->mu.ids[spares->mu.count] = id;
+        spares->mu.segment_bytes[spares->mu.count++] = bytes;
+        atomic_fetch_add_explicit(&spares->bytes, bytes, memory_order_relaxed);
+    }
+    mutex_unlock(&spares->mu.lock);
+    return keep;
+}
+
+/* Takes a spare segment and returns its id; 0: there is none. */
+static uint64_t wal_spares_take(struct wal_spares *spares)
+{
+    uint64_t id = 0;
+    mutex_lock(&spares->mu.lock);
+    if (spares->mu.count > 0) {
+        id = spares->mu.ids[--spares->mu.count];
+        atomic_fetch_sub_explicit(&spares->bytes, spares->mu.segment_bytes[spares->mu.count],
+                                  memory_order_relaxed);
+    }
+    mutex_unlock(&spares->mu.lock);
+    return id;
+}
+
+bool wal_spares_drop(struct wal_spares *spares)
+{
+    bool dropped = false;
+    for (uint64_t id = 0; (id = wal_spares_take(spares)) != 0;)
+        dropped |= core_remove_file(spares->core, FILE_WAL, id);
+    return dropped;
+}
+
+/*
+ * A partial copy in lost/ is removed, because it wastes space and could pass for a complete one.
+ */
+
+#define LOST_COPY_BYTES ((size_t)1 << 16)
+
+static enum varve_status range_copy(struct env_file *from, uint64_t offset, uint64_t end,
+                                    struct env_file *to)
+{
+    uint8_t data[LOST_COPY_BYTES];
+    uint64_t start = offset, file_bytes = 0, unreadable_end = 0;
+    enum varve_status status = env_file_size(from, &file_bytes);
+    end = end < file_bytes ? end : file_bytes;
+    while (status == VARVE_OK && offset < end) {
+        size_t size = end - offset < sizeof data ? (size_t)(end - offset) : sizeof data;
+        status = env_file_salvage(from, offset, data, size, &unreadable_end);
+        if (status == VARVE_OK)
+            status = env_file_write(to, offset - start, varve_slice_of(data, size));
+        offset += size;
+    }
+    return status;
+}
+
+enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail)
+{
+    char dir[FILENAME_BYTES_MAX], from_path[FILENAME_BYTES_MAX];
+    char path[FILENAME_BYTES_MAX + 64];
+    struct env_file *from = NULL, *file = NULL;
+    struct env *lost = NULL;
+
+    enum varve_status status = filename_path(from_path, core->dir, FILE_WAL, tail->segment_id);
+    if (status == VARVE_OK)
+        status = store_dir_hold_lost(&core->home, dir, &lost);
+    if (status != VARVE_OK)
+        return status;
+    snprintf(path, sizeof path, "%s/%06" PRIu64 ".wal-%" PRIu64, dir, tail->segment_id,
+             tail->offset);
+    status = env_open(core->env, from_path, ENV_OPEN_READ, &from);
+    if (status != VARVE_OK)
+        goto out;
+    status = env_open(lost, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_TRUNCATE, &file);
+    if (status == VARVE_OK) {
+        status = range_copy(from, tail->offset, tail->end_offset, file);
+        if (status == VARVE_OK)
+            status = env_file_sync(file);
+        enum varve_status closed = env_file_close(file);
+        if (status == VARVE_OK)
+            status = closed;
+        if (status != VARVE_OK) {
+            enum varve_status removed = env_remove(lost, path);
+            (void)removed; /* return the error of the copy, not of the removal */
+        }
+    }
+    (void)env_file_close(from); /* it was only read */
+    if (status == VARVE_OK)
+        status = env_sync_dir(lost, dir);
+    if (status == VARVE_OK)
+        status = env_sync_dir(core->env, core->dir);
+out:
+    env_release_dir(lost);
+    return status;
+}
+
+/*
+ * The live segments.
+ */
 
 #define ZERO_STEP_BYTES_MAX ((uint64_t)1 << 20)
 #define ZERO_STEP_FREE_FRACTION 16u

@@ -5,9 +5,12 @@
 #ifndef ENGINE_WAL_WAL_H
 #define ENGINE_WAL_WAL_H
 
-#include "engine/wal/lost_tail.h"
-#include "engine/wal/pin.h"
-#include "engine/wal/spares.h"
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "base/status.h"
 #include "format/wal_writer.h"
 #include "os/sync.h"
 
@@ -16,6 +19,69 @@ struct core;
 struct memtable;
 struct memtable_pool;
 struct version_set;
+
+/*
+ * Protects log segments while they are copied, without a lock that writers need. A pinned segment
+ * that is retired is recycled or removed once its last pin is removed. This file changes nothing on
+ * disk.
+ */
+
+/* A pin on segments `first` to `last`, inclusive. The caller owns the struct; wal_pin links it into
+ * the list of pins, and wal_unpin unlinks it. */
+struct wal_pin {
+    struct wal_pin *next;
+    uint64_t first, last;
+};
+
+struct wal_pins {
+    struct {
+        struct mutex lock; /* a leaf lock */
+        struct wal_pin *first;
+        uint64_t retired_end; /* the last segment that was retired while pinned, plus 1 */
+    } mu;
+};
+
+/* The caller holds manifest.lock, so that the segments cannot be retired before they are pinned. */
+void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_t last);
+
+/*
+ * Obsolete log segments that are kept for recycling, because their blocks are already allocated.
+ * They are kept only while there is enough free space. This file does not touch live segments.
+ */
+
+#define WAL_SPARES_MAX 64
+
+struct wal_spares {
+    struct core *core;
+    struct {
+        struct mutex lock; /* a leaf lock */
+        uint64_t ids[WAL_SPARES_MAX];
+        uint64_t segment_bytes[WAL_SPARES_MAX];
+        size_t count;
+    } mu;
+    _Atomic uint64_t bytes; /* total size of the spare segments */
+    atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
+};
+
+/* Removes all spare segments. True if that freed space. */
+bool wal_spares_drop(struct wal_spares *spares);
+
+/*
+ * Saves the invalid tail of a log segment, which recovery truncates, to lost/. It knows the store's
+ * directory, but neither the log nor recovery.
+ */
+
+/* A range of bytes in a segment that recovery discards. */
+struct lost_tail {
+    uint64_t segment_id, offset, end_offset;
+};
+
+/* Copies the tail to lost/<segment>.wal-<offset>, durably. */
+MUST_CHECK enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail);
+
+/*
+ * The live segments.
+ */
 
 struct wal_set {
     struct core *core;
@@ -108,7 +174,7 @@ bool wal_can_trim(const struct wal_set *wal);
 /* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */
 void wal_retire(struct wal_set *wal, uint64_t id);
 
-/* Removes a pin (wal/pin.h), and retires segments that only this pin kept. Call it without
+/* Removes a pin (wal/wal.h), and retires segments that only this pin kept. Call it without
  * locks. */
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin);
 

@@ -1,6 +1,6 @@
 /*
- * engine/write/batch.h: the content of a public batch, and how it is sealed for a commit
- * (batch_seal.c). It does not depend on a store.
+ * engine/write/batch.h: the content of a public batch, and how it is sealed for a commit. It does
+ * not depend on a store.
  */
 #ifndef ENGINE_WRITE_BATCH_H
 #define ENGINE_WRITE_BATCH_H

@@ -9,10 +9,37 @@
 #ifndef ENGINE_WRITE_CONDITIONS_H
 #define ENGINE_WRITE_CONDITIONS_H
 
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/slice.h>
+
+#include "base/status.h"
 #include "engine/manifest/read_state.h"
 #include "engine/read/lookup.h"
 #include "engine/write/batch.h"
-#include "engine/write/key_index.h"
+
+/*
+ * An index of keys with their revisions. A commit group uses one to track the keys that its earlier
+ * members will write (the pending-write index). It does not depend on a store.
+ */
+
+/* A zeroed struct is an empty index. Keys are borrowed. */
+struct key_index {
+    struct key_slot *slots;
+    size_t slot_count; /* a power of two; 0: none yet */
+    size_t used;
+};
+void key_index_deinit(struct key_index *index);
+
+/* Records the state that each key of an encoded batch will have once the batch is committed with
+ * `sequence`. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status key_index_set_batch(struct key_index *index, struct varve_slice batch,
+                                                 uint64_t sequence);
+
+/*
+ * Conditions.
+ */
 
 struct condition {
     /* Where the condition's data begins in the batch's conditions.bytes: revisions, then key. */

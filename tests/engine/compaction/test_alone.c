@@ -6,7 +6,7 @@
 #include "crash_env.h"
 #include "engine/compaction/merge.h"
 #include "engine/compaction/run.h"
-#include "engine/core/limits.h"
+#include "engine/core/options.h"
 #include "engine/manifest/removal.h"
 #include "must.h"
 #include "store_rig.h"

@@ -7,8 +7,8 @@
 #include <string.h>
 
 #include "crash_env.h"
-#include "engine/core/limits.h"
 #include "engine/core/memory_budget.h"
+#include "engine/core/options.h"
 #include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"

@@ -11,8 +11,8 @@
 
 #include "budget.h"
 #include "engine/compaction/merge.h"
-#include "engine/plan/pick.h"
 #include "engine/plan/plan.h"
+#include "engine/plan/planners.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"

@@ -12,7 +12,7 @@
 #include <string.h>
 
 #include "budget.h"
-#include "engine/plan/pick.h"
+#include "engine/plan/planners.h"
 #include "must.h"
 #include "plan_sim.h"
 #include "plan_text.h"

@@ -1,7 +1,7 @@
 /* Tests recovery in isolation, with only the components that it needs instead of a whole store. */
 #include "base/coding.h"
 #include "crash_env.h"
-#include "engine/core/limits.h"
+#include "engine/core/options.h"
 #include "engine/recovery/recovery.h"
 #include "format/batch_codec.h"
 #include "must.h"

@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "engine/compaction/merge.h"
-#include "engine/plan/pick.h"
+#include "engine/plan/planners.h"
 #include "must.h"
 #include "plan_text.h"
 
