@@ -112,7 +112,7 @@ void varve_interrupt(struct varve_db *db)
 
 enum varve_status varve_flush(struct varve_db *db, bool wait)
 {
-    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED) : manual_flush(&db->room, wait);
+    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED) : manual_flush(&db->manual, wait);
 }
 
 enum varve_status varve_compact(struct varve_db *db, bool wait)
@@ -128,13 +128,13 @@ enum varve_status varve_compact_range(struct varve_db *db, struct varve_slice st
     if (start.size > VARVE_KEY_BYTES_MAX || end.size > VARVE_KEY_BYTES_MAX ||
         (end.size > 0 && varve_slice_compare(start, end) >= 0))
         return status_raise(VARVE_INVALID);
-    return manual_compact(&db->room, start, end, wait);
+    return manual_compact(&db->manual, start, end, wait);
 }
 
 enum varve_status varve_checkpoint(struct varve_db *db, const char *path, uint64_t *ret_revision)
 {
     return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED)
-                                     : checkpoint_create(&db->room, path, ret_revision);
+                                     : checkpoint_create(&db->copies, path, ret_revision);
 }
 
 static enum varve_status backup_create_unless_forked(struct varve_db *db, const char *path,
@@ -146,7 +146,7 @@ static enum varve_status backup_create_unless_forked(struct varve_db *db, const 
         return error_set(
             ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
             "the store was opened by the parent process and cannot be used after fork");
-    return backup_create(&db->room, path, salvages, ret_info, ret_error);
+    return backup_create(&db->copies, path, salvages, ret_info, ret_error);
 }
 
 enum varve_status varve_backup_create(struct varve_db *db, const char *path,

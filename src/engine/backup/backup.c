@@ -13,7 +13,6 @@
 #include "engine/core/core.h"
 #include "engine/core/file_copy.h"
 #include "engine/recovery/verify.h"
-#include "engine/write/room.h"
 #include "format/backup_list.h"
 #include "format/manifest_log.h"
 
@@ -136,21 +135,22 @@ static void place_in_store(const struct core *core, const char *dir, struct varv
     snprintf(error->path, sizeof error->path, "%.400s%s", core->dir, name);
 }
 
-enum varve_status backup_create(struct write_room *room, const char *path, bool salvages,
-                                struct varve_backup_info *ret_info, struct varve_error *ret_error)
+enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
+                                bool salvages, struct varve_backup_info *ret_info,
+                                struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
     struct checkpoint checkpoint = {.salvages = salvages};
     struct backup_list list = {0};
-    struct core *core = room->core;
+    struct core *core = source->core;
 
     COUNT(core->counters.copies, 1);
     checkpoint_clear_beside(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, ret_error);
     if (status == VARVE_OK)
-        status = checkpoint_fill(room, &dir, &checkpoint, ret_error);
+        status = checkpoint_fill(source, &dir, &checkpoint, ret_error);
     if (status == VARVE_OK)
-        status = store_verify_copy(core, room->tables, dir.env, dir.partial, salvages, ret_error);
+        status = store_verify_copy(core, source->tables, dir.env, dir.partial, salvages, ret_error);
     if (status == VARVE_CORRUPT && !checkpoint.copies)
         place_in_store(core, dir.partial, ret_error);
     if (status == VARVE_OK) {

@@ -1,6 +1,6 @@
 /*
- * engine/backup/backup.h: internal forms of the backup functions of varve/db.h. They take an open
- * store's write_room, or an explicit env. checkpoint.h does the copying of an open store.
+ * engine/backup/backup.h: internal forms of the backup functions of varve/db.h. They take the parts
+ * of an open store, or an explicit env. checkpoint.h does the copying of an open store.
  */
 #ifndef ENGINE_BACKUP_BACKUP_H
 #define ENGINE_BACKUP_BACKUP_H
@@ -10,11 +10,11 @@
 #include "base/status.h"
 #include "os/env.h"
 
-struct write_room;
+struct checkpoint_source;
 
 /* Implements varve_backup_create, or varve_backup_salvage if `salvages` is set. */
-MUST_CHECK enum varve_status backup_create(struct write_room *room, const char *path, bool salvages,
-                                           struct varve_backup_info *ret_info,
+MUST_CHECK enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
+                                           bool salvages, struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);
 MUST_CHECK enum varve_status backup_verify(const char *path, struct env *env,
                                            struct varve_backup_info *ret_info,

@@ -85,43 +85,43 @@ static enum varve_status segments_keep(struct core *core, const char *dir,
 /* Fixes the checkpoint's content: copies the manifest state, without the newly started WAL segment,
  * and hard-links the live segments. If links do not work, only pins the segments; the caller copies
  * them after unlocking, because copying to another disk may take arbitrarily long. */
-static enum varve_status cut_take_locked(struct write_room *room, const char *dir,
+static enum varve_status cut_take_locked(const struct checkpoint_source *source, const char *dir,
                                          struct checkpoint *checkpoint, struct wal_pin *pin)
 {
-    assert(mutex_is_held(&room->wal->versions->manifest.mu.lock));
+    assert(mutex_is_held(&source->manifest->mu.lock));
     struct manifest_state *state = &checkpoint->state;
-    enum varve_status status = manifest_state_copy(&room->wal->versions->manifest.mu.state, state);
+    enum varve_status status = manifest_state_copy(&source->manifest->mu.state, state);
     if (status != VARVE_OK)
         return status;
     state->last_segment--;
     state->clean_shutdown = state->copy = true;
     assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
-    checkpoint->manifest_id = manifest_new_file_id(&room->wal->versions->manifest);
+    checkpoint->manifest_id = manifest_new_file_id(source->manifest);
     if (!checkpoint->copies)
-        return segments_keep(room->core, dir, checkpoint);
-    wal_pin(&room->wal->pins, pin, state->first_live_segment, state->last_segment);
+        return segments_keep(source->core, dir, checkpoint);
+    wal_pin(&source->wal->pins, pin, state->first_live_segment, state->last_segment);
     return VARVE_OK;
 }
 
-static enum varve_status cut_take(struct write_room *room, const char *dir,
+static enum varve_status cut_take(const struct checkpoint_source *source, const char *dir,
                                   struct checkpoint *checkpoint)
 {
     struct wal_pin pin = {0};
-    mutex_lock(&room->wal->lock);
-    enum varve_status status = write_room_rotate_locked(room);
+    mutex_lock(&source->wal->lock);
+    enum varve_status status = write_room_rotate_locked(source->room);
     if (status == VARVE_OK)
-        status = wal_seal(room->wal);
+        status = wal_seal(source->wal);
     if (status != VARVE_OK) {
-        mutex_unlock(&room->wal->lock);
+        mutex_unlock(&source->wal->lock);
         return status;
     }
-    mutex_lock(&room->wal->versions->manifest.mu.lock);
-    mutex_unlock(&room->wal->lock);
-    status = cut_take_locked(room, dir, checkpoint, &pin);
-    mutex_unlock(&room->wal->versions->manifest.mu.lock);
+    mutex_lock(&source->manifest->mu.lock);
+    mutex_unlock(&source->wal->lock);
+    status = cut_take_locked(source, dir, checkpoint, &pin);
+    mutex_unlock(&source->manifest->mu.lock);
     if (status == VARVE_OK && checkpoint->copies) {
-        status = segments_keep(room->core, dir, checkpoint);
-        wal_unpin(room->wal, &pin);
+        status = segments_keep(source->core, dir, checkpoint);
+        wal_unpin(source->wal, &pin);
     }
     return status;
 }
@@ -157,35 +157,31 @@ static enum varve_status table_salvage(struct core *core, const char *dir,
     return status;
 }
 
-static enum varve_status table_keep(struct write_room *room, const char *dir,
+static enum varve_status table_keep(const struct checkpoint_source *source, const char *dir,
                                     const struct checkpoint *checkpoint, const struct table *table)
 {
     const struct manifest_table *meta = &table->meta;
     if (checkpoint->salvages && table_is_quarantined(table))
-        return table_salvage(room->core, dir, checkpoint, meta);
+        return table_salvage(source->core, dir, checkpoint, meta);
     enum varve_status status =
-        file_keep(room->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
+        file_keep(source->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
     if (status == VARVE_IO || status == VARVE_CORRUPT)
-        table_cache_suspect(room->tables, table, status);
+        table_cache_suspect(source->tables, table, status);
     return status;
 }
 
-static enum varve_status tables_keep(struct write_room *room, const char *dir,
+static enum varve_status tables_keep(const struct checkpoint_source *source, const char *dir,
                                      const struct checkpoint *checkpoint)
 {
     const struct version *version = checkpoint->state.version;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; r < version->levels[l].run_count; r++) {
-            const struct run *run = &version->levels[l].runs[r];
-            for (size_t t = 0; t < run->table_count; t++) {
-                enum varve_status status = core_check_interrupted(room->core);
-                if (status == VARVE_OK)
-                    status = table_keep(room, dir, checkpoint, run->tables[t]);
-                if (status != VARVE_OK)
-                    return status;
-            }
-        }
-    return VARVE_OK;
+    enum varve_status status = VARVE_OK;
+
+    for (size_t i = 0; status == VARVE_OK && i < version->by_id.count; i++) {
+        status = core_check_interrupted(source->core);
+        if (status == VARVE_OK)
+            status = table_keep(source, dir, checkpoint, version->by_id.tables[i]);
+    }
+    return status;
 }
 
 static enum varve_status manifest_make(const char *dir, const struct checkpoint *checkpoint)
@@ -201,23 +197,24 @@ static enum varve_status manifest_make(const char *dir, const struct checkpoint 
     return status;
 }
 
-enum varve_status checkpoint_fill(struct write_room *room, const struct staged_dir *staged,
-                                  struct checkpoint *checkpoint, struct varve_error *ret_error)
+enum varve_status checkpoint_fill(const struct checkpoint_source *source,
+                                  const struct staged_dir *staged, struct checkpoint *checkpoint,
+                                  struct varve_error *ret_error)
 {
     const char *dir = staged->partial, *what = "testing hard links";
     *checkpoint = (struct checkpoint){.env = staged->env, .salvages = checkpoint->salvages};
-    enum varve_status status = links_try(room->core, dir, checkpoint);
+    enum varve_status status = links_try(source->core, dir, checkpoint);
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";
-        status = manual_flush(room, true);
+        status = manual_flush(source->manual, true);
     }
     if (status == VARVE_OK) {
         what = "collecting the log segments";
-        status = cut_take(room, dir, checkpoint);
+        status = cut_take(source, dir, checkpoint);
     }
     if (status == VARVE_OK) {
         what = "linking or copying tables";
-        status = tables_keep(room, dir, checkpoint);
+        status = tables_keep(source, dir, checkpoint);
     }
     if (status == VARVE_OK) {
         what = "writing the manifest";
@@ -237,19 +234,19 @@ void checkpoint_clear_beside(struct core *core, const char *path)
                   "removed %" PRIu64 " unfinished checkpoints next to %s", count, path);
 }
 
-enum varve_status checkpoint_create(struct write_room *room, const char *path,
+enum varve_status checkpoint_create(const struct checkpoint_source *source, const char *path,
                                     uint64_t *ret_revision)
 {
     struct staged_dir dir = {0};
     struct checkpoint checkpoint = {0};
     struct varve_error error = {0};
-    struct core *core = room->core;
+    struct core *core = source->core;
 
     COUNT(core->counters.copies, 1);
     checkpoint_clear_beside(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, &error);
     if (status == VARVE_OK)
-        status = checkpoint_fill(room, &dir, &checkpoint, &error);
+        status = checkpoint_fill(source, &dir, &checkpoint, &error);
     if (status == VARVE_OK)
         status = staged_dir_commit(&dir, &error);
     if (status == VARVE_OK && ret_revision != NULL)

@@ -10,8 +10,21 @@
 #include "engine/manifest/manifest.h"
 
 struct core;
+struct manual;
 struct staged_dir;
+struct table_cache;
+struct wal_set;
 struct write_room;
+
+/* The parts of the store that a checkpoint uses. */
+struct checkpoint_source {
+    struct core *core;
+    struct manifest *manifest;
+    struct table_cache *tables;
+    struct wal_set *wal;
+    struct write_room *room; /* rotates the memtable */
+    const struct manual *manual;
+};
 
 /* Returns a progress callback for a checkpoint or backup. It counts the bytes processed, and
  * cancels the operation if the store is interrupted. */
@@ -37,13 +50,13 @@ void checkpoint_clear_beside(struct core *core, const char *path);
  * is durable, but the parent directory is not synced. The caller sets `checkpoint->salvages` first
  * (the other fields are overwritten), holds no lock, and always calls checkpoint_deinit afterwards.
  * On failure the caller removes the files. Fails like varve_checkpoint. */
-MUST_CHECK enum varve_status checkpoint_fill(struct write_room *room,
+MUST_CHECK enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                              const struct staged_dir *staged,
                                              struct checkpoint *checkpoint,
                                              struct varve_error *ret_error);
 
 /* Implements varve_checkpoint. */
-MUST_CHECK enum varve_status checkpoint_create(struct write_room *room, const char *path,
-                                               uint64_t *ret_revision);
+MUST_CHECK enum varve_status checkpoint_create(const struct checkpoint_source *source,
+                                               const char *path, uint64_t *ret_revision);
 
 #endif

@@ -83,14 +83,14 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
     return sweep_iterator_new(all, newer, keep, input);
 }
 
-static enum varve_status flush_memtable(struct write_room *room, struct memtable *memtable,
+static enum varve_status flush_memtable(const struct flush *flush, struct memtable *memtable,
                                         bool lacks_space)
 {
-    struct wal_set *wal = room->wal;
-    struct version_set *versions = wal->versions;
+    struct wal_set *wal = flush->wal;
+    struct version_set *versions = flush->versions;
     struct manifest_edit edit = {0};
     struct entry_iterator *input = NULL;
-    uint64_t began_us = env_mono_us(room->core->env);
+    uint64_t began_us = env_mono_us(flush->core->env);
     uint64_t segment_id = memtable_segment_id(memtable);
     struct snapshots_keep keep = version_set_keep(versions);
 
@@ -114,8 +114,8 @@ static enum varve_status flush_memtable(struct write_room *room, struct memtable
         goto out;
     }
     memtable_set_flushed(memtable);
-    iterators_reclaim(room->iterators, false);
-    flush_account(room->core, &edit, began_us);
+    iterators_reclaim(flush->iterators, false);
+    flush_account(flush->core, &edit, began_us);
     wal_retire(wal, segment_id);
 out:
     entry_iterator_free(input);
@@ -131,9 +131,9 @@ static bool lacks_space(const struct core *core, enum varve_status status)
            (status == VARVE_OUTCOME_UNKNOWN && core_state(core) != VARVE_STATE_READ_ONLY);
 }
 
-enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep, bool *ret_flushed)
+enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
 {
-    struct core *core = room->core;
+    struct core *core = flush->core;
     uint64_t sequence = 0;
     struct memtable *oldest = NULL;
     enum varve_status status = VARVE_OK;
@@ -142,26 +142,26 @@ enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep, boo
     /* Keep a reference to the oldest memtable only. Holding the read state during the flush would
      * keep the newer memtables in memory too. */
     struct read_state *read_state =
-        read_state_slot_acquire(&room->wal->versions->read_state, &sequence);
+        read_state_slot_acquire(&flush->versions->read_state, &sequence);
     if (read_state->waiting_count > 0) {
         oldest = read_state->waiting[read_state->waiting_count - 1];
         memtable_ref(oldest);
     }
     read_state_unref(read_state);
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
-        status = flush_memtable(room, oldest, false);
+        status = flush_memtable(flush, oldest, false);
         if (lacks_space(core, status))
-            status = flush_memtable(room, oldest, true);
+            status = flush_memtable(flush, oldest, true);
         while (lacks_space(core, status) &&
-               (reserve_free_space_for(room->reserve, RESERVE_FOR_FLUSH) ||
-                sweep_free_space(sweep, 2 * memtable_used_bytes(oldest))))
-            status = flush_memtable(room, oldest, true);
+               (reserve_free_space_for(flush->reserve, RESERVE_FOR_FLUSH) ||
+                sweep_free_space(flush->sweep, 2 * memtable_used_bytes(oldest))))
+            status = flush_memtable(flush, oldest, true);
         flushed = status == VARVE_OK;
         if (flushed) {
             core_space_back(core, CORE_NO_SPACE_TABLES);
-            reserve_adapt(room->reserve);
+            reserve_adapt(flush->reserve);
         }
-        reserve_check(room->reserve);
+        reserve_check(flush->reserve);
         if (status == VARVE_IO)
             core_read_only(core, status, "flushing a memtable");
         else if (status == VARVE_NO_SPACE)

@@ -7,13 +7,24 @@
 #include <stdbool.h>
 
 #include "engine/compaction/sweep.h"
-#include "engine/write/room.h"
+
+struct iterators;
+struct reserve;
+
+/* The parts of the store that a flush uses. */
+struct flush {
+    struct core *core;
+    struct version_set *versions;
+    struct wal_set *wal;
+    struct iterators *iterators;
+    struct reserve *reserve;
+    struct sweep *sweep;
+};
 
 /* Flushes the oldest waiting memtable, if there is one. VARVE_NO_SPACE, VARVE_NO_MEMORY,
  * VARVE_NO_FILES: the memtable stays and the flush can be retried. On VARVE_IO the store is
  * read-only. */
-MUST_CHECK enum varve_status flush_oldest(struct write_room *room, struct sweep *sweep,
-                                          bool *ret_flushed);
+MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed);
 
 /* Writes the entries of `input`, except obsolete ones, to a level-0 table in a new run, and adds
  * the table to `edit`. The file and its name are durable on return. On failure the file is

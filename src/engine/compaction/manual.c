@@ -8,60 +8,61 @@
 #include "engine/compaction/damage.h"
 #include "engine/core/core.h"
 #include "engine/wal/wal.h"
+#include "engine/write/room.h"
 
-void manual_drop_locked(struct manual_compaction *merge)
+void manual_drop_locked(struct manual_compaction *request)
 {
-    if (--merge->references > 0)
+    if (--request->references > 0)
         return;
-    buf_deinit(&merge->start);
-    buf_deinit(&merge->end);
-    free(merge);
+    buf_deinit(&request->start);
+    buf_deinit(&request->end);
+    free(request);
 }
 
-void manual_end_locked(struct background *background, struct manual_compaction *merge,
+void manual_end_locked(struct background *background, struct manual_compaction *request,
                        enum varve_status status)
 {
-    if (background->mu.manual != merge)
+    if (background->mu.manual != request)
         return;
-    background->mu.manual = merge->next;
-    merge->next = NULL;
-    merge->done = true;
-    merge->status = status;
-    manual_drop_locked(merge);
+    background->mu.manual = request->next;
+    request->next = NULL;
+    request->done = true;
+    request->status = status;
+    manual_drop_locked(request);
 }
 
 static enum varve_status manual_new(struct varve_slice start, struct varve_slice end,
-                                    struct manual_compaction **ret_merge)
+                                    struct manual_compaction **ret_request)
 {
-    struct manual_compaction *merge = calloc(1, sizeof *merge);
-    if (merge == NULL)
+    struct manual_compaction *request = calloc(1, sizeof *request);
+    if (request == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = buf_assign(&merge->start, start);
+    enum varve_status status = buf_assign(&request->start, start);
     if (status == VARVE_OK)
-        status = buf_assign(&merge->end, end);
-    merge->references = 1;
+        status = buf_assign(&request->end, end);
+    request->references = 1;
     if (status == VARVE_OK)
-        *ret_merge = merge;
+        *ret_request = request;
     else
-        manual_drop_locked(merge); /* not shared yet, so no lock is needed */
+        manual_drop_locked(request); /* not shared yet, so no lock is needed */
     return status;
 }
 
-/* Extends a queued request to cover the writes that the newer request `merge` covers. */
-static void manual_widen(struct manual_compaction *queued, const struct manual_compaction *merge)
+/* Extends a queued request to cover the writes that the newer request `request` covers. */
+static void manual_widen(struct manual_compaction *queued, const struct manual_compaction *request)
 {
-    if (queued->sequence < merge->sequence)
-        queued->sequence = merge->sequence;
-    if (queued->time_ms < merge->time_ms)
-        queued->time_ms = merge->time_ms;
-    if (queued->segment_id < merge->segment_id)
-        queued->segment_id = merge->segment_id;
+    if (queued->sequence < request->sequence)
+        queued->sequence = request->sequence;
+    if (queued->time_ms < request->time_ms)
+        queued->time_ms = request->time_ms;
+    if (queued->segment_id < request->segment_id)
+        queued->segment_id = request->segment_id;
 }
 
-/* Appends `merge` to the queue, or extends a request for the same range that has not begun yet.
+/* Appends `request` to the queue, or extends a request for the same range that has not begun yet.
  * Returns the queued request with a reference for the caller. */
 static enum varve_status manual_queue_locked(struct background *background,
-                                             struct manual_compaction *merge,
+                                             struct manual_compaction *request,
                                              struct manual_compaction **ret_queued)
 {
     struct manual_compaction **link = &background->mu.manual;
@@ -70,91 +71,93 @@ static enum varve_status manual_queue_locked(struct background *background,
         return VARVE_CLOSED;
     for (; *link != NULL; link = &(*link)->next, count++)
         if (!(*link)->begun &&
-            varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&merge->start)) == 0 &&
-            varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&merge->end)) == 0)
+            varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
+            varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&request->end)) == 0)
             break;
     if (*link != NULL) {
-        manual_widen(*link, merge);
+        manual_widen(*link, request);
     } else {
         if (count >= MANUAL_MAX)
             return status_raise(VARVE_BUSY);
-        merge->references++;
-        *link = merge;
+        request->references++;
+        *link = request;
     }
     (*link)->references++;
     *ret_queued = *link;
     return VARVE_OK;
 }
 
-static enum varve_status manual_wait(struct write_room *room, const struct manual_compaction *merge)
+static enum varve_status manual_wait(const struct manual *manual,
+                                     const struct manual_compaction *request)
 {
-    struct background *background = room->background;
+    struct background *background = manual->background;
     uint64_t seen = 0;
     for (;;) {
         mutex_lock(&background->mu.lock);
-        bool done = merge->done;
-        enum varve_status status = merge->status;
+        bool done = request->done;
+        enum varve_status status = request->status;
         mutex_unlock(&background->mu.lock);
         if (done)
             return status;
-        status = core_check_interrupted(room->core);
-        if (status == VARVE_OK && core_state(room->core) == VARVE_STATE_READ_ONLY)
+        status = core_check_interrupted(manual->core);
+        if (status == VARVE_OK && core_state(manual->core) == VARVE_STATE_READ_ONLY)
             status = status_raise(VARVE_READ_ONLY);
         if (status != VARVE_OK)
             return status;
-        if (!background_wait(room->background, &seen, 100))
+        if (!background_wait(manual->background, &seen, 100))
             return status_raise(VARVE_BUSY);
     }
 }
 
 /* Sets *ret_done to whether all segments up to `segment_id` have been flushed. Returns an error if
  * waiting is pointless: the flush has failed, or the store is read-only or closing. */
-static enum varve_status flush_is_done(struct write_room *room, uint64_t segment_id, bool *ret_done)
+static enum varve_status flush_is_done(const struct manual *manual, uint64_t segment_id,
+                                       bool *ret_done)
 {
-    *ret_done = atomic_load(&room->core->figures.first_live_segment) > segment_id;
+    *ret_done = atomic_load(&manual->core->figures.first_live_segment) > segment_id;
     if (*ret_done)
         return VARVE_OK;
-    if (core_state(room->core) == VARVE_STATE_READ_ONLY)
+    if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
         return status_raise(VARVE_READ_ONLY);
-    mutex_lock(&room->background->mu.lock);
-    enum varve_status status = room->background->mu.flush_failure;
-    bool trying = room->background->mu.flush.queued;
-    if (!trying && status == VARVE_OK && room->background->mu.closing)
+    mutex_lock(&manual->background->mu.lock);
+    enum varve_status status = manual->background->mu.flush_failure;
+    bool trying = manual->background->mu.flush.queued;
+    if (!trying && status == VARVE_OK && manual->background->mu.closing)
         status = VARVE_CLOSED;
-    mutex_unlock(&room->background->mu.lock);
+    mutex_unlock(&manual->background->mu.lock);
     return trying ? VARVE_OK : status;
 }
 
-enum varve_status manual_flush_begin(struct write_room *room, uint64_t *ret_segment_id)
+enum varve_status manual_flush_begin(const struct manual *manual, uint64_t *ret_segment_id)
 {
     enum varve_status status = VARVE_OK;
 
-    mutex_lock(&room->wal->lock);
-    uint64_t segment_id = room->wal->writer.segment_id;
-    bool empty = memtable_entry_count(room->wal->memtable) == 0;
+    mutex_lock(&manual->wal->lock);
+    uint64_t segment_id = manual->wal->writer.segment_id;
+    bool empty = memtable_entry_count(manual->wal->memtable) == 0;
     if (!empty)
-        status = write_room_rotate_locked(room);
-    mutex_unlock(&room->wal->lock);
+        status = write_room_rotate_locked(manual->room);
+    mutex_unlock(&manual->wal->lock);
     if (status != VARVE_OK)
         return status;
     if (empty)
         segment_id--;
-    background_schedule_flush(room->background);
+    background_schedule_flush(manual->background);
     *ret_segment_id = segment_id;
     return VARVE_OK;
 }
 
-enum varve_status manual_flush_wait(struct write_room *room, uint64_t segment_id)
+enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segment_id)
 {
     uint64_t seen = 0;
     for (;;) {
         bool done = false;
-        enum varve_status status = flush_is_done(room, segment_id, &done);
+        enum varve_status status = flush_is_done(manual, segment_id, &done);
         if (status == VARVE_OK && !done)
-            status = core_check_interrupted(room->core);
+            status = core_check_interrupted(manual->core);
         if (status != VARVE_OK || done)
             return status;
-        if (!background_wait(room->background, &seen, 100))
+        if (!background_wait(manual->background, &seen, 100))
             return status_raise(VARVE_BUSY);
     }
 }
@@ -166,66 +169,66 @@ struct manual_extent {
 };
 
 /* Queues a request. The caller gets a reference to *ret_queued. */
-static enum varve_status manual_queue(struct write_room *room, struct varve_slice start,
+static enum varve_status manual_queue(const struct manual *manual, struct varve_slice start,
                                       struct varve_slice end, struct manual_extent extent,
                                       struct manual_compaction **ret_queued)
 {
-    struct background *background = room->background;
-    struct manual_compaction *merge = NULL;
-    enum varve_status status = manual_new(start, end, &merge);
+    struct background *background = manual->background;
+    struct manual_compaction *request = NULL;
+    enum varve_status status = manual_new(start, end, &request);
     if (status != VARVE_OK)
         return status;
-    merge->sequence = extent.sequence;
-    merge->time_ms = core_store_time_ms(room->core);
-    merge->segment_id = extent.segment_id;
-    merge->for_reads = extent.for_reads;
+    request->sequence = extent.sequence;
+    request->time_ms = core_store_time_ms(manual->core);
+    request->segment_id = extent.segment_id;
+    request->for_reads = extent.for_reads;
     mutex_lock(&background->mu.lock);
-    status = manual_queue_locked(background, merge, ret_queued);
-    manual_drop_locked(merge);
+    status = manual_queue_locked(background, request, ret_queued);
+    manual_drop_locked(request);
     mutex_unlock(&background->mu.lock);
     if (status == VARVE_OK)
         background_schedule_compaction(background);
     return status;
 }
 
-enum varve_status manual_compact_for_reads(struct write_room *room, struct varve_slice start,
+enum varve_status manual_compact_for_reads(const struct manual *manual, struct varve_slice start,
                                            struct varve_slice end, uint64_t segment_id)
 {
     struct manual_compaction *queued = NULL;
     const struct manual_extent extent = {
-        .sequence = atomic_load(&room->wal->versions->read_state.visible),
+        .sequence = atomic_load(&manual->versions->read_state.visible),
         .segment_id = segment_id,
         .for_reads = true,
     };
-    enum varve_status status = manual_queue(room, start, end, extent, &queued);
+    enum varve_status status = manual_queue(manual, start, end, extent, &queued);
     if (status != VARVE_OK)
         return status;
-    mutex_lock(&room->background->mu.lock);
+    mutex_lock(&manual->background->mu.lock);
     manual_drop_locked(queued);
-    mutex_unlock(&room->background->mu.lock);
+    mutex_unlock(&manual->background->mu.lock);
     return VARVE_OK;
 }
 
-static enum varve_status manual_request(struct write_room *room, struct varve_slice start,
+static enum varve_status manual_request(const struct manual *manual, struct varve_slice start,
                                         struct varve_slice end, bool wait)
 {
-    struct background *background = room->background;
+    struct background *background = manual->background;
     struct manual_compaction *queued = NULL;
     struct manual_extent extent = {
-        .sequence = atomic_load(&room->wal->versions->read_state.visible),
+        .sequence = atomic_load(&manual->versions->read_state.visible),
     };
-    enum varve_status status = manual_flush_begin(room, &extent.segment_id);
+    enum varve_status status = manual_flush_begin(manual, &extent.segment_id);
     if (status == VARVE_OK && wait)
-        status = manual_flush_wait(room, extent.segment_id);
-    if (status == VARVE_OK && core_state(room->core) == VARVE_STATE_READ_ONLY)
+        status = manual_flush_wait(manual, extent.segment_id);
+    if (status == VARVE_OK && core_state(manual->core) == VARVE_STATE_READ_ONLY)
         status = status_raise(VARVE_READ_ONLY);
     if (status == VARVE_OK)
-        status = manual_queue(room, start, end, extent, &queued);
+        status = manual_queue(manual, start, end, extent, &queued);
     if (status != VARVE_OK)
         return status;
     if (wait)
-        status = manual_wait(room, queued);
-    if (wait && status == VARVE_OK && compaction_damage_in(room->wal->versions, start, end))
+        status = manual_wait(manual, queued);
+    if (wait && status == VARVE_OK && compaction_damage_in(manual->versions, start, end))
         status = status_raise(VARVE_CORRUPT);
     mutex_lock(&background->mu.lock);
     manual_drop_locked(queued);
@@ -233,17 +236,17 @@ static enum varve_status manual_request(struct write_room *room, struct varve_sl
     return status;
 }
 
-enum varve_status manual_compact(struct write_room *room, struct varve_slice start,
+enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
                                  struct varve_slice end, bool wait)
 {
-    struct background *background = room->background;
+    struct background *background = manual->background;
     mutex_lock(&background->mu.lock);
     bool closing = background->mu.closing;
     background->mu.waiters += !closing;
     mutex_unlock(&background->mu.lock);
     if (closing)
         return VARVE_CLOSED;
-    enum varve_status status = manual_request(room, start, end, wait);
+    enum varve_status status = manual_request(manual, start, end, wait);
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
     /* Wake the waiting threads before unlocking, because the store may be freed right after the
@@ -253,9 +256,9 @@ enum varve_status manual_compact(struct write_room *room, struct varve_slice sta
     return status;
 }
 
-enum varve_status manual_flush(struct write_room *room, bool wait)
+enum varve_status manual_flush(const struct manual *manual, bool wait)
 {
     uint64_t segment_id = 0;
-    enum varve_status status = manual_flush_begin(room, &segment_id);
-    return status == VARVE_OK && wait ? manual_flush_wait(room, segment_id) : status;
+    enum varve_status status = manual_flush_begin(manual, &segment_id);
+    return status == VARVE_OK && wait ? manual_flush_wait(manual, segment_id) : status;
 }

@@ -5,35 +5,48 @@
 #define ENGINE_COMPACTION_MANUAL_H
 
 #include "engine/core/background.h"
-#include "engine/write/room.h"
+
+struct version_set;
+struct wal_set;
+struct write_room;
 
 /* The maximum number of queued requests. */
 #define MANUAL_MAX 64u
 
+/* The parts of the store that requests use. */
+struct manual {
+    struct core *core;
+    struct background *background;
+    struct version_set *versions;
+    struct wal_set *wal;
+    struct write_room *room; /* rotates the memtable */
+};
+
 /* Flushes the active memtable; with `wait`, returns when that is done. Fails like varve_flush. */
-MUST_CHECK enum varve_status manual_flush(struct write_room *room, bool wait);
+MUST_CHECK enum varve_status manual_flush(const struct manual *manual, bool wait);
 /* The two steps of manual_flush. *ret_segment_id is the last segment whose content has to be
  * flushed. */
-MUST_CHECK enum varve_status manual_flush_begin(struct write_room *room, uint64_t *ret_segment_id);
-MUST_CHECK enum varve_status manual_flush_wait(struct write_room *room, uint64_t segment_id);
+MUST_CHECK enum varve_status manual_flush_begin(const struct manual *manual,
+                                                uint64_t *ret_segment_id);
+MUST_CHECK enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segment_id);
 
 /* Flushes, and then compacts all keys from `start` (inclusive) to `end` (exclusive). An empty bound
  * is unlimited. With `wait`, returns when the compaction is done. Returns VARVE_CLOSED if the store
  * is closing, VARVE_BUSY if the queue is full, or another error of varve_compact_range. */
-MUST_CHECK enum varve_status manual_compact(struct write_room *room, struct varve_slice start,
+MUST_CHECK enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
                                             struct varve_slice end, bool wait);
 
 /* Requests a compaction of the user keys in [start, end), where reads have found much garbage. It
  * starts once the log segments up to `segment_id` are flushed. VARVE_NO_MEMORY, VARVE_BUSY,
  * VARVE_CLOSED. */
-MUST_CHECK enum varve_status manual_compact_for_reads(struct write_room *room,
+MUST_CHECK enum varve_status manual_compact_for_reads(const struct manual *manual,
                                                       struct varve_slice start,
                                                       struct varve_slice end, uint64_t segment_id);
 
-/* Completes `merge` with `status` and removes it from the head of the queue. If it is not at the
+/* Completes `request` with `status` and removes it from the head of the queue. If it is not at the
  * head, it has already been removed and nothing happens. */
-void manual_end_locked(struct background *background, struct manual_compaction *merge,
+void manual_end_locked(struct background *background, struct manual_compaction *request,
                        enum varve_status status);
-void manual_drop_locked(struct manual_compaction *merge);
+void manual_drop_locked(struct manual_compaction *request);
 
 #endif

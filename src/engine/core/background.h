@@ -17,8 +17,7 @@
 #include "os/thread_pool.h"
 
 struct core;
-struct sweep;
-struct write_room;
+struct jobs;
 
 struct background_job_state {
     bool queued; /* the job is queued or running */
@@ -49,9 +48,7 @@ struct compaction_slot {
 
 struct background {
     struct core *core;
-    /* `room` and `sweep` are for the jobs in jobs/jobs.c. */
-    struct write_room *room;
-    struct sweep *sweep;
+    const struct jobs *jobs; /* what the jobs work on */
     struct {
         struct mutex lock;
         struct cond progress; /* broadcast when a job has ended or the store's state has changed */

@@ -370,7 +370,7 @@ static bool idle_compactions_request(struct housekeeping *own)
     own->idle.commit_us = commit_us;
     own->idle.flushes = flushes;
     own->idle.us = now_us;
-    background_request_idle_compactions(own->room->background);
+    background_request_idle_compactions(own->background);
     return false;
 }
 
@@ -382,7 +382,7 @@ static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
     bool pays = memtable_deletes(read_state->active) > 0 ||
                 (for_puts && memtable_entry_count(read_state->active) > 0) ||
-                wal_is_long(own->room->wal, env_mono_us(own->core->env));
+                wal_is_long(own->wal, env_mono_us(own->core->env));
     uint64_t segment_id = pays ? memtable_segment_id(read_state->active) : 0;
     read_state_unref(read_state);
     return segment_id;
@@ -393,7 +393,7 @@ static uint64_t segment_to_flush(struct housekeeping *own, bool for_puts)
 static void memtable_flush(struct housekeeping *own, uint64_t segment_id)
 {
     enum varve_status status = VARVE_OK;
-    struct wal_set *wal = own->room->wal;
+    struct wal_set *wal = own->wal;
     mutex_lock(&wal->lock);
     if (wal->writer.segment_id == segment_id &&
         atomic_load(&own->core->figures.waiting_memtables) == 0)
@@ -436,7 +436,7 @@ static void range_compact(struct housekeeping *own, uint64_t segment_id, struct 
     /* The end bound is exclusive, so use the first key after `last`. */
     enum varve_status status = buf_append_byte(last, 0);
     if (status == VARVE_OK)
-        status = manual_compact_for_reads(own->room, first, buf_slice(last), segment_id);
+        status = manual_compact_for_reads(own->manual, first, buf_slice(last), segment_id);
     if (status != VARVE_OK)
         log_write(&own->core->log, VARVE_LOG_DEBUG, "compaction of deleted keys postponed: %s",
                   status_reason(status));
@@ -451,7 +451,7 @@ static bool compact_for_reads(struct housekeeping *own)
     struct buf first = {0}, last = {0};
     uint64_t now_us = env_mono_us(core->env);
     if (own->for_reads_us != 0) {
-        if (background_has_manual(own->room->background))
+        if (background_has_manual(own->background))
             return true;
         uint64_t took_us = now_us - own->for_reads_us; /* includes time in the queue */
         atomic_store(&own->iterators->garbage_tolerated,
@@ -525,7 +525,7 @@ static void sampled_garbage_compact(struct housekeeping *own)
     const uint64_t now_us = env_mono_us(own->core->env);
     const uint64_t backoff_us = SAMPLE_PAUSE_US * (((1u << own->sample_finds) - 1) / 2);
     if (now_us < own->sample.next_us + backoff_us || now_us < own->busy_us + SAMPLE_PAUSE_US ||
-        !core_is_quiet(own->core) || background_is_compacting(own->room->background))
+        !core_is_quiet(own->core) || background_is_compacting(own->background))
         return;
     own->sample.next_us = now_us + SAMPLE_PAUSE_US;
     sample_start(own);
@@ -540,11 +540,11 @@ void housekeeping_deinit(struct housekeeping *own)
  * worth. Returns true if the trim is postponed. */
 static bool memtables_trim(struct housekeeping *own)
 {
-    if (memtable_pool_is_trimmed(own->room->memtables))
+    if (memtable_pool_is_trimmed(own->memtables))
         return false;
     if (!core_is_idle(own->core))
         return true;
-    memtable_pool_trim_to(own->room->memtables, own->core->options.memtable_bytes);
+    memtable_pool_trim_to(own->memtables, own->core->options.memtable_bytes);
     return false;
 }
 
@@ -552,11 +552,11 @@ static bool memtables_trim(struct housekeeping *own)
  * postponed. */
 static bool log_trim(struct housekeeping *own)
 {
-    if (!wal_can_trim(own->room->wal))
+    if (!wal_can_trim(own->wal))
         return false;
     if (!core_is_quiet(own->core))
         return true;
-    wal_trim(own->room->wal);
+    wal_trim(own->wal);
     return false;
 }
 
@@ -576,7 +576,7 @@ static void expired_collect(struct housekeeping *own)
     if (!atomic_compare_exchange_strong(&own->core->figures.garbage_due_s, &due_s, next_s))
         return;
     atomic_store(&own->core->figures.garbage_changed, true);
-    background_schedule_compaction(own->room->background);
+    background_schedule_compaction(own->background);
 }
 
 /* Ends CORE_NO_SPACE_LOG when the file system has space again, so that an idle store recovers by
@@ -586,7 +586,7 @@ static bool space_check(struct housekeeping *own)
     uint64_t free_bytes = 0, total_bytes = 0;
     if (core_state(own->core) != VARVE_STATE_NO_SPACE)
         return false;
-    if (!reserve_restore(own->room->reserve))
+    if (!reserve_restore(own->reserve))
         return true;
     enum varve_status status = env_space(own->core->env, own->core->dir, &free_bytes, &total_bytes);
     uint64_t enough = total_bytes / SPACE_BACK_FRACTION;
@@ -605,13 +605,13 @@ bool housekeeping_run(struct housekeeping *own)
     expired_collect(own);
     sampled_garbage_compact(own);
     if (atomic_load(&own->core->clock.unsaved) && core_state(own->core) == VARVE_STATE_OK)
-        background_schedule_log(own->room->background);
+        background_schedule_log(own->background);
     bool later = memtable_flush_when_quiet(own);
     later = compact_for_reads(own) || later;
     later = idle_compactions_request(own) || later;
     later = memtables_trim(own) || later;
     later = log_trim(own) || later;
-    later = stall_check_end(own->room->stall) || later;
+    later = stall_check_end(own->stall) || later;
     later = space_check(own) || later;
-    return background_retry_due(own->room->background) || later;
+    return background_retry_due(own->background) || later;
 }

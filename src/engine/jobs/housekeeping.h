@@ -12,11 +12,17 @@
 #include "engine/read/lookup.h"
 #include "os/thread_pool.h"
 
+struct background;
 struct core;
 struct iterators;
 struct manifest;
+struct manual;
+struct memtable_pool;
+struct reserve;
+struct stall;
 struct table_cache;
 struct version_set;
+struct wal_set;
 struct write_room;
 
 /*
@@ -59,7 +65,13 @@ struct housekeeping {
     struct home_watch home_watch;
     struct version_set *versions;
     struct iterators *iterators;
-    struct write_room *room;
+    struct background *background;
+    struct wal_set *wal;
+    struct reserve *reserve;
+    struct stall *stall;
+    struct memtable_pool *memtables;
+    const struct manual *manual;
+    struct write_room *room;              /* tests whether the log can grow */
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
     uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
     /* The WAL segment of the memtable that awaits an idle flush, and when the wait began. */

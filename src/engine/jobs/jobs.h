@@ -5,13 +5,29 @@
 #ifndef ENGINE_JOBS_JOBS_H
 #define ENGINE_JOBS_JOBS_H
 
-#include <stdbool.h>
-
 struct background;
+struct compactions;
+struct core;
+struct flush;
+struct reserve;
+struct stall;
 struct sweep;
+struct wal_set;
 struct write_room;
 
-void background_init(struct background *background, struct write_room *room, struct sweep *sweep);
+/* The parts of the store that the jobs work on. */
+struct jobs {
+    const struct flush *flush;
+    struct compactions *compactions;
+    struct sweep *sweep;
+    struct reserve *reserve;
+    struct wal_set *wal;
+    struct stall *stall;
+    struct write_room *room; /* rotates the memtable when other stores need its memory */
+};
+
+/* Borrows `jobs` until background_deinit. */
+void background_init(struct background *background, struct core *core, const struct jobs *jobs);
 
 /* Stops scheduling jobs, then waits until no job is queued or running and no thread waits for a
  * manual compaction. */

@@ -46,7 +46,7 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
         if (!wal->writer.damaged)
             return VARVE_NO_SPACE;
         wal->must_rotate = true;
-        (void)reserve_free_space(write->room->reserve); /* sealing needs space */
+        (void)reserve_free_space(write->reserve); /* sealing needs space */
         enum varve_status status = wal_rotate_locked(wal);
         if (status == VARVE_OK)
             status = wal_seal_locked(wal);
@@ -198,22 +198,15 @@ static void do_idle_work(struct commit_env *env)
     write_room_rotate_deletes_locked(write->room);
 }
 
-void commit_write_init(struct commit_write *write, const struct lookup_env *lookups,
-                       struct write_room *room)
+void commit_write_init(struct commit_write *write)
 {
-    *write = (struct commit_write){
-        .env = {.core = room->core,
-                .stall = room->stall,
-                .read_state = room->read_state,
-                .lock = &room->wal->lock,
-                .observe = keys_observe,
-                .find_room = room_find,
-                .write = group_write,
-                .publish = group_publish,
-                .has_idle_work = has_idle_work,
-                .do_idle_work = do_idle_work},
-        .lookups = lookups,
-        .wal = room->wal,
-        .room = room,
-    };
+    struct commit_env *env = &write->env;
+
+    env->lock = &write->wal->lock;
+    env->observe = keys_observe;
+    env->find_room = room_find;
+    env->write = group_write;
+    env->publish = group_publish;
+    env->has_idle_work = has_idle_work;
+    env->do_idle_work = do_idle_work;
 }

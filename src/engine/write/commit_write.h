@@ -8,6 +8,7 @@
 #include "engine/write/commit_group.h"
 
 struct lookup_env;
+struct reserve;
 struct wal_set;
 struct write_room;
 
@@ -15,9 +16,11 @@ struct commit_write {
     struct commit_env env;
     const struct lookup_env *lookups;
     struct wal_set *wal;
+    struct reserve *reserve;
     struct write_room *room;
 };
-void commit_write_init(struct commit_write *write, const struct lookup_env *lookups,
-                       struct write_room *room);
+
+/* Sets the functions and the lock of `write->env`. The caller has set all other members. */
+void commit_write_init(struct commit_write *write);
 
 #endif

@@ -88,7 +88,7 @@ static void flush_now(void *context)
     struct copy_fixture *f = context;
     bool flushed = true;
     while (flushed)
-        ck_assert_int_eq(flush_oldest(&f->db->room, &f->db->sweep, &flushed), VARVE_OK);
+        ck_assert_int_eq(flush_oldest(&f->db->flush, &flushed), VARVE_OK);
 }
 
 TEST(test_without_a_live_segment)

@@ -30,12 +30,12 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     must_ok(rig_try_read(f.db, snapshot, &before));
     must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
     rig_put(f.db, "a", "3", VARVE_SYNC_OFF);
-    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes only the first "a" */
     rig_expect_model(f.db, snapshot, &before, true);
     varve_snapshot_release(f.db, snapshot);
     must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
-    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* no snapshot sees "b" now */
     must_ok(rig_try_read(f.db, NULL, &after));
     ck_assert_uint_eq(after.count, 1);
@@ -67,7 +67,7 @@ TEST_LOOP(sweep_ends, 0, 2)
     }
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
-    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     varve_stats_read(f.db, &before);
     ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes old versions of "shared" */
     varve_stats_read(f.db, &after);
@@ -75,7 +75,7 @@ TEST_LOOP(sweep_ends, 0, 2)
     ck_assert(!sweep_free_space(&f.db->sweep, UINT64_MAX));
 
     must_ok(varve_delete(f.db, varve_slice_str("key-000007"), VARVE_SYNC_OFF, NULL));
-    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* the unflushed delete frees a table */
     varve_stats_read(f.db, &before);
     ck_assert_uint_eq(before.levels[0].tables, after.levels[0].tables - 1);
@@ -101,7 +101,7 @@ TEST_LOOP(sweep_waits_for_the_log, 0, 2)
     must_ok(varve_flush(f.db, true));
     rig_put(f.db, "b", "new", VARVE_SYNC_OFF);
     must_ok(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_OFF, NULL));
-    must_ok(manual_flush_begin(&f.db->room, &segment_id));
+    must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX));
     struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
     struct varve_db *db = rig_open(crash_env_env(image), &f.options);

@@ -151,7 +151,7 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
     fixture_init(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
-    must_ok(manual_flush_begin(&f.db->room, &full));
+    must_ok(manual_flush_begin(&f.db->manual, &full));
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
     power_cut(&f, CRASH_CUT_ALL);
     /* Damages the end of the first segment, so that recovery drops the second segment too. */

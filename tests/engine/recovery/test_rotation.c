@@ -19,7 +19,7 @@
 static void fill_segment(struct fixture *f)
 {
     uint64_t full = 0, before = active_segment(f);
-    must_ok(manual_flush_begin(&f->db->room, &full));
+    must_ok(manual_flush_begin(&f->db->manual, &full));
     ck_assert_uint_eq(full, before);
     ck_assert_uint_eq(active_segment(f), before + 1);
 }
@@ -256,7 +256,7 @@ TEST(failed_sync_of_the_full_segment)
     struct varve_db *db = rig_open(fault_env_env(fault), NULL);
     uint64_t full = 0;
     must_ok(try_put(db, "a"));
-    must_ok(manual_flush_begin(&db->room, &full));
+    must_ok(manual_flush_begin(&db->manual, &full));
     must_ok(try_put(db, "b"));
     const struct fault_rule rule = {
         .operations = FAULT_SYNC, .pattern = "*.wal", .at = 1, .status = VARVE_NO_SPACE};
@@ -287,7 +287,7 @@ TEST(no_frame_follows_a_torn_frame)
     options.recovery_mode = VARVE_RECOVERY_STRICT;
     struct varve_db *db = rig_open(fault_env_env(fault), &options);
     must_ok(try_put(db, "a"));
-    must_ok(manual_flush_begin(&db->room, &full));
+    must_ok(manual_flush_begin(&db->manual, &full));
     wal_maintain(&db->wal); /* creates the next segment, so a rotation needs no space */
     must_ok(try_put(db, "b"));
 
@@ -322,7 +322,7 @@ static void fill_segment_meanwhile(void *context)
 {
     struct varve_db *db = context;
     uint64_t full = 0;
-    must_ok(manual_flush_begin(&db->room, &full));
+    must_ok(manual_flush_begin(&db->manual, &full));
     must_ok(try_put(db, "c"));
 }
 
@@ -336,7 +336,7 @@ TEST(rotation_does_not_wait_for_an_edit)
     uint64_t full = 0;
     bool flushed = false;
     must_ok(try_put(db, "a"));
-    must_ok(manual_flush_begin(&db->room, &full));
+    must_ok(manual_flush_begin(&db->manual, &full));
     wal_maintain(&db->wal);
     must_ok(try_put(db, "b"));
     const struct fault_rule rule = {.operations = FAULT_SYNC,
@@ -346,7 +346,7 @@ TEST(rotation_does_not_wait_for_an_edit)
                                     .hook = fill_segment_meanwhile,
                                     .context = db};
     fault_env_set_rule(fault, &rule);
-    must_ok(flush_oldest(&db->room, &db->sweep, &flushed));
+    must_ok(flush_oldest(&db->flush, &flushed));
     ck_assert(flushed);
     ck_assert_uint_eq(fault_env_chosen(fault), 1);
     fault_env_set_rule(fault, NULL);
