@@ -1,7 +1,7 @@
 /*
  * engine/backup/checkpoint.h: copies a store's files as of one sequence to another directory, while
  * writes continue. A backup's file list is added by backup.h. Read "Checkpoints and backups" in
- * DESIGN.md first.
+ * README.md first.
  */
 #ifndef ENGINE_BACKUP_CHECKPOINT_H
 #define ENGINE_BACKUP_CHECKPOINT_H

@@ -11,7 +11,7 @@
 
 /*
  * Lets a compaction work around damaged tables, using their Bloom filters. It does not decide which
- * tables are damaged. Read "Damaged tables" in DESIGN.md first. Each struct quarantine belongs to
+ * tables are damaged. Read "Damaged tables" in README.md first. Each struct quarantine belongs to
  * one compaction and is not thread safe.
  */
 

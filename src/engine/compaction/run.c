@@ -1,7 +1,7 @@
 /*
  * A compaction reads a pinned version and writes new files, which one manifest edit installs at the
  * end. The edit does not affect tables that flushes or other compactions add meanwhile. See
- * "Concurrent compactions" in DESIGN.md.
+ * "Concurrent compactions" in engine/plan/README.md.
  */
 #include "engine/compaction/run.h"
 

@@ -1,7 +1,7 @@
 /*
  * engine/compaction/sweep.h: frees space on a full disk by removing deleted and overwritten entries
  * from tables when there is too little space for a compaction. It does not touch the write queue.
- * See "Disk space" in DESIGN.md.
+ * See "Disk space" in engine/wal/README.md.
  */
 #ifndef ENGINE_COMPACTION_SWEEP_H
 #define ENGINE_COMPACTION_SWEEP_H

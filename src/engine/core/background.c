@@ -21,7 +21,7 @@
 #define DAMAGE_RETRY_US ((uint64_t)5000000)
 
 /* At this nice value, compactions get a quarter of a processor when they compete with callers; see
- * "Priority" in DESIGN.md. */
+ * "Priority" in engine/jobs/README.md. */
 #define COMPACTION_NICE 5
 
 struct thread_pool_options background_workers(size_t flushes, size_t compactions)

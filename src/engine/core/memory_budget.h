@@ -1,6 +1,6 @@
 /*
  * engine/core/memory_budget.h: accounts for the memory of a store, by kind, against one limit. It
- * never blocks and refuses nothing. "Memory" in DESIGN.md says which parts free memory or wait.
+ * never blocks and refuses nothing. "Memory" in README.md says which parts free memory or wait.
  * Thread safe except for init, attach and deinit.
  */
 #ifndef ENGINE_CORE_MEMORY_BUDGET_H

@@ -1,7 +1,7 @@
 /*
  * Idle compactions run while the store is quiet: it has had no commit for a while, or its write
  * rate is very low (a trickle). A trickle counts as quiet because it may never end. See "Garbage"
- * in DESIGN.md. Whatever may take long is left to a background job.
+ * in README.md. Whatever may take long is left to a background job.
  */
 #include "engine/jobs/housekeeping.h"
 
@@ -421,7 +421,7 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
         return true;
     own->deletes_us = now_us; /* delays the retry if this attempt fails */
     if (!core_disk_has_space(own->core))
-        return true; /* keep using the active segment; see "Disk space" in DESIGN.md */
+        return true; /* keep using the active segment; see "Disk space" in engine/wal/README.md */
     memtable_flush(own, segment_id);
     return true;
 }

@@ -38,7 +38,7 @@ MUST_CHECK enum varve_status store_check_manifest(const struct store_files *file
 /* Checks that a segment exists if the manifest needs it, and is sealed unless it is the last one. A
  * segment beyond the manifest's last segment is part of the WAL (*ret_in_log) only if it has frames
  * and directly follows an unsealed last segment. Frames in any other such segment count as damage.
- * See "WAL rotation" in DESIGN.md. */
+ * See "WAL rotation" in engine/wal/README.md. */
 MUST_CHECK enum varve_status store_check_segment(const struct store_files *files,
                                                  const struct manifest_state *state, uint64_t id,
                                                  bool *ret_in_log, struct varve_error *ret_error);

@@ -1,5 +1,5 @@
 /* engine/manifest/live_files.h: writes the LIVE file, and tracks the tables that are still being
- * written, because LIVE must list them too. It removes no table. See "Repair" in DESIGN.md. Thread
+ * written, because LIVE must list them too. It removes no table. See "Repair" in engine/repair/README.md. Thread
  * safe. */
 #ifndef ENGINE_MANIFEST_LIVE_FILES_H
 #define ENGINE_MANIFEST_LIVE_FILES_H

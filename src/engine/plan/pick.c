@@ -11,7 +11,7 @@
  * those tables. A plan that would move newer entries below a damaged table is dropped, and that
  * table moves one level down instead. First, the older tables that overlap it in its level are
  * compacted into a deeper level. Then the table becomes the newest run of the next level. See
- * "Damaged tables" in DESIGN.md.
+ * "Damaged tables" in engine/compaction/README.md.
  */
 
 static enum varve_status quarantine_init(struct compaction_quarantine *quarantine,

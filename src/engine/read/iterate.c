@@ -350,7 +350,7 @@ static enum varve_status source_new(struct iterators *iterators,
     source->fill = options->fill_cache;
     source->skips_damage = options->skip_damaged;
     source->is_registered = options->snapshot == NULL;
-    /* The snapshot must be registered before the read state is acquired; see DESIGN.md. */
+    /* The snapshot must be registered before the read state is acquired; see README.md. */
     if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
     COUNT(iterators->versions->core->counters.iterators, 1);

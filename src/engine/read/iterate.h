@@ -1,7 +1,7 @@
 /*
  * engine/read/iterate.h: creates snapshots and iterators. An iterator is registered as a snapshot,
  * so it can move from its read state to a newer one without changing its results. This file changes
- * nothing on disk. See "Read path" in DESIGN.md.
+ * nothing on disk. See "Read path" in README.md.
  */
 #ifndef ENGINE_READ_ITERATE_H
 #define ENGINE_READ_ITERATE_H

@@ -1,6 +1,6 @@
 /* engine/repair/repair.h: rebuilds a consistent store from the remains of a damaged one, which must
  * not be open. A repair works on the files alone, without the structures of an open store. See
- * "Repair" in DESIGN.md. */
+ * "Repair" in README.md. */
 #ifndef ENGINE_REPAIR_REPAIR_H
 #define ENGINE_REPAIR_REPAIR_H
 

@@ -53,7 +53,7 @@ static inline struct varve_slice table_largest(const struct table *table)
 }
 
 /* True if part of the table is unreadable. Compactions skip such a table: see "Damaged tables" in
- * DESIGN.md. Reads use it like any other table. */
+ * engine/compaction/README.md. Reads use it like any other table. */
 static inline bool table_is_quarantined(const struct table *table)
 {
     return table->meta.entry_count == 0;

@@ -1,6 +1,6 @@
 /*
  * engine/wal/wal.h: the segments of the log: the active one, rotation to the next, sealing the
- * previous one, and recycling. It does not know the write queue. See "WAL rotation" in DESIGN.md.
+ * previous one, and recycling. It does not know the write queue. See "WAL rotation" in README.md.
  */
 #ifndef ENGINE_WAL_WAL_H
 #define ENGINE_WAL_WAL_H
@@ -132,7 +132,7 @@ uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
 
 /* WAL rotation: starts the next segment and a new memtable. The previous segment moves to `full`
- * and still has to be sealed; see "WAL rotation" in DESIGN.md. On failure nothing has changed.
+ * and still has to be sealed; see "WAL rotation" in README.md. On failure nothing has changed.
  * VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_BUSY (too many memtables
  * wait). */
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);

@@ -1,6 +1,6 @@
 /*
  * All states that a WAL rotation can leave on disk, and how an open handles them; see "WAL
- * rotation" in DESIGN.md. store_verify must come to the same result as the open.
+ * rotation" in engine/wal/README.md. store_verify must come to the same result as the open.
  */
 #include <inttypes.h>
 #include <stdio.h>
