@@ -1,7 +1,7 @@
 /*
  * engine/backup/staged_dir.h: creates a directory atomically. Until it is complete, it is named
- * NAME.partial and locked. This module does not depend on an open store. Not thread safe, but any
- * number of directories may be created at the same time, also with the same name.
+ * NAME.partial and locked. Not thread safe, but any number of directories may be created at the
+ * same time, also with the same name.
  */
 #ifndef ENGINE_BACKUP_STAGED_DIR_H
 #define ENGINE_BACKUP_STAGED_DIR_H

@@ -1,6 +1,6 @@
 /*
  * engine/compaction/damage.h: finds the tables that a compaction could not read and puts them in
- * quarantine, so that compaction of all others continues. It does not plan or run compactions.
+ * quarantine, so that compaction of all others continues.
  */
 #ifndef ENGINE_COMPACTION_DAMAGE_H
 #define ENGINE_COMPACTION_DAMAGE_H
@@ -10,9 +10,8 @@
 #include "engine/table/cache.h"
 
 /*
- * Lets a compaction work around damaged tables, using their Bloom filters. It does not decide which
- * tables are damaged. Read "Damaged tables" in README.md first. Each struct quarantine belongs to
- * one compaction and is not thread safe.
+ * Lets a compaction work around damaged tables, using their Bloom filters. Read "Damaged tables" in
+ * README.md first. Each struct quarantine belongs to one compaction and is not thread safe.
  */
 
 struct quarantined_table {

@@ -1,5 +1,5 @@
 /*
- * engine/compaction/flush.h: writes a waiting memtable to a level-0 table. It does not decide when.
+ * engine/compaction/flush.h: writes a waiting memtable to a level-0 table.
  */
 #ifndef ENGINE_COMPACTION_FLUSH_H
 #define ENGINE_COMPACTION_FLUSH_H

@@ -1,6 +1,6 @@
 /*
  * engine/compaction/merge.h: the merge loop of flushes and compactions. It writes sorted entries to
- * tables and drops obsolete entries. It does not edit the manifest.
+ * tables and drops obsolete entries.
  */
 #ifndef ENGINE_COMPACTION_MERGE_H
 #define ENGINE_COMPACTION_MERGE_H

@@ -1,6 +1,5 @@
 /*
- * engine/compaction/run.h: plans and executes compactions, several at the same time. It touches
- * neither log nor memtables.
+ * engine/compaction/run.h: plans and executes compactions, several at the same time.
  */
 #ifndef ENGINE_COMPACTION_RUN_H
 #define ENGINE_COMPACTION_RUN_H

@@ -1,6 +1,7 @@
-/* engine/compaction/running.h: tracks the running compactions, so that new ones can be planned
- * without conflicts, and points to the parts of the store that compactions use. It neither plans
- * nor executes compactions. */
+/*
+ * engine/compaction/running.h: tracks the running compactions, so that new ones can be planned
+ * without conflicts, and points to the parts of the store that compactions use.
+ */
 #ifndef ENGINE_COMPACTION_RUNNING_H
 #define ENGINE_COMPACTION_RUNNING_H
 

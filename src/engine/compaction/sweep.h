@@ -1,7 +1,7 @@
 /*
  * engine/compaction/sweep.h: frees space on a full disk by removing deleted and overwritten entries
- * from tables when there is too little space for a compaction. It does not touch the write queue.
- * See "Disk space" in engine/wal/README.md.
+ * from tables when there is too little space for a compaction. See "Disk space" in
+ * engine/wal/README.md.
  */
 #ifndef ENGINE_COMPACTION_SWEEP_H
 #define ENGINE_COMPACTION_SWEEP_H
@@ -14,8 +14,7 @@
 #include "format/entry.h"
 
 /*
- * Iterates forward over one table, without the entries that newer ones hide. It knows its inputs
- * only as iterators.
+ * Iterates forward over one table, without the entries that newer ones hide.
  */
 
 /* For each key, the entries in `newer` must be newer than those in `table`. An entry of `table` is

@@ -1,6 +1,5 @@
 /*
- * engine/core/file_copy.h: reads or copies whole files in chunks. It does not know their formats.
- * Thread safe.
+ * engine/core/file_copy.h: reads or copies whole files in chunks. Thread safe.
  */
 #ifndef ENGINE_CORE_FILE_COPY_H
 #define ENGINE_CORE_FILE_COPY_H

@@ -1,6 +1,6 @@
 /*
  * engine/core/key_prefix.h: the first 8 bytes of a user key as a number, so that most comparisons
- * need not read the keys. It keeps no state.
+ * need not read the keys.
  */
 #ifndef ENGINE_CORE_KEY_PREFIX_H
 #define ENGINE_CORE_KEY_PREFIX_H

@@ -1,7 +1,7 @@
 /*
  * engine/core/lineage.h: chooses the next revision after a store has returned to an earlier state,
  * so that no two copies of a store, and no two histories of one store, assign the same revision to
- * different content. It only calculates, and touches no file.
+ * different content.
  */
 #ifndef ENGINE_CORE_LINEAGE_H
 #define ENGINE_CORE_LINEAGE_H

@@ -1,6 +1,6 @@
 /*
- * engine/core/snapshot.h: registered snapshots, and the GC horizon that follows from them. It knows
- * neither memtables nor tables. Thread safe.
+ * engine/core/snapshot.h: registered snapshots, and the GC horizon that follows from them. Thread
+ * safe.
  */
 #ifndef ENGINE_CORE_SNAPSHOT_H
 #define ENGINE_CORE_SNAPSHOT_H

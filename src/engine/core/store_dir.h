@@ -1,7 +1,6 @@
 /*
  * engine/core/store_dir.h: the directory of an open store. It is accessed by descriptor, so
- * renaming it does no harm. It is locked, so that nobody else opens it. This file does not read
- * tables, log or manifest.
+ * renaming it does no harm. It is locked, so that nobody else opens it.
  */
 #ifndef ENGINE_CORE_STORE_DIR_H
 #define ENGINE_CORE_STORE_DIR_H
@@ -15,7 +14,7 @@
 #include "os/env.h"
 
 /*
- * Lists the files in a store's directory. It opens none of them.
+ * Lists the files in a store's directory.
  */
 
 struct id_list {

@@ -1,6 +1,8 @@
-/* engine/jobs/housekeeping.h: periodic work that the commit thread checks for: idle compactions,
+/*
+ * engine/jobs/housekeeping.h: periodic work that the commit thread checks for: idle compactions,
  * read-triggered compactions, flushes of deletions, freeing memory and disk space, and noticing
- * that a write stall has ended or the disk has space again. It writes no tables itself. */
+ * that a write stall has ended or the disk has space again.
+ */
 #ifndef ENGINE_JOBS_HOUSEKEEPING_H
 #define ENGINE_JOBS_HOUSEKEEPING_H
 
@@ -26,7 +28,7 @@ struct wal_set;
 struct write_room;
 
 /*
- * Notices when somebody moves or removes files of an open store. It does not read their entries.
+ * Notices when somebody moves or removes files of an open store.
  */
 
 /* Only the commit thread uses it. */
@@ -46,8 +48,7 @@ struct home_watch {
 void home_watch_check(struct home_watch *watch);
 
 /*
- * Estimates the share of garbage in the tables by sampling entries at evenly spaced offsets. It
- * only reads; housekeeping.h schedules the sample and requests the compaction.
+ * Estimates the share of garbage in the tables by sampling entries at evenly spaced offsets.
  */
 
 struct garbage_sample {

@@ -44,7 +44,7 @@ MUST_CHECK enum varve_status store_check_segment(const struct store_files *files
                                                  bool *ret_in_log, struct varve_error *ret_error);
 
 /*
- * Checks that the tables of a version exist. It does not read their entries.
+ * Checks that the tables of a version exist.
  */
 
 /* Checks that each table's file exists and has the right length, and that its footer contains the

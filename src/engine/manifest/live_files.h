@@ -1,6 +1,7 @@
-/* engine/manifest/live_files.h: writes the LIVE file, and tracks the tables that are still being
- * written, because LIVE must list them too. It removes no table. See "Repair" in engine/repair/README.md. Thread
- * safe. */
+/*
+ * engine/manifest/live_files.h: writes the LIVE file, and tracks the tables that are still being
+ * written, because LIVE must list them too. See "Repair" in engine/repair/README.md. Thread safe.
+ */
 #ifndef ENGINE_MANIFEST_LIVE_FILES_H
 #define ENGINE_MANIFEST_LIVE_FILES_H
 

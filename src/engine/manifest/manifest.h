@@ -1,6 +1,6 @@
 /*
  * engine/manifest/manifest.h: the structure of the store (tables, log segments, counters) in
- * memory, and its durable edits. It knows neither memtables nor readers.
+ * memory, and its durable edits.
  */
 #ifndef ENGINE_MANIFEST_MANIFEST_H
 #define ENGINE_MANIFEST_MANIFEST_H

@@ -1,8 +1,7 @@
 /*
  * engine/manifest/read_state.h: the read state references everything that a read needs: the active
  * memtable, the memtables waiting for a flush, and the version. A read state is immutable except
- * for its reference count; each change publishes a new one. This file reads no memtable or table
- * entries.
+ * for its reference count; each change publishes a new one.
  */
 #ifndef ENGINE_MANIFEST_READ_STATE_H
 #define ENGINE_MANIFEST_READ_STATE_H

@@ -1,7 +1,7 @@
 /*
  * engine/manifest/removal.h: removes the files of tables that no version contains any more.
  * Removing a large file takes milliseconds, so a reader or event loop that drops the last reference
- * to a table only queues it. This file does not decide which tables are obsolete. Thread safe.
+ * to a table only queues it. Thread safe.
  */
 #ifndef ENGINE_MANIFEST_REMOVAL_H
 #define ENGINE_MANIFEST_REMOVAL_H

@@ -1,7 +1,6 @@
 /*
  * engine/manifest/version_set.h: the current version and the read state. Makes a manifest edit
- * durable, and then publishes the read state that follows from it. Does not know the log or the
- * write queue.
+ * durable, and then publishes the read state that follows from it.
  */
 #ifndef ENGINE_MANIFEST_VERSION_SET_H
 #define ENGINE_MANIFEST_VERSION_SET_H

@@ -1,8 +1,7 @@
 /*
  * engine/memtable/entry_tree.h: entries in internal-key order in memory: a linked list, and over it
  * a B+ tree (Bayer and McCreight, 1972) to find a place in it. One writer at a time; readers need
- * no lock and may run beside it. Nothing is removed. All memory comes from one arena. The tree
- * knows neither batches nor snapshots.
+ * no lock and may run beside it. Nothing is removed. All memory comes from one arena.
  */
 #ifndef ENGINE_MEMTABLE_ENTRY_TREE_H
 #define ENGINE_MEMTABLE_ENTRY_TREE_H

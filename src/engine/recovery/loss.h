@@ -1,6 +1,6 @@
 /*
  * engine/recovery/loss.h: finds what is lost if a store with a damaged log is opened in recovery
- * mode salvage or point-in-time, and writes a report for people. It repairs nothing.
+ * mode salvage or point-in-time, and writes a report for people.
  */
 #ifndef ENGINE_RECOVERY_LOSS_H
 #define ENGINE_RECOVERY_LOSS_H

@@ -1,6 +1,6 @@
 /*
  * engine/recovery/recovery.h: recovers a store from its files and makes it ready for reads and
- * writes. It knows neither the write queue nor the background jobs. See "Recovery" in README.md.
+ * writes. See "Recovery" in README.md.
  */
 #ifndef ENGINE_RECOVERY_RECOVERY_H
 #define ENGINE_RECOVERY_RECOVERY_H

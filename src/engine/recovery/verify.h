@@ -1,6 +1,6 @@
 /*
  * engine/recovery/verify.h: variants of varve_verify that take an environment, for directories that
- * nobody else is using. This file repairs nothing.
+ * nobody else is using.
  */
 #ifndef ENGINE_RECOVERY_VERIFY_H
 #define ENGINE_RECOVERY_VERIFY_H

@@ -1,7 +1,7 @@
 /*
  * engine/repair/stage.h: manages the directory in which a repair writes its files (the stage), and
- * swaps those files with the originals. It does not read the entries of tables or the log. Not
- * thread safe. All calls return the errors of the environment.
+ * swaps those files with the originals. Not thread safe. All calls return the errors of the
+ * environment.
  */
 #ifndef ENGINE_REPAIR_STAGE_H
 #define ENGINE_REPAIR_STAGE_H

@@ -2,8 +2,7 @@
  * engine/table/block_cache.h: verified data blocks in memory, in shards. Blocks share one budget
  * with the index and filter blocks of open tables. Indexes and filters may push the total beyond
  * the budget, up to `together_bytes` (see block_cache_new). Data blocks then keep an eighth of the
- * budget. Pinned blocks are never evicted. The cache does not know which tables belong to a store.
- * Thread safe.
+ * budget. Pinned blocks are never evicted. Thread safe.
  */
 #ifndef ENGINE_TABLE_BLOCK_CACHE_H
 #define ENGINE_TABLE_BLOCK_CACHE_H

@@ -1,7 +1,7 @@
 /*
  * engine/table/version.h: the set of tables that make up the store at one time. Immutable once
  * published, and reference counted. A replaced table's file is removed with the last version that
- * contains it. This file does not read the files of tables.
+ * contains it.
  */
 #ifndef ENGINE_TABLE_VERSION_H
 #define ENGINE_TABLE_VERSION_H

@@ -1,7 +1,7 @@
 /*
  * engine/wal/reserve.h: the reserve, a file that holds disk space for operations that free space.
- * It is removed when the disk is full, and puts are refused until it is complete again. These
- * functions touch no table. See "Disk space" in README.md.
+ * It is removed when the disk is full, and puts are refused until it is complete again. See "Disk
+ * space" in README.md.
  */
 #ifndef ENGINE_WAL_RESERVE_H
 #define ENGINE_WAL_RESERVE_H

@@ -1,6 +1,6 @@
 /*
  * engine/wal/wal.h: the segments of the log: the active one, rotation to the next, sealing the
- * previous one, and recycling. It does not know the write queue. See "WAL rotation" in README.md.
+ * previous one, and recycling. See "WAL rotation" in README.md.
  */
 #ifndef ENGINE_WAL_WAL_H
 #define ENGINE_WAL_WAL_H
@@ -46,7 +46,7 @@ void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_
 
 /*
  * Obsolete log segments that are kept for recycling, because their blocks are already allocated.
- * They are kept only while there is enough free space. This file does not touch live segments.
+ * They are kept only while there is enough free space.
  */
 
 #define WAL_SPARES_MAX 64
@@ -67,8 +67,7 @@ struct wal_spares {
 bool wal_spares_drop(struct wal_spares *spares);
 
 /*
- * Saves the invalid tail of a log segment, which recovery truncates, to lost/. It knows the store's
- * directory, but neither the log nor recovery.
+ * Saves the invalid tail of a log segment, which recovery truncates, to lost/.
  */
 
 /* A range of bytes in a segment that recovery discards. */

@@ -1,6 +1,5 @@
 /*
- * engine/write/batch.h: the content of a public batch, and how it is sealed for a commit. It does
- * not depend on a store.
+ * engine/write/batch.h: the content of a public batch, and how it is sealed for a commit.
  */
 #ifndef ENGINE_WRITE_BATCH_H
 #define ENGINE_WRITE_BATCH_H

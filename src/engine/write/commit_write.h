@@ -1,6 +1,6 @@
 /*
  * engine/write/commit_write.h: writes commit groups to the log and the memtable of a store, and
- * publishes them. It does not depend on the write queue.
+ * publishes them.
  */
 #ifndef ENGINE_WRITE_COMMIT_WRITE_H
 #define ENGINE_WRITE_COMMIT_WRITE_H

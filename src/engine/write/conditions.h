@@ -1,6 +1,5 @@
 /*
- * engine/write/conditions.h: the conditions of a batch, validated atomically with its commit. It
- * touches neither the write queue nor the log.
+ * engine/write/conditions.h: the conditions of a batch, validated atomically with its commit.
  *
  * Reading keys under wal.lock could block all writers on the disk. So a batch's keys are read
  * before it is queued, without a lock. Under the lock only later writes are checked, which are in
@@ -21,7 +20,7 @@
 
 /*
  * An index of keys with their revisions. A commit group uses one to track the keys that its earlier
- * members will write (the pending-write index). It does not depend on a store.
+ * members will write (the pending-write index).
  */
 
 /* A zeroed struct is an empty index. Keys are borrowed. */
