@@ -19,8 +19,8 @@
 #define STORE_AFTER_FRAMES 64u                  /* frames without a sync before mmap is used */
 #define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger frame buffer is freed, not reused */
 
-/* Preallocation for small frames that are synced one by one. See "Size of the log" in the engine's
- * DESIGN.md. */
+/* Preallocation for small frames that are synced one by one. See "Size of the log" in
+ * engine/wal/README.md. */
 #define SYNCED_FRAME_BYTES_MAX 512u
 #define SYNCED_PIECE_BYTES 4096u
 #define SYNCED_FILE_BYTES_MIN (256u << 10)

@@ -50,7 +50,7 @@ ORDERED_LAYERS = ['engine', 'service']
 # files that may access it: those that create it, and the public functions, whose callers pass it.
 WHOLE_STRUCTS = [
     ('src/engine/store.h', 'engine', r'\bdb->', {'api', 'api_read',  'db', 'stats'}),
-    ('src/engine/write/room.h', 'engine', r'\broom->', {'write'}),
+    ('src/engine/write/room.h', 'engine', r'\broom->', {'write/room'}),
 ]
 
 # Which layers may include a system header. The first matching pattern applies; a header without one

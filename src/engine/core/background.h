@@ -1,8 +1,9 @@
 /*
  * engine/core/background.h: schedules jobs on the worker pool: one flush at a time, one WAL
  * maintenance job after a rotation, and one compaction per compaction worker. A job that fails for
- * lack of space, memory or file descriptors is retried after a delay. "Write stalls" in engine/write/README.md
- * says what stalled writers rely on. For the jobs themselves, see jobs/jobs.h.
+ * lack of space, memory or file descriptors is retried after a delay. "Write stalls" in
+ * engine/write/README.md says what stalled writers rely on. For the jobs themselves, see
+ * jobs/jobs.h.
  */
 #ifndef ENGINE_CORE_BACKGROUND_H
 #define ENGINE_CORE_BACKGROUND_H

@@ -1,4 +1,5 @@
-/* "Read path" in engine/read/README.md explains why the visible sequence is read under the slot's lock. */
+/* "Read path" in engine/read/README.md explains why the visible sequence is read under the slot's
+ * lock. */
 #include "engine/manifest/read_state.h"
 
 #include <assert.h>

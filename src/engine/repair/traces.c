@@ -1,6 +1,6 @@
 /* File ids are never reused, so a recorded table removal or sealed length stays valid even if later
  * records are lost. */
-#include "engine/repair/job.h"
+#include "engine/repair/traces.h"
 
 #include <stdlib.h>
 

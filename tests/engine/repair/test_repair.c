@@ -377,8 +377,8 @@ static bool has_old_manifest(const struct trial *t)
 
 /*
  * Repairs a store whose manifest was truncated at the end of a record, without the trial's other
- * damage. Files replaced after that record look lost (see "Repair" in engine/repair/README.md), but all data must
- * be there.
+ * damage. Files replaced after that record look lost (see "Repair" in engine/repair/README.md), but
+ * all data must be there.
  */
 static void old_manifest_run(struct trial *t)
 {
