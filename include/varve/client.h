@@ -196,8 +196,8 @@ struct varve_client_backup {
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name,
                     struct varve_client_backup *ret_backup);
-/* Like varve_client_backup, for a store with damaged tables: see varve_backup_salvage in
- * varve/db.h. */
+/* Like varve_client_backup, for a store with damaged tables: see VARVE_BACKUP_SALVAGE in
+ * varve/backup.h. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup_salvage(struct varve_client *client, const char *name,
                             struct varve_client_backup *ret_backup);

@@ -15,39 +15,38 @@ extern "C" {
 #define VARVE_API __attribute__((visibility("default")))
 #define VARVE_MUST_CHECK __attribute__((warn_unused_result))
 
-/* Columns: name, number, human-readable text, HTTP status of the service's response. */
+/* Columns: name, number, human-readable text. */
 #define VARVE_STATUS_MAP(X)                                                                        \
-    X(OK, 0, "ok", 200)                                                                            \
-    X(NOT_FOUND, 1, "not found", 404)                                                              \
-    X(END, 2, "end reached", 200)                                                                  \
-    X(BUSY, 3, "busy, try again later", 503)                                                       \
-    X(CONFLICT, 4, "a condition does not hold", 412)                                               \
-    X(EXISTS, 5, "exists already", 409)                                                            \
-    X(WOULD_BLOCK, 6, "would have to wait for the disk", 503)                                      \
-    X(INVALID, -1, "invalid argument", 400)                                                        \
-    X(TOO_LARGE, -2, "too large", 413)                                                             \
-    X(NO_MEMORY, -3, "out of memory", 503)                                                         \
-    X(NO_FILES, -4, "out of file descriptors", 503)                                                \
-    X(IO, -5, "input/output error", 500)                                                           \
-    X(NO_SPACE, -6, "no space left on device", 507)                                                \
-    X(CORRUPT, -7, "damaged data", 500)                                                            \
-    X(READ_ONLY, -8, "the store is read-only", 503)                                                \
-    X(OUTCOME_UNKNOWN, -9, "the write may or may not have happened", 503)                          \
-    X(CLOSED, -10, "the store is closed", 503)                                                     \
-    X(LOCKED, -11, "another process holds the store", 503)                                         \
-    X(UNSUPPORTED, -12, "a newer or unknown format", 500)
+    X(OK, 0, "ok")                                                                                 \
+    X(NOT_FOUND, 1, "not found")                                                                   \
+    X(END, 2, "end reached")                                                                       \
+    X(BUSY, 3, "busy, try again later")                                                            \
+    X(CONFLICT, 4, "a condition does not hold")                                                    \
+    X(EXISTS, 5, "exists already")                                                                 \
+    X(WOULD_BLOCK, 6, "would have to wait for the disk")                                           \
+    X(INVALID, -1, "invalid argument")                                                             \
+    X(TOO_LARGE, -2, "too large")                                                                  \
+    X(NO_MEMORY, -3, "out of memory")                                                              \
+    X(NO_FILES, -4, "out of file descriptors")                                                     \
+    X(IO, -5, "input/output error")                                                                \
+    X(NO_SPACE, -6, "no space left on device")                                                     \
+    X(CORRUPT, -7, "damaged data")                                                                 \
+    X(READ_ONLY, -8, "the store is read-only")                                                     \
+    X(OUTCOME_UNKNOWN, -9, "the write may or may not have happened")                               \
+    X(CLOSED, -10, "the store is closed")                                                          \
+    X(LOCKED, -11, "another process holds the store")                                              \
+    X(UNSUPPORTED, -12, "a newer or unknown format")
 
 enum varve_status {
-#define VARVE_STATUS_ENUM(name, number, text, http) VARVE_##name = (number),
+#define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),
     VARVE_STATUS_MAP(VARVE_STATUS_ENUM)
 #undef VARVE_STATUS_ENUM
 };
 
-/* These return a status's name without the prefix ("NOT_FOUND"), its text, and its HTTP status. The
- * strings are static. An unknown number gives "UNKNOWN", "unknown status" and 500. */
+/* These return a status's name without the prefix ("NOT_FOUND") and its text. The
+ * strings are static. An unknown number gives "UNKNOWN" and "unknown status". */
 VARVE_API const char *varve_status_name(enum varve_status status);
 VARVE_API const char *varve_status_text(enum varve_status status);
-VARVE_API int varve_status_http(enum varve_status status);
 
 /* A human-readable description of a failure, for opening, recovery and options. Filled only on
  * failure. `path` is empty and `offset` is UINT64_MAX where they do not apply. */

@@ -70,7 +70,7 @@ enum varve_status error_set(struct varve_error *ret_error, enum varve_status sta
 const char *varve_status_name(enum varve_status status)
 {
     switch (status) {
-#define STATUS_NAME(name, number, text, http)                                                      \
+#define STATUS_NAME(name, number, text)                                                            \
     case VARVE_##name:                                                                             \
         return #name;
         VARVE_STATUS_MAP(STATUS_NAME)
@@ -82,23 +82,11 @@ const char *varve_status_name(enum varve_status status)
 const char *varve_status_text(enum varve_status status)
 {
     switch (status) {
-#define STATUS_TEXT(name, number, text, http)                                                      \
+#define STATUS_TEXT(name, number, text)                                                            \
     case VARVE_##name:                                                                             \
         return text;
         VARVE_STATUS_MAP(STATUS_TEXT)
 #undef STATUS_TEXT
     }
     return "unknown status";
-}
-
-int varve_status_http(enum varve_status status)
-{
-    switch (status) {
-#define STATUS_HTTP(name, number, text, http)                                                      \
-    case VARVE_##name:                                                                             \
-        return http;
-        VARVE_STATUS_MAP(STATUS_HTTP)
-#undef STATUS_HTTP
-    }
-    return 500;
 }

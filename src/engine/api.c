@@ -2,7 +2,8 @@
  * Public functions that only check their arguments and call a part of the store. Those for reads
  * and statistics are in api_read.c and stats.c.
  */
-#include <varve/db.h>
+#include <varve/async.h>
+#include <varve/backup.h>
 
 #include "engine/backup/backup.h"
 #include "engine/backup/checkpoint.h"
@@ -137,28 +138,16 @@ enum varve_status varve_checkpoint(struct varve_db *db, const char *path, uint64
                                      : checkpoint_create(&db->copies, path, ret_revision);
 }
 
-static enum varve_status backup_create_unless_forked(struct varve_db *db, const char *path,
-                                                     bool salvages,
-                                                     struct varve_backup_info *ret_info,
-                                                     struct varve_error *ret_error)
+enum varve_status varve_backup_create(struct varve_db *db, const char *path, unsigned flags,
+                                      struct varve_backup_info *ret_info,
+                                      struct varve_error *ret_error)
 {
     if (core_is_forked(&db->core))
         return error_set(
             ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
             "the store was opened by the parent process and cannot be used after fork");
-    return backup_create(&db->copies, path, salvages, ret_info, ret_error);
-}
-
-enum varve_status varve_backup_create(struct varve_db *db, const char *path,
-                                      struct varve_backup_info *ret_info,
-                                      struct varve_error *ret_error)
-{
-    return backup_create_unless_forked(db, path, false, ret_info, ret_error);
-}
-
-enum varve_status varve_backup_salvage(struct varve_db *db, const char *path,
-                                       struct varve_backup_info *ret_info,
-                                       struct varve_error *ret_error)
-{
-    return backup_create_unless_forked(db, path, true, ret_info, ret_error);
+    if ((flags & ~(unsigned)VARVE_BACKUP_SALVAGE) != 0)
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
+                         flags);
+    return backup_create(&db->copies, path, flags == VARVE_BACKUP_SALVAGE, ret_info, ret_error);
 }

@@ -78,7 +78,7 @@ static void format_write(const char *dir)
     must_ok(env_make_dir(env_posix(), dir));
     db_abandon(store_write(join(path, dir, "killed"), VARVE_COMPRESSION_LZ4));
     struct varve_db *db = store_write(join(path, dir, "closed"), VARVE_COMPRESSION_ZSTD);
-    must_ok(varve_backup_create(db, join(path, dir, "backup"), NULL, NULL));
+    must_ok(varve_backup_create(db, join(path, dir, "backup"), 0, NULL, NULL));
     must_ok(varve_close(db));
 }
 

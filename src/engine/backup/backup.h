@@ -1,18 +1,18 @@
 /*
- * engine/backup/backup.h: internal forms of the backup functions of varve/db.h. They take the parts
- * of an open store, or an explicit env. checkpoint.h does the copying of an open store.
+ * engine/backup/backup.h: internal forms of the backup functions of varve/backup.h. They take the
+ * parts of an open store, or an explicit env. checkpoint.h does the copying of an open store.
  */
 #ifndef ENGINE_BACKUP_BACKUP_H
 #define ENGINE_BACKUP_BACKUP_H
 
-#include <varve/db.h>
+#include <varve/backup.h>
 
 #include "base/status.h"
 #include "os/env.h"
 
 struct checkpoint_source;
 
-/* Implements varve_backup_create, or varve_backup_salvage if `salvages` is set. */
+/* Implements varve_backup_create. */
 MUST_CHECK enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
                                            bool salvages, struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);

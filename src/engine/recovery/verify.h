@@ -5,7 +5,7 @@
 #ifndef ENGINE_RECOVERY_VERIFY_H
 #define ENGINE_RECOVERY_VERIFY_H
 
-#include <varve/db.h>
+#include <varve/backup.h>
 
 #include "base/status.h"
 #include "os/env.h"

@@ -3,6 +3,8 @@
  * complete. */
 #include "engine/repair/repair.h"
 
+#include <varve/backup.h>
+
 #include "base/minmax.h"
 #include "engine/core/lineage.h"
 #include "engine/recovery/verify.h"

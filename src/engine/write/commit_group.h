@@ -7,6 +7,8 @@
 
 #include <stdbool.h>
 
+#include <varve/async.h>
+
 #include "engine/write/request.h"
 
 struct commit_group {

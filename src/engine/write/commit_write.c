@@ -6,6 +6,8 @@
 
 #include <assert.h>
 
+#include <varve/async.h>
+
 #include "engine/core/core.h"
 #include "engine/memtable/memtable.h"
 #include "engine/wal/reserve.h"

@@ -9,7 +9,7 @@
 
 #include <stdbool.h>
 
-#include <varve/db.h>
+#include <varve/async.h>
 
 #include "engine/write/batch.h"
 #include "os/sync.h"

@@ -8,7 +8,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 
-#include <varve/db.h>
+#include <varve/stats.h>
 
 #include "engine/plan/plan.h"
 #include "os/sync.h"

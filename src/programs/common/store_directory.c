@@ -7,9 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <varve/backup.h>
 #include <varve/batch.h>
-#include <varve/db.h>
 #include <varve/iterator.h>
+#include <varve/stats.h>
 
 #include "base/buf.h"
 #include "programs/common/key_range.h"
@@ -359,7 +360,7 @@ static enum varve_status directory_backup(struct store *store, const char *name,
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status =
-        (salvages ? varve_backup_salvage : varve_backup_create)(dir->db, name, &info, &error);
+        varve_backup_create(dir->db, name, salvages ? VARVE_BACKUP_SALVAGE : 0, &info, &error);
     if (status != VARVE_OK)
         return fail(dir, status, error.text);
     *ret_backup = (struct varve_client_backup){.revision = info.revision,

@@ -1,7 +1,7 @@
 /* varve-tool backup: opens the store, which includes crash recovery, and backs it up. */
 #include <stdio.h>
 
-#include <varve/db.h>
+#include <varve/backup.h>
 
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
@@ -19,7 +19,7 @@ static int run(char **operands, bool json)
     enum varve_status status = varve_open(operands[0], &options, &db, &error);
     if (status != VARVE_OK)
         return tool_fail("cannot open the store", status, &error);
-    status = varve_backup_create(db, operands[1], &info, &error);
+    status = varve_backup_create(db, operands[1], 0, &info, &error);
     enum varve_status closed = varve_close(db);
     if (status != VARVE_OK)
         return tool_fail("the backup failed", status, &error);

@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include <varve/db.h>
+#include <varve/backup.h>
 
 #include "engine/core/store_dir.h"
 #include "programs/common/print_line.h"

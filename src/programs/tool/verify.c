@@ -6,7 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include <varve/db.h>
+#include <varve/backup.h>
 
 #include "base/buf.h"
 #include "format/backup_list.h"

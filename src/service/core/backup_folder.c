@@ -13,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <varve/db.h>
+#include <varve/stats.h>
 
 #include "base/buf.h"
 #include "os/env.h"
@@ -52,8 +52,8 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
     enum varve_status status = path_make(service, name, &path);
     if (status == VARVE_OK)
-        status = (salvage ? varve_backup_salvage : varve_backup_create)(
-            service_db(service), (const char *)path.data, ret_info, &error);
+        status = varve_backup_create(service_db(service), (const char *)path.data,
+                                     salvage ? VARVE_BACKUP_SALVAGE : 0, ret_info, &error);
     buf_deinit(&path);
     if (status != VARVE_OK) {
         log_failure(service, "backup", name, status, &error);

@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 
+#include <varve/backup.h>
 #include <varve/slice.h>
 
 #include "base/status.h"
@@ -18,7 +19,7 @@ struct varve_backup_info;
 bool backup_name_is_valid(struct varve_slice name);
 
 /* Makes a backup and logs the result. It reads the whole store, so it may take long. Thread safe.
- * Statuses are those of varve_backup_create or varve_backup_salvage. */
+ * Statuses are those of varve_backup_create. */
 MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
                                                 bool salvage, struct varve_backup_info *ret_info);
 

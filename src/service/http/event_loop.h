@@ -17,7 +17,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <varve/db.h>
+#include <varve/async.h>
 
 #include "base/status.h"
 #include "service/core/meter.h"

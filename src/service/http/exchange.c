@@ -12,6 +12,8 @@
 
 #include <string.h>
 
+#include <varve/async.h>
+
 #include "service/config/limits.h"
 #include "service/message/headers.h"
 

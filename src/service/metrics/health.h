@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 
-#include <varve/db.h>
+#include <varve/stats.h>
 
 #include "service/core/service.h"
 

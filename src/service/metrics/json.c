@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <varve/stats.h>
+
 #include "base/histogram.h"
 #include "service/core/resources.h"
 #include "service/metrics/metrics.h"

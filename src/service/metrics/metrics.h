@@ -5,7 +5,7 @@
 #ifndef SERVICE_METRICS_METRICS_H
 #define SERVICE_METRICS_METRICS_H
 
-#include <varve/db.h>
+#include <varve/stats.h>
 
 #include "base/buf.h"
 #include "base/status.h"

@@ -12,6 +12,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include <varve/stats.h>
+
 #include "service/config/shares.h"
 #include "service/core/resources.h"
 #include "service/metrics/health.h"

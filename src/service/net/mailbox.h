@@ -10,7 +10,7 @@
 
 #include <stdatomic.h>
 
-#include <varve/db.h>
+#include <varve/async.h>
 
 #include "base/status.h"
 

@@ -2,6 +2,8 @@
  * Commands that concern the connection, and those that client libraries send when they connect.
  * They report Redis version 7.0.0, whose behaviour varve's commands follow.
  */
+#include <varve/stats.h>
+
 #include "service/resp/handlers.h"
 
 #include <stdio.h>

@@ -15,6 +15,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <varve/async.h>
+
 #include "service/config/limits.h"
 #include "service/config/shares.h"
 #include "service/core/service.h"

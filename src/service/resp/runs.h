@@ -11,6 +11,8 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+#include <varve/async.h>
+
 #include "os/thread_pool.h"
 #include "service/core/transaction.h"
 #include "service/net/mailbox.h"

@@ -15,7 +15,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <varve/db.h>
+#include <varve/async.h>
 #include <varve/iterator.h>
 
 #include "base/buf.h"

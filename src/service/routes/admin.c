@@ -8,7 +8,8 @@
 #include <jansson.h>
 #include <string.h>
 
-#include <varve/db.h>
+#include <varve/backup.h>
+#include <varve/stats.h>
 
 #include "base/slice.h"
 #include "service/body/json_body.h"

@@ -12,6 +12,7 @@
 #include "one_loop.h"
 #include "os/sync.h"
 #include "suite.h"
+#include <varve/stats.h>
 
 #define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
 #define BATCH_REQUEST                                                                              \

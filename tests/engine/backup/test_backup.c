@@ -56,7 +56,7 @@ static void fixture_init(struct copy_fixture *f)
     fill(f, 30);
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
-    ck_assert_int_eq(varve_backup_create(f->db, BACKUP, &info, &error), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(f->db, BACKUP, 0, &info, &error), VARVE_OK);
     ck_assert_uint_eq(info.revision, f->revision);
     ck_assert_uint_eq(info.store_time_ms, 1700000000000);
     ck_assert_uint_ge(info.files, 5);
@@ -347,29 +347,32 @@ TEST(test_finds_damage_during_the_backup)
     uint64_t id = version->levels[l].runs[0].tables[0]->meta.file_id;
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
     ck_assert(crash_env_flip_byte(f.crash, path, 100, 1));
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", NULL, &error), VARVE_CORRUPT);
+    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
     ck_assert(strstr(error.path, strrchr(path, '/')) != NULL);
     ck_assert(!copy_exists(f.env, "/second") && !copy_exists(f.env, "/second.partial"));
 
     /* Once the damage is known, a normal backup still fails, but a salvage backup succeeds. */
     struct varve_backup_info info = {0};
     rig_run_jobs(f.db);
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", NULL, &error), VARVE_CORRUPT);
+    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
     const struct fault_rule no_copies = {
         .operations = FAULT_WRITE, .pattern = "*.sst", .at = 1, .status = VARVE_NO_SPACE};
     must_ok(varve_flush(f.db, true));
     fault_env_set_rule(f.fault, &no_copies); /* a readable table is linked, and needs no space */
-    ck_assert_int_eq(varve_backup_salvage(f.db, "/second", &info, &error), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, &info, &error),
+                     VARVE_OK);
     fault_env_set_rule(f.fault, NULL);
     ck_assert_uint_eq(info.tables_damaged, 1);
     must_ok(env_remove(f.env, path));
-    ck_assert_int_eq(varve_backup_salvage(f.db, "/third", &info, &error), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, &info, &error),
+                     VARVE_OK);
     const struct fault_rule no_links = {
         .operations = FAULT_LINK, .at = 1, .for_good = true, .status = VARVE_UNSUPPORTED};
     fault_env_set_rule(f.fault, &no_links);
-    ck_assert_int_eq(varve_backup_salvage(f.db, "/copied", &info, &error), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(f.db, "/copied", VARVE_BACKUP_SALVAGE, &info, &error),
+                     VARVE_OK);
     ck_assert_uint_eq(info.tables_damaged, 1);
-    ck_assert_int_eq(varve_backup_create(f.db, "/refused", NULL, &error), VARVE_IO);
+    ck_assert_int_eq(varve_backup_create(f.db, "/refused", 0, NULL, &error), VARVE_IO);
     fault_env_set_rule(f.fault, NULL);
     ck_assert_int_eq(backup_restore("/third", RESTORED, f.env, NULL, &error), VARVE_OK);
     struct varve_db *restored = NULL;
@@ -426,7 +429,7 @@ TEST(test_power_cuts)
                                     .hook = cut_hook,
                                     .context = &check};
     fault_env_set_rule(fault, &rule);
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", &info, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, &info, NULL), VARVE_OK);
     check.path = RESTORED;
     check.is_backup = false;
     ck_assert_int_eq(backup_restore("/second", RESTORED, env, NULL, NULL), VARVE_OK);
@@ -581,7 +584,7 @@ TEST(test_under_load)
     for (int i = 0; i < LOAD_BACKUPS; i++) {
         snprintf(path[i], sizeof path[i], "%s/backup-%d", dir.path, i);
         copy_load_advance(load, 700);
-        ck_assert_int_eq(varve_backup_create(db, path[i], &infos[i], NULL), VARVE_OK);
+        ck_assert_int_eq(varve_backup_create(db, path[i], 0, &infos[i], NULL), VARVE_OK);
     }
     copy_load_advance(load, 3000);
     copy_load_stop(load);

@@ -65,7 +65,7 @@ TEST(salvage_loses_only_the_bad_sector)
     rule.hook = rule_count_down;
     rule.context = &end;
     fault_env_set_rule(f.fault, &rule);
-    must_ok(varve_backup_salvage(f.db, "/second", NULL, NULL));
+    must_ok(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, NULL, NULL));
     must_ok(backup_restore("/second", RESTORED, f.env, NULL, NULL));
     must_ok(db_open(RESTORED, &f.options, f.env, true, &restored, NULL));
     ck_assert_uint_gt(readable_keys(restored, &f.model), in_other_tables);
@@ -77,6 +77,7 @@ TEST(salvage_loses_only_the_bad_sector)
     rule = (struct fault_rule){
         .operations = FAULT_WRITE, .pattern = rule.pattern, .at = 1, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
-    ck_assert_int_eq(varve_backup_salvage(f.db, "/third", NULL, NULL), VARVE_IO);
+    ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, NULL, NULL),
+                     VARVE_IO);
     copy_fixture_deinit(&f);
 }

@@ -335,7 +335,7 @@ TEST(interrupt_ends_the_waits)
     varve_interrupt(db);
     expect_closed(threads);
     ck_assert_int_eq(varve_compact(db, true), VARVE_CLOSED);
-    ck_assert_int_eq(varve_backup_create(db, "/backup", NULL, NULL), VARVE_CLOSED);
+    ck_assert_int_eq(varve_backup_create(db, "/backup", 0, NULL, NULL), VARVE_CLOSED);
     ck_assert_int_eq(varve_compact(db, false), VARVE_OK);
     rig_put(db, "later", "v", VARVE_SYNC_ON);
     atomic_store(&store.let_go, true);
@@ -345,7 +345,7 @@ TEST(interrupt_ends_the_waits)
     rig_expect(db, "later", "v");
     ck_assert_int_eq(varve_delete(db, varve_slice_str("later"), VARVE_SYNC_ON, NULL), VARVE_OK);
     rig_expect_model(db, NULL, &model, true);
-    ck_assert_int_eq(varve_backup_create(db, "/backup", NULL, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(db, "/backup", 0, NULL, NULL), VARVE_OK);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
     crash_env_free(crash);

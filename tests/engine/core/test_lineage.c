@@ -71,7 +71,7 @@ TEST_LOOP(copies_share_no_revision, 0, 2)
 
     put(origin, "in all of them"); /* stays in the WAL, which each copy replays */
     if (_i % 2 == 0)
-        ck_assert_int_eq(varve_backup_create(origin, BACKUP, NULL, NULL), VARVE_OK);
+        ck_assert_int_eq(varve_backup_create(origin, BACKUP, 0, NULL, NULL), VARVE_OK);
     for (unsigned c = 0; c < COPIES; c++) {
         if (_i % 2 == 0)
             ck_assert_int_eq(backup_restore(BACKUP, paths[c], env, NULL, NULL), VARVE_OK);

@@ -261,7 +261,7 @@ static int child_calls(struct varve_db *db, struct varve_iterator *it, struct va
         varve_flush(db, true),
         varve_compact(db, true),
         varve_checkpoint(db, path, NULL),
-        varve_backup_create(db, path, NULL, NULL),
+        varve_backup_create(db, path, 0, NULL, NULL),
     };
     for (size_t i = 0; i < sizeof calls / sizeof calls[0]; i++)
         if (calls[i] != VARVE_CLOSED)
@@ -433,16 +433,16 @@ TEST(backup_follows_no_symbolic_links)
     fill(db, 'a');
     must(mkdir(in_dir("backups"), 0755) == 0);
     must(symlink(in_dir("other"), in_dir("backups/one.partial")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/one"), NULL, &error), VARVE_IO);
+    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/one"), 0, NULL, &error), VARVE_IO);
 
     must(mkdir(in_dir("backups/two.partial"), 0755) == 0);
     must(symlink(in_dir("other/CURRENT"), in_dir("backups/two.partial/CURRENT.tmp")) == 0);
     must(link(in_dir("other/CURRENT"), in_dir("backups/two.partial/BACKUP.tmp")) == 0);
     must(symlink(in_dir("elsewhere"), in_dir("backups/two.partial/LOCK")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), NULL, &error), VARVE_IO);
+    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), 0, NULL, &error), VARVE_IO);
     ck_assert(!exists("elsewhere"));
     must(unlink(in_dir("backups/two.partial/LOCK")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), NULL, &error), VARVE_OK);
+    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), 0, NULL, &error), VARVE_OK);
     ck_assert_int_eq(varve_backup_verify(in_dir("backups/two"), NULL, &error), VARVE_OK);
     close_store(db);
     other = open_store(in_dir("other"));

@@ -17,6 +17,7 @@
 #include "engine/write/stall.h"
 #include "must.h"
 #include "suite.h"
+#include <varve/async.h>
 
 #define MEMBERS_MAX 8u
 #define BASE 10u /* the last sequence before the test */

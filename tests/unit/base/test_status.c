@@ -1,4 +1,4 @@
-/* Every status has a name, a text and an HTTP status, and errors have the details that users need.
+/* Every status has a name and a text, and errors have the details that users need.
  * Also checks that the hash, which is part of the on-disk format, does not change. */
 #include <string.h>
 
@@ -8,16 +8,14 @@
 
 TEST(every_status_is_described)
 {
-#define CHECK_STATUS(name, number, text, http)                                                     \
+#define CHECK_STATUS(name, number, text)                                                           \
     ck_assert_int_eq(VARVE_##name, number);                                                        \
     ck_assert_str_eq(varve_status_name(VARVE_##name), #name);                                      \
-    ck_assert_str_eq(varve_status_text(VARVE_##name), text);                                       \
-    ck_assert_int_eq(varve_status_http(VARVE_##name), http);
+    ck_assert_str_eq(varve_status_text(VARVE_##name), text);
     VARVE_STATUS_MAP(CHECK_STATUS)
 #undef CHECK_STATUS
     ck_assert_str_eq(varve_status_name((enum varve_status)99), "UNKNOWN");
     ck_assert_str_eq(varve_status_text((enum varve_status)99), "unknown status");
-    ck_assert_int_eq(varve_status_http((enum varve_status)99), 500);
     ck_assert(status_failed(VARVE_IO));
     ck_assert(!status_failed(VARVE_OK) && !status_failed(VARVE_NOT_FOUND));
 }

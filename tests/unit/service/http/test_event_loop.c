@@ -18,6 +18,7 @@
 #include "service/net/listener.h"
 #include "service/resp/loops.h"
 #include "support.h"
+#include <varve/async.h>
 
 #define TIMEOUT_S 60
 #define REQUESTS 200

@@ -85,21 +85,27 @@ TEST(connections_and_retries)
     }
 }
 
-/* Each status of the store has the HTTP status that the public header documents. */
+/* Each status of the store has a detail, and its HTTP status. */
 TEST(statuses_of_the_store)
 {
-    static const enum varve_status statuses[] = {
-#define STATUS_VALUE(name, number, text, http) VARVE_##name,
-        VARVE_STATUS_MAP(STATUS_VALUE)
-#undef STATUS_VALUE
-    };
-    for (size_t i = 0; i < COUNT_OF(statuses); i++) {
+    static const int failures[] = {
+        [-VARVE_INVALID] = 400,  [-VARVE_TOO_LARGE] = 413, [-VARVE_NO_MEMORY] = 503,
+        [-VARVE_NO_FILES] = 503, [-VARVE_IO] = 500,        [-VARVE_NO_SPACE] = 507,
+        [-VARVE_CORRUPT] = 500,  [-VARVE_READ_ONLY] = 503, [-VARVE_OUTCOME_UNKNOWN] = 503,
+        [-VARVE_CLOSED] = 503,   [-VARVE_LOCKED] = 503,    [-VARVE_UNSUPPORTED] = 500};
+    static const int outcomes[] = {[VARVE_NOT_FOUND] = 404,
+                                   [VARVE_BUSY] = 503,
+                                   [VARVE_CONFLICT] = 412,
+                                   [VARVE_EXISTS] = 409,
+                                   [VARVE_WOULD_BLOCK] = 503};
+
+    for (int status = VARVE_UNSUPPORTED; status <= VARVE_WOULD_BLOCK; status++) {
         struct problem problem = {0};
-        if (statuses[i] == VARVE_OK || statuses[i] == VARVE_END)
+        if (status == VARVE_OK || status == VARVE_END)
             continue;
-        ck_status(problem_set_status(&problem, statuses[i]), statuses[i]);
-        ck_assert_msg(problem_http_status(&problem) == varve_status_http(statuses[i]), "%s",
-                      varve_status_name(statuses[i]));
+        ck_status(problem_set_status(&problem, status), status);
+        ck_assert_int_eq(problem_http_status(&problem),
+                         status < 0 ? failures[-status] : outcomes[status]);
         ck_assert(problem.detail[0] != '\0');
         problem_deinit(&problem);
     }

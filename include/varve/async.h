@@ -1,0 +1,55 @@
+/*
+ * varve/async.h: asynchronous writes. The caller provides the memory of a request, and gets
+ * finished requests back through a receiver. All requests of a commit group arrive in one call, so
+ * that an event loop is woken up once for all of them.
+ */
+#ifndef VARVE_ASYNC_H
+#define VARVE_ASYNC_H
+
+#include <varve/db.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+struct varve_write_request;
+
+struct varve_write_receiver {
+    /* Receives finished requests, linked by `next` in commit order. Called on a thread of the store
+     * or on the thread of another writer. It must be quick, must not block and must not call the
+     * store. */
+    void (*deliver)(struct varve_write_receiver *receiver, struct varve_write_request *list);
+};
+
+struct varve_write_request {
+    /* set by the caller */
+    struct varve_batch *batch; /* borrowed until delivered */
+    struct varve_write_receiver *receiver;
+    enum varve_sync sync;
+    /* set on delivery */
+    enum varve_status status; /* as varve_write returns it */
+    uint64_t revision;
+    struct varve_write_request *next;
+    /* private to the store until delivery */
+    void *reserved[6];
+};
+
+/* VARVE_OK: the request is queued and belongs to the store until it is delivered, exactly once,
+ * which may happen before this call returns. Otherwise it was not queued: VARVE_INVALID (also for a
+ * batch without operations), VARVE_TOO_LARGE, VARVE_BUSY, VARVE_CLOSED, VARVE_NO_MEMORY. The keys
+ * of conditions are read first, which may wait for the disk. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_write_async(struct varve_db *db,
+                                                               struct varve_write_request *request);
+
+/* Queues a list of requests, linked by `next`, in order. An event loop uses it to submit all writes
+ * of one iteration. Never waits for the disk. Every request is delivered; one that
+ * varve_write_async would have refused has that failure as its status. A request delivered with
+ * VARVE_WOULD_BLOCK was not written, because the keys of its conditions must be read from disk;
+ * pass it to varve_write_async on another thread. */
+VARVE_API void varve_write_async_list(struct varve_db *db, struct varve_write_request *list);
+
+#ifdef __cplusplus
+}
+#endif
+
+#endif

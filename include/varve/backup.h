@@ -1,0 +1,107 @@
+/*
+ * varve/backup.h: checkpoints, backups and the verification of stores. Thread safe.
+ *
+ * For copies of an open store, `path` is the directory to create; its parent must
+ * exist. The copy is made in `path`.partial and renamed when it is complete. If a crash leaves a
+ * partial copy, the next copy to the same parent directory deletes it. VARVE_EXISTS: `path` exists.
+ * VARVE_LOCKED: another call is creating it. `ret_error` may be NULL.
+ */
+#ifndef VARVE_BACKUP_H
+#define VARVE_BACKUP_H
+
+#include <varve/db.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* Creates a new store with the current state of `db`; `ret_revision` (may be NULL) receives the
+ * revision of that state. Tables are hard-linked, or copied if `path` is on another file system.
+ * Writers wait only while the log rotates to a new segment. Open the copy with varve_open; it then
+ * has its own history and revisions. VARVE_EXISTS, VARVE_LOCKED, VARVE_NOT_FOUND (no parent),
+ * VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_OUTCOME_UNKNOWN (the rotation failed),
+ * VARVE_CLOSED (see varve_interrupt), VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_checkpoint(struct varve_db *db, const char *path,
+                                                              uint64_t *ret_revision);
+
+struct varve_backup_info {
+    uint64_t revision, store_time_ms; /* revision and store time of the backed-up state */
+    uint64_t files, bytes;
+    uint64_t tables_damaged; /* only set with VARVE_BACKUP_SALVAGE */
+    /* The store's `history` (see varve_stats), or 0 if it had none. Only set by
+     * varve_backup_create and varve_backup_read. */
+    uint64_t history;
+};
+
+enum varve_backup_flag {
+    /* For a store with damaged tables (`tables_damaged` in its statistics): copies those tables
+     * with zeros in place of unreadable parts, omits any whose file cannot be opened, and verifies
+     * all other tables. A store restored from this backup is damaged to the same extent. */
+    VARVE_BACKUP_SALVAGE = 1 << 0,
+};
+
+/* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums.
+ * `flags` is 0 or a mask of enum varve_backup_flag. Fails like varve_checkpoint, with VARVE_INVALID
+ * for an unknown flag, and with VARVE_CORRUPT if the store is damaged. When salvaging, that means
+ * damage that was not known before; try again when the statistics show it. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_create(struct varve_db *db,
+                                                                 const char *path, unsigned flags,
+                                                                 struct varve_backup_info *ret_info,
+                                                                 struct varve_error *ret_error);
+
+/* Compares all files with the backup's checksum list, then verifies the store like varve_verify.
+ * Changes nothing. VARVE_CORRUPT: not a backup, or an incomplete or damaged one; `ret_error` names
+ * the file. VARVE_NOT_FOUND: no such directory. VARVE_LOCKED: it is open as a store.
+ * VARVE_UNSUPPORTED: a newer format. VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_verify(const char *path,
+                                                                 struct varve_backup_info *ret_info,
+                                                                 struct varve_error *ret_error);
+
+/* Returns a backup's metadata, without reading its data files. Fails like varve_backup_verify. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_read(const char *path,
+                                                               struct varve_backup_info *ret_info,
+                                                               struct varve_error *ret_error);
+
+/* Removes a backup. If a crash interrupts this, the remaining files are never mistaken for a
+ * backup. Fails like varve_backup_verify, and with VARVE_EXISTS if the directory has files that do
+ * not belong to the backup. Those files are kept in `path`.partial. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_remove(const char *path,
+                                                                 struct varve_error *ret_error);
+
+/* Copies a backup to a new store and compares each file with the backup's checksum list.
+ * `store_path` must be either a new path or an empty directory, such as a mount point. An
+ * interrupted restore leaves a directory that varve_open refuses; restore into it again. Fails like
+ * varve_backup_verify, and with VARVE_EXISTS, VARVE_NO_SPACE or VARVE_LOCKED for `store_path`. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_backup_restore(const char *backup_path, const char *store_path,
+                     struct varve_backup_info *ret_info, struct varve_error *ret_error);
+
+/* Deletes the leftovers of interrupted checkpoints, backups and restores from the directory `dir`.
+ * Each checkpoint, backup and restore also does this in the parent directory of its destination.
+ * VARVE_NOT_FOUND, VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_clear(const char *dir,
+                                                                uint64_t *ret_count);
+
+struct varve_verify_report {
+    uint64_t revision; /* the newest commit */
+    uint64_t tables, blocks, entries, table_bytes;
+    uint64_t segments, frames;
+    uint64_t problems;   /* number of damaged places found */
+    uint64_t unfinished; /* torn tails of manifest and log, which the next open truncates */
+};
+/* Called for each finding, which is borrowed until the call returns. */
+typedef void (*varve_verify_fn)(void *context, const struct varve_error *found, bool is_damage);
+
+/* Reads every block and frame of a closed store and changes nothing. `each` may be NULL.
+ * VARVE_CORRUPT: the store is damaged; `ret_error` has the first problem. VARVE_NOT_FOUND: no
+ * store. VARVE_LOCKED: it is open. Any other failure ends the check without a result. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_verify(const char *path, varve_verify_fn each,
+                                                          void *context,
+                                                          struct varve_verify_report *ret_report,
+                                                          struct varve_error *ret_error);
+
+#ifdef __cplusplus
+}
+#endif
+
+#endif
