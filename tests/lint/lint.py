@@ -82,8 +82,13 @@ UNSAFE = (r'gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|at
           r'mktemp|system|popen')
 LOCKING = r'pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*'
 
-# Calls that only one file of a layer may make: layer, call, file, purpose.
+# Calls that only one file of a layer may make: layer, call, file (or files), purpose.
 OWNED_CALLS = [
+    ('service', r'\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(',
+     'src/service/net/loop.c', 'only the event loop waits for sockets'),
+    ('service', r'\bpoll\s*\((?![^;]*, 0\))',
+     'src/service/net/loop.c src/service/server.c src/service/log/writer.c',
+     'only the event loop waits for sockets; the server waits for signals, the log for its file'),
     ('engine', r'->\s*deliver\s*\(', 'src/engine/write/request.c',
      'write requests go back by request_list_return()'),
 ]
@@ -370,7 +375,7 @@ def check_calls(sources):
             line = source.line_of(match.start())
             yield source.path, line, f'{match[1]}() is not used here', False
         for layer, call, owner, what in OWNED_CALLS:
-            if source.layer == layer and source.path != owner:
+            if source.layer == layer and source.path not in owner.split():
                 for match in re.finditer(call, source.code):
                     yield source.path, source.line_of(match.start()), what, False
 

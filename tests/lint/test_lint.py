@@ -67,6 +67,13 @@ class LintTest(unittest.TestCase):
                           '/* Rows. */\nvoid row_end(struct row *row)\n{\n'
                           '    row->receiver->deliver(row->receiver, row);\n}\n')
 
+    def test_second_loop_that_waits_for_sockets(self):
+        self.put('src/service/meson.build', "files('row.c')\n")
+        for call in ('epoll_wait(fd, events, 1, 0)', 'accept4(fd, 0, 0, 0)', 'poll(events, 1, 9)'):
+            with self.subTest(call):
+                self.assert_found('calls', 'src/service/row.c',
+                                  '/* Rows. */\nvoid row_wait(int fd)\n{\n    %s;\n}\n' % call)
+
     def test_clean_tree(self):
         self.assertEqual(self.findings(), set())
         self.assertEqual(self.findings(warnings=True), set())

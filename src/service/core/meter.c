@@ -131,7 +131,7 @@ void meter_merge(struct meter *into, const struct meter *from)
         counter_merge(&into->denials[denial], &from->denials[denial]);
     counter_merge(&into->streams_started, &from->streams_started);
     counter_merge(&into->stream_items, &from->stream_items);
-    for (int cut = 0; cut < SCAN_CUT_COUNT; cut++)
+    for (int cut = 0; cut < CANCEL_REASON_COUNT; cut++)
         counter_merge(&into->scans_cut[cut], &from->scans_cut[cut]);
     for (int op = 0; op < METER_OP_COUNT; op++)
         counter_merge(&into->deferred[op], &from->deferred[op]);
@@ -171,12 +171,12 @@ const char *meter_denial_name(enum meter_denial denial)
 }
 
 static const char *const cut_labels[] = {
-#define SCAN_CUT_LABEL(name, label) [SCAN_##name] = (label),
-    SCAN_CUT_MAP(SCAN_CUT_LABEL)
-#undef SCAN_CUT_LABEL
+#define CANCEL_REASON_LABEL(name, label) [CANCEL_##name] = (label),
+    CANCEL_REASON_MAP(CANCEL_REASON_LABEL)
+#undef CANCEL_REASON_LABEL
 };
 
-const char *scan_cut_label(enum scan_cut cut)
+const char *cancel_reason_label(enum cancel_reason cut)
 {
     return cut_labels[cut];
 }

@@ -12,8 +12,8 @@
 
 #include "base/histogram.h"
 
-/* Reasons for which a scan is cancelled: name, label in the metrics */
-#define SCAN_CUT_MAP(X)                                                                            \
+/* Reasons for which the work of a request is cancelled: name, label in the metrics */
+#define CANCEL_REASON_MAP(X)                                                                       \
     X(CLIENT_GONE, "client_gone")                                                                  \
     X(TIMED_OUT, "timeout")                                                                        \
     X(STUCK, "idle")                                                                               \
@@ -21,14 +21,27 @@
     X(DRAINED, "drain")                                                                            \
     X(FAILED, "error")
 
-enum scan_cut {
-    SCAN_RUNS, /* the scan has not been cancelled */
-#define SCAN_CUT_ENUM(name, label) SCAN_##name,
-    SCAN_CUT_MAP(SCAN_CUT_ENUM)
-#undef SCAN_CUT_ENUM
-        SCAN_CUT_COUNT
+enum cancel_reason {
+    CANCEL_NONE,
+#define CANCEL_REASON_ENUM(name, label) CANCEL_##name,
+    CANCEL_REASON_MAP(CANCEL_REASON_ENUM)
+#undef CANCEL_REASON_ENUM
+        CANCEL_REASON_COUNT
 };
-const char *scan_cut_label(enum scan_cut cut);
+const char *cancel_reason_label(enum cancel_reason reason);
+
+/* Work has a flag with an enum cancel_reason, which any thread may set. The first reason stays. */
+static inline void cancel_set(_Atomic int *flag, enum cancel_reason reason)
+{
+    int none = CANCEL_NONE;
+    atomic_compare_exchange_strong_explicit(flag, &none, (int)reason, memory_order_relaxed,
+                                            memory_order_relaxed);
+}
+
+static inline enum cancel_reason cancel_get(const _Atomic int *flag)
+{
+    return (enum cancel_reason)atomic_load_explicit(flag, memory_order_relaxed);
+}
 
 enum request_method {
     METHOD_GET,
@@ -135,8 +148,8 @@ struct meter {
     _Atomic uint64_t connections_accepted, connections_refused, connections_timed_out;
     _Atomic uint64_t denials[METER_DENIAL_COUNT];
     _Atomic uint64_t streams_started, stream_items;
-    _Atomic uint64_t scans_cut[SCAN_CUT_COUNT]; /* cancelled scans, by reason */
-    _Atomic uint64_t deferred[METER_OP_COUNT];  /* reads that ran on a worker */
+    _Atomic uint64_t scans_cut[CANCEL_REASON_COUNT]; /* cancelled scans, by reason */
+    _Atomic uint64_t deferred[METER_OP_COUNT];       /* reads that ran on a worker */
     struct histogram latency_us[METER_OP_COUNT];
     /* for clients of resp_listen */
     _Atomic uint64_t commands, commands_failed; /* commands served, and error replies sent */

@@ -18,8 +18,6 @@
 #include "service/core/resources.h"
 #include "service/log/logger.h"
 
-struct command_loop;
-struct event_loop;
 struct meter;
 struct router;
 struct scan_cursors;
@@ -36,14 +34,10 @@ struct service {
     const struct service_config *config; /* borrowed: the configuration at the start */
     const struct logger *logger;         /* borrowed */
     const struct router *router;         /* static */
-    struct event_loop **loops;           /* filled in before any event loop runs */
-    const struct meter **loop_meters;    /* the meter of each event loop */
-    size_t loop_count;
-    /* The event loops that serve resp_listen; set before any loop runs. */
-    struct command_loop **command_loops;
-    const struct meter **command_meters; /* the meter of each command loop */
-    size_t command_loop_count;
-    struct scan_cursors *scan_cursors; /* shared by command_loops */
+    size_t loop_count;                   /* event loops of each port */
+    const struct meter **meters;         /* of all event loops: first HTTP's, then resp_listen's */
+    size_t meter_count;
+    struct scan_cursors *scan_cursors; /* shared, because SCAN may continue on any connection */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* runs scans, one step per job */
     /* File descriptor budget for connections (config/shares.h); 0: unlimited. */

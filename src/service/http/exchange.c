@@ -2,7 +2,7 @@
  * While a request waits, its `wait.write` (which reads also use, to report completion) belongs to
  * the store, a worker or a scanner, which delivers it to the loop's mailbox when the work is done.
  * The connection is suspended meanwhile. Commits finish soon, so suspending their connections is
- * delayed (event_loop_linger).
+ * delayed (request_wait_linger).
  *
  * The loop submits the writes of an iteration together, and never waits for the disk. If the keys
  * of a write's conditions have to be read from disk, the write comes back as VARVE_WOULD_BLOCK, and
@@ -10,11 +10,13 @@
  */
 #include "service/http/exchange.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 #include <varve/async.h>
 
 #include "service/config/limits.h"
+#include "service/message/body_digest.h"
 #include "service/message/headers.h"
 
 enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
@@ -113,16 +115,16 @@ static void wait(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->phase = EXCHANGE_WAITING;
     exchange->then = then;
-    event_loop_offload(exchange->loop, &exchange->wait);
+    request_wait_offload(exchange->loop, &exchange->wait);
 }
 
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
     wait(exchange, then);
-    event_loop_linger(exchange->loop, &exchange->wait);
+    request_wait_linger(exchange->loop, &exchange->wait);
     exchange->wait.write.batch = exchange->batch;
     exchange->wait.write.sync = exchange->sync;
-    event_loop_gather(exchange->loop, exchange->db, &exchange->wait.write);
+    mailbox_gather(&exchange->loop->mailbox, exchange->db, &exchange->wait.write);
     return EXCHANGE_WAITS;
 }
 
@@ -130,7 +132,7 @@ enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_prio
                                  void (*run)(struct thread_job *job), exchange_then_fn *then)
 {
     wait(exchange, then);
-    event_loop_suspend(&exchange->wait);
+    request_wait_suspend(&exchange->wait);
     exchange->job.run = run;
     exchange->job.priority = priority;
     thread_pool_submit(exchange->loop->service->workers, &exchange->job);
@@ -155,15 +157,15 @@ enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct t
                                  exchange_then_fn *then)
 {
     wait(exchange, then);
-    exchange->peer->scan = exchange->scan;
-    event_loop_suspend(&exchange->wait);
+    exchange->peer->cancel = &exchange->scan->cancel;
+    request_wait_suspend(&exchange->wait);
     hand_to_scanner(exchange, run);
     return EXCHANGE_WAITS;
 }
 
 void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job))
 {
-    event_loop_offload(exchange->loop, &exchange->wait);
+    request_wait_offload(exchange->loop, &exchange->wait);
     hand_to_scanner(exchange, run);
 }
 
@@ -213,4 +215,126 @@ enum exchange_step exchange_go_on(struct exchange *exchange)
     if (status == VARVE_WOULD_BLOCK) /* validating the write's conditions needs disk reads */
         return exchange_defer(exchange, run_commit, exchange->then);
     return exchange->then(exchange, status);
+}
+
+/*
+ * Reuse. An exchange keeps its buffers for the next request unless they have grown large. The
+ * response's body stays in the exchange until it has been sent, and so does a value that is pinned
+ * in the store.
+ */
+
+#define SPARE_EXCHANGES_MAX 256u
+#define KEPT_BUFFER_BYTES (8u << 10)
+#define KEPT_CHECKS 64u
+
+struct exchange *exchange_take(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    struct exchange *exchange = http->spare_exchanges;
+    if (exchange != NULL) {
+        http->spare_exchanges = exchange->next_spare;
+        http->spare_exchange_count--;
+    } else {
+        exchange = calloc(1, sizeof *exchange);
+    }
+    if (exchange == NULL)
+        return NULL;
+    exchange->loop = loop;
+    http->exchanges++;
+    return exchange;
+}
+
+/* Frees what belongs to a single request. */
+static void end_request(struct exchange *exchange)
+{
+    target_deinit(&exchange->target);
+    problem_deinit(&exchange->problem);
+    json_results_deinit(&exchange->results);
+    if (exchange->state != NULL)
+        exchange->free_state(exchange->state);
+    body_digest_free(exchange->digest);
+    for (size_t i = 0; i < 2; i++)
+        buf_deinit(&exchange->stream.chunks[i]);
+}
+
+/* Frees an exchange whose request has ended. */
+static void exchange_free(struct exchange *exchange)
+{
+    varve_batch_free(exchange->batch);
+    buf_deinit(&exchange->raw_target);
+    buf_deinit(&exchange->header_list);
+    buf_deinit(&exchange->body);
+    buf_deinit(&exchange->value);
+    buf_deinit(&exchange->response.body);
+    free(exchange);
+}
+
+static void buf_recycle(struct buf *buf)
+{
+    buf_clear(buf);
+    if (buf->capacity > KEPT_BUFFER_BYTES)
+        buf_deinit(buf);
+}
+
+static void batch_recycle(struct exchange *exchange)
+{
+    if (exchange->batch == NULL)
+        return;
+    bool large = varve_batch_bytes(exchange->batch) > KEPT_BUFFER_BYTES ||
+                 varve_batch_check_count(exchange->batch) > KEPT_CHECKS;
+    varve_batch_clear(exchange->batch);
+    if (large) {
+        varve_batch_free(exchange->batch);
+        exchange->batch = NULL;
+    }
+}
+
+static void end_scan(struct exchange *exchange)
+{
+    if (exchange->scan == NULL)
+        return;
+    if (exchange->scan->is_slotted)
+        service_end_scan(exchange->loop->service, exchange->range_form == RANGE_STREAM);
+    scan_free(exchange->scan);
+    exchange->scan = NULL;
+}
+
+void exchange_put_back(struct exchange *exchange)
+{
+    struct event_loop *loop = exchange->loop;
+    struct http_loop *http = http_loop_of(loop);
+    http->exchanges--;
+    if (exchange->body_reserved > 0)
+        exchange_release_body(exchange);
+    varve_value_release(&exchange->response.pinned);
+    if (exchange->response_reserved > 0)
+        service_release_response(loop->service, exchange->response_reserved);
+    end_scan(exchange);
+    end_request(exchange);
+    if (http->spare_exchange_count >= SPARE_EXCHANGES_MAX) {
+        exchange_free(exchange);
+        return;
+    }
+    batch_recycle(exchange);
+    struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
+                          &exchange->value, &exchange->response.body};
+    for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)
+        buf_recycle(bufs[i]);
+
+    struct buf response = exchange->response.body;
+    memset((char *)exchange + EXCHANGE_KEPT_BYTES, 0, sizeof *exchange - EXCHANGE_KEPT_BYTES);
+    exchange->response.body = response;
+    exchange->next_spare = http->spare_exchanges;
+    http->spare_exchanges = exchange;
+    http->spare_exchange_count++;
+}
+
+void exchange_free_spares(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    while (http->spare_exchanges != NULL) {
+        struct exchange *exchange = http->spare_exchanges;
+        http->spare_exchanges = exchange->next_spare;
+        exchange_free(exchange);
+    }
 }

@@ -16,7 +16,7 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/body/json_response.h"
-#include "service/http/event_loop.h"
+#include "service/http/daemon.h"
 #include "service/http/lifecycle.h"
 #include "service/http/route.h"
 #include "service/message/access.h"
@@ -85,7 +85,7 @@ struct stream {
 struct exchange {
     /*
      * The members before `loop` are buffers that the next request reuses. The other members are
-     * cleared between requests (service/http/exchange_pool.h).
+     * cleared between requests.
      */
     struct buf raw_target;
     struct buf header_list; /* an array of struct header */
@@ -112,7 +112,7 @@ struct exchange {
     const struct route *route; /* NULL if no route matches */
     struct varve_db *db;       /* set if the route needs the store */
 
-    /* the request's body: service/http/request_body.h */
+    /* the request's body: service/http/request.h */
     size_t body_limit;    /* maximum size in bytes */
     size_t body_reserved; /* bytes charged to the service's memory budget so far */
     uint64_t body_seen;   /* bytes received so far */
@@ -134,7 +134,7 @@ struct exchange {
     struct varve_slice job_start, job_end; /* range of a compaction; empty: no bound */
 
     /* waiting for the store, a worker or a scanner */
-    struct event_loop_wait wait;
+    struct request_wait wait;
     exchange_then_fn *then; /* called when the wait is over */
     struct thread_job job;
 
@@ -218,6 +218,14 @@ struct exchange *exchange_of_job(struct thread_job *job);
 void exchange_job_done(struct exchange *exchange, enum varve_status status);
 
 /* The functions below are not for handlers. */
+
+/* Returns an empty exchange, or NULL if there is no memory. */
+struct exchange *exchange_take(struct event_loop *loop);
+/* Frees what the exchange holds and keeps the exchange for the next request. Nothing may refer to
+ * it any more (service/http/lifecycle.h). */
+void exchange_put_back(struct exchange *exchange);
+/* Frees all unused exchanges. */
+void exchange_free_spares(struct event_loop *loop);
 
 /* Continues a request whose wait is over by calling `exchange->then`. If a commit came back with
  * VARVE_WOULD_BLOCK, has a worker submit it again instead. */

@@ -1,8 +1,13 @@
 /* The body is sent without a copy; only the header fields are copied. */
 #include "service/http/response.h"
 
+#include <netdb.h>
+#include <netinet/in.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/socket.h>
 
+#include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/http/cors.h"
 #include "service/http/stream.h"
@@ -129,11 +134,211 @@ static struct MHD_Response *make_body(struct exchange *exchange)
                                            MHD_RESPMEM_PERSISTENT);
 }
 
-struct MHD_Response *response_make(struct exchange *exchange)
+/* Returns NULL if there is no memory. */
+static struct MHD_Response *response_make(struct exchange *exchange)
 {
     struct MHD_Response *out = make_body(exchange);
     if (out == NULL || add_headers(out, exchange))
         return out;
     MHD_destroy_response(out);
     return NULL;
+}
+
+/*
+ * Auditing. The text of a refused token is untrusted and may be a mistyped password, so the log
+ * line has the client's address but no part of the token. Any client can cause refusals, so the
+ * rate of their log lines is limited separately for each reason. Accepted /admin requests are
+ * always logged.
+ */
+
+#define PEER_BYTES 96u
+
+static void describe_peer(const struct exchange *exchange, char ret_text[PEER_BYTES])
+{
+    const union MHD_ConnectionInfo *info =
+        MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS);
+    const struct sockaddr *address = info != NULL ? info->client_addr : NULL;
+    char host[PEER_BYTES - 16] = "";
+    char port[8] = "";
+    socklen_t size = address == NULL                  ? 0
+                     : address->sa_family == AF_INET  ? sizeof(struct sockaddr_in)
+                     : address->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6)
+                                                      : 0;
+    if (size == 0 || getnameinfo(address, size, host, sizeof host, port, sizeof port,
+                                 NI_NUMERICHOST | NI_NUMERICSERV) != 0)
+        snprintf(ret_text, PEER_BYTES, "local");
+    else
+        snprintf(ret_text, PEER_BYTES, address->sa_family == AF_INET6 ? "[%s]:%s" : "%s:%s", host,
+                 port);
+}
+
+/* Returns why access was denied, or METER_DENIAL_COUNT if it was not. */
+static enum meter_denial find_denial(const struct exchange *exchange)
+{
+    if (!exchange->has_problem)
+        return METER_DENIAL_COUNT;
+    switch (exchange->problem.code) {
+    case PROBLEM_UNAUTHORIZED:
+        return METER_DENIAL_MISSING_TOKEN;
+    case PROBLEM_INVALID_TOKEN:
+        return METER_DENIAL_INVALID_TOKEN;
+    case PROBLEM_INSUFFICIENT_SCOPE:
+        return METER_DENIAL_INSUFFICIENT_SCOPE;
+    case PROBLEM_FOREIGN_ORIGIN:
+        return METER_DENIAL_FOREIGN_ORIGIN;
+    case PROBLEM_UNKNOWN_HOST:
+        return METER_DENIAL_UNKNOWN_HOST;
+    default:
+        return METER_DENIAL_COUNT;
+    }
+}
+
+/* Writes a log line if the request was for a path under /admin, whatever its result, or if its
+ * token, origin or host was refused. Also counts refused requests. */
+static void audit(struct exchange *exchange)
+{
+    struct event_loop *loop = exchange->loop;
+    enum meter_denial denial = find_denial(exchange);
+    if (denial != METER_DENIAL_COUNT)
+        meter_add(&loop->meter.denials[denial], 1);
+    bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
+    bool is_stranger = denial != METER_DENIAL_COUNT && denial != METER_DENIAL_MISSING_TOKEN;
+    if (!is_admin && !is_stranger)
+        return;
+    if (denial != METER_DENIAL_COUNT && !log_limit_passes(&loop->denials[denial], loop->now_ms))
+        return;
+    char peer[PEER_BYTES];
+    describe_peer(exchange, peer);
+    struct logger_audit line = {
+        .id = varve_slice_of(exchange->id.text, exchange->id.size),
+        .target = buf_slice(&exchange->raw_target),
+        .method = exchange->method_text,
+        .token = exchange->access.name[0] != '\0' ? exchange->access.name : "-",
+        .peer = peer,
+        .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
+        .status = exchange->response.status,
+        .is_refusal = denial != METER_DENIAL_COUNT,
+    };
+    logger_audit(loop->service->logger, &line);
+}
+
+/* Sending. */
+
+static bool sends_body(const struct exchange *exchange)
+{
+    return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
+}
+
+/* Turns the response into an error response that describes `exchange->problem`. */
+static enum varve_status encode_problem(struct exchange *exchange)
+{
+    struct response *response = &exchange->response;
+    varve_value_release(&response->pinned);
+    buf_deinit(&response->body); /* free it now, because it may be large */
+    response->status = (unsigned)problem_http_status(&exchange->problem);
+    response->content_type = PROBLEM_CONTENT_TYPE;
+    response->has_revision = false;
+    response->has_tag = false;
+    response->nosniff = false;
+    response->is_length_only = false;
+    response->retry_after_s = problem_retry_after_s(&exchange->problem);
+    return problem_encode(&exchange->problem, varve_slice_of(exchange->id.text, exchange->id.size),
+                          &response->body);
+}
+
+void response_record(struct exchange *exchange)
+{
+    struct event_loop *loop = exchange->loop;
+    const uint64_t now_us = service_clock_us(), duration_us = now_us - exchange->started_us;
+    http_loop_of(loop)->responded_us = now_us;
+    struct meter_event event = {
+        .route = exchange->route != NULL ? exchange->route->meter : METER_OTHER,
+        .method = exchange->method,
+        .status = exchange->response.status,
+        .bytes_in = exchange->body_seen,
+        .bytes_out = sends_body(exchange) ? exchange->peer->response_bytes : 0,
+        .duration_us = duration_us,
+        .is_scan = exchange->scan != NULL && exchange->range_form != RANGE_PAGE,
+    };
+    meter_record(&loop->meter, &event);
+    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
+        return;
+    struct logger_request request = {
+        .id = varve_slice_of(exchange->id.text, exchange->id.size),
+        .target = buf_slice(&exchange->raw_target),
+        .method = exchange->method_text,
+        .status = event.status,
+        .bytes_in = event.bytes_in,
+        .bytes_out = event.bytes_out,
+        .duration_us = duration_us,
+    };
+    logger_request(loop->service->logger, &request);
+}
+
+static void enter_response(struct exchange *exchange)
+{
+    struct connection *peer = exchange->peer;
+    uint64_t now_ms = exchange->loop->now_ms;
+    if (!exchange->response.streams)
+        peer->cancel = NULL;
+    if (exchange->response.streams)
+        connection_enter(peer, CONNECTION_STREAM, now_ms);
+    else if (exchange->response_reserved > 0)
+        connection_enter_charged_response(peer, now_ms);
+    else
+        connection_enter(peer, CONNECTION_RESPONSE, now_ms);
+}
+
+/* Passes the response to libmicrohttpd. MHD_NO closes the connection without a response. */
+static enum MHD_Result queue_response(struct exchange *exchange)
+{
+    struct response *response = &exchange->response;
+    if (exchange->has_problem && encode_problem(exchange) != VARVE_OK)
+        return MHD_NO;
+    if (exchange_reserve_response(exchange, response_bytes(response).size) != VARVE_OK) {
+        exchange->has_problem = true;
+        if (encode_problem(exchange) != VARVE_OK)
+            return MHD_NO;
+    }
+    struct MHD_Response *out = response_make(exchange);
+    if (out == NULL)
+        return MHD_NO;
+    enum MHD_Result result = MHD_queue_response(exchange->wait.connection, response->status, out);
+    MHD_destroy_response(out); /* the queue holds its own reference */
+    if (result == MHD_YES) {
+        exchange->phase = EXCHANGE_ANSWERED;
+        enter_response(exchange);
+        exchange->peer->response_bytes = response_bytes(response).size;
+        if (!response->streams)
+            response_record(exchange);
+    }
+    return result;
+}
+
+enum MHD_Result response_send(struct exchange *exchange)
+{
+    enum MHD_Result result = queue_response(exchange);
+    audit(exchange);
+    return result;
+}
+
+#define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+
+/* The refusal is written directly to the socket, which is safe because earlier responses have been
+ * sent completely. The connection closes even if that write fails. */
+enum MHD_Result response_refuse_directly(struct exchange *exchange)
+{
+    const bool is_target = exchange->raw_target.size > LIMIT_TARGET_BYTES;
+    const char *text = is_target ? BARE_RESPONSE("414 URI Too Long")
+                                 : BARE_RESPONSE("431 Request Header Fields Too Large");
+    exchange->response.status =
+        is_target ? MHD_HTTP_URI_TOO_LONG : MHD_HTTP_REQUEST_HEADER_FIELDS_TOO_LARGE;
+    response_record(exchange);
+    const union MHD_ConnectionInfo *tls =
+        MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    if (tls != NULL)
+        (void)gnutls_record_send(tls->tls_session, text, strlen(text));
+    else
+        (void)send(exchange->peer->fd, text, strlen(text), MSG_NOSIGNAL);
+    return MHD_NO;
 }

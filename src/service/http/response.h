@@ -1,6 +1,6 @@
 /*
- * service/http/response.h: converts the response that a handler has set into a response of
- * libmicrohttpd. It does not send it. For the event loop's thread only.
+ * service/http/response.h: sends the response that a handler has set, counts it, and writes its
+ * lines in the log. For the event loop's thread only.
  */
 #ifndef SERVICE_HTTP_RESPONSE_H
 #define SERVICE_HTTP_RESPONSE_H
@@ -9,8 +9,14 @@
 
 #include "service/http/exchange.h"
 
-/* Returns the response with its header fields, or NULL if there is no memory. The exchange owns the
- * body and must keep it until it has been sent. Caller frees with MHD_destroy_response. */
-struct MHD_Response *response_make(struct exchange *exchange);
+/* Passes the response, or the problem, to libmicrohttpd. The exchange owns the body and must keep
+ * it until it has been sent. MHD_NO closes the connection without a response. */
+enum MHD_Result response_send(struct exchange *exchange);
+/* Refuses a request whose header is so large that libmicrohttpd may have no memory left for a
+ * response header. Returns MHD_NO. */
+enum MHD_Result response_refuse_directly(struct exchange *exchange);
+/* Counts the request in the metrics, and logs it at debug level. The two functions above do that,
+ * except for a stream, which is recorded at its end. */
+void response_record(struct exchange *exchange);
 
 #endif

@@ -7,7 +7,7 @@
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
  * keeps deleted data on disk, so streams of clients that are too slow are cancelled
- * (connection_check_scan).
+ * (connection_check_work).
  */
 #include "service/http/stream.h"
 
@@ -63,7 +63,7 @@ static bool turn(struct exchange *exchange)
 static enum exchange_step finish_first(struct exchange *exchange, enum varve_status status)
 {
     take_chunk(exchange, status);
-    if (scan_cut_reason(exchange->scan) == SCAN_CLIENT_GONE)
+    if (cancel_get(&exchange->scan->cancel) == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
     if (status_failed(status)) {
         (void)scan_explain(exchange->scan, status, &exchange->problem);
@@ -86,13 +86,13 @@ enum exchange_step stream_begin(struct exchange *exchange)
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
-    if (scan_cut_reason(exchange->scan) != SCAN_RUNS)
+    if (cancel_get(&exchange->scan->cancel) != CANCEL_NONE)
         return STREAM_CUT;
     if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
         if (!exchange->wait.life.offloaded)
             return STREAM_END;
         exchange->peer->starved = true;
-        event_loop_suspend(&exchange->wait);
+        request_wait_suspend(&exchange->wait);
         return 0;
     }
     const struct buf *chunk = &stream->chunks[stream->sending];
@@ -109,8 +109,8 @@ void stream_on_filled(struct exchange *exchange)
     enum varve_status status = exchange->wait.write.status;
     exchange->peer->starved = false;
     take_chunk(exchange, status);
-    if (status_failed(status) && scan_cut_reason(exchange->scan) == SCAN_RUNS) {
-        scan_cut(exchange->scan, SCAN_FAILED);
+    if (status_failed(status) && cancel_get(&exchange->scan->cancel) == CANCEL_NONE) {
+        cancel_set(&exchange->scan->cancel, CANCEL_FAILED);
         logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
                      "request %s: the stream was cut off after %" PRIu64 " items: %s",
                      exchange->id.text, exchange->scan->count, varve_status_text(status));

@@ -32,8 +32,8 @@ static void write_scans(struct json_writer *w, const struct metrics *metrics)
     json_member_uint(w, "streams_now", atomic_load(&metrics->service->streams));
     json_member_uint(w, "streams_started", atomic_load(&metrics->meter.streams_started));
     json_member_uint(w, "stream_items", atomic_load(&metrics->meter.stream_items));
-    for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++)
-        json_member_uint(w, scan_cut_label((enum scan_cut)cut),
+    for (int cut = CANCEL_NONE + 1; cut < CANCEL_REASON_COUNT; cut++)
+        json_member_uint(w, cancel_reason_label((enum cancel_reason)cut),
                          atomic_load(&metrics->meter.scans_cut[cut]));
     json_write_object_end(w);
 }

@@ -383,9 +383,10 @@ static void add_scans(struct text *text, const struct metrics *metrics)
                "Items returned by streaming range scans.",
                atomic_load(&metrics->meter.stream_items));
     begin_metric(text, cut_off, COUNTER, "Full-range scans that were aborted, by reason.");
-    for (int cut = SCAN_RUNS + 1; cut < SCAN_CUT_COUNT; cut++) {
+    for (int cut = CANCEL_NONE + 1; cut < CANCEL_REASON_COUNT; cut++) {
         char labels[48];
-        snprintf(labels, sizeof labels, "{reason=\"%s\"}", scan_cut_label((enum scan_cut)cut));
+        snprintf(labels, sizeof labels, "{reason=\"%s\"}",
+                 cancel_reason_label((enum cancel_reason)cut));
         add_uint(text, cut_off, labels, atomic_load(&metrics->meter.scans_cut[cut]));
     }
 }

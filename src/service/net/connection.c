@@ -1,11 +1,11 @@
 /*
  * libmicrohttpd reports a request only when its whole header has been received, not when its first
- * byte arrives. So the reaper (clients_reap) asks the kernel when the connection last received
+ * byte arrives. So connection_check asks the kernel when the connection last received
  * data. If that was after the connection became idle, the client is sending a header, and the
  * header timeout applies from then on. In a new connection the header timeout applies from the
  * start.
  *
- * The reaper also finds clients that disconnected in the middle of a request. libmicrohttpd misses
+ * It also finds clients that disconnected in the middle of a request. libmicrohttpd misses
  * them if the last bytes and the end of the connection arrive in one event.
  */
 #include "service/net/connection.h"
@@ -18,22 +18,17 @@
 
 void connection_list_add(struct connection_list *list, struct connection *connection)
 {
-    connection->prev = NULL;
-    connection->next = list->first;
-    if (list->first != NULL)
-        list->first->prev = connection;
-    list->first = connection;
+    connection->prev = list->newest;
+    connection->next = NULL;
+    *(list->newest != NULL ? &list->newest->next : &list->oldest) = connection;
+    list->newest = connection;
     list->count++;
 }
 
 void connection_list_remove(struct connection_list *list, struct connection *connection)
 {
-    if (connection->prev != NULL)
-        connection->prev->next = connection->next;
-    else
-        list->first = connection->next;
-    if (connection->next != NULL)
-        connection->next->prev = connection->prev;
+    *(connection->prev != NULL ? &connection->prev->next : &list->oldest) = connection->next;
+    *(connection->next != NULL ? &connection->next->prev : &list->newest) = connection->prev;
     list->count--;
 }
 
@@ -60,7 +55,7 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
     if (now_ms - checked_ms <= 2 * CONNECTION_CHECK_MS)
         return;
     const uint64_t pause_ms = now_ms - checked_ms - CONNECTION_CHECK_MS;
-    for (struct connection *c = list->first; c != NULL; c = c->next) {
+    for (struct connection *c = list->oldest; c != NULL; c = c->next) {
         if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
             c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
     }
@@ -72,6 +67,10 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 
 /* A new connection without a request counts as idle after this time. */
 #define FIRST_REQUEST_MS 1000u
+
+/* A session that has closed its sending side may still read, or may have gone. Its work runs for
+ * this long. */
+#define HALF_CLOSED_WORK_MS 1000u
 
 /*
  * Grace period before response_min_rate applies to a response that is charged to the memory budget.
@@ -215,11 +214,19 @@ static bool response_is_overdue(struct connection *connection, const struct serv
     return is_too_slow(age_ms, config->idle_timeout_ms, bytes, config->body_min_rate);
 }
 
+static uint64_t phase_age_ms(const struct connection *connection, uint64_t now_ms)
+{
+    return now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
+}
+
 enum connection_verdict connection_check(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
-                                         bool budget_full)
+                                         const struct shortage *shortage)
 {
-    uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
+    const uint64_t age_ms = phase_age_ms(connection, now_ms);
+    if (connection->is_session && connection->phase <= CONNECTION_IDLE)
+        return overdue_if(shortage->of_connections && age_ms > config->idle_timeout_ms &&
+                          !connection_has_unread(connection));
     switch (connection->phase) {
     case CONNECTION_NEW:
     case CONNECTION_IDLE:
@@ -229,9 +236,11 @@ enum connection_verdict connection_check(struct connection *connection,
         return check_body(connection, config, age_ms);
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
-        return CONNECTION_STAYS; /* connection_check_scan checks streams */
+    case CONNECTION_HALF_CLOSED:
+        return CONNECTION_STAYS;
     case CONNECTION_RESPONSE:
-        return overdue_if(response_is_overdue(connection, config, now_ms, age_ms, budget_full));
+        return overdue_if(
+            response_is_overdue(connection, config, now_ms, age_ms, shortage->of_memory));
     }
     return CONNECTION_STAYS;
 }
@@ -240,7 +249,7 @@ enum connection_verdict connection_check(struct connection *connection,
  * Polls the socket, because libmicrohttpd does not read from it while a request waits, and so
  * misses a disconnect. A client that has closed only its sending side also counts as gone.
  */
-bool connection_peer_has_gone(const struct connection *connection)
+static bool peer_has_gone(const struct connection *connection)
 {
     struct pollfd polled = {.fd = connection->fd, .events = POLLRDHUP};
     return poll(&polled, 1, 0) > 0;
@@ -266,9 +275,9 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
 
 /* A stream pins its snapshot and occupies a slot that others may need. So it has a minimum rate,
  * and a higher one while all slots are in use. */
-static enum scan_cut check_stream(struct connection *connection,
-                                  const struct service_config *config, uint64_t now_ms,
-                                  uint64_t age_ms, bool slots_full)
+static enum cancel_reason check_stream(struct connection *connection,
+                                       const struct service_config *config, uint64_t now_ms,
+                                       uint64_t age_ms, bool slots_full)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (!view.is_tcp)
@@ -283,22 +292,26 @@ static enum scan_cut check_stream(struct connection *connection,
     }
     connection->looked_ms = now_ms;
     if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
-        return SCAN_STUCK;
+        return CANCEL_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
                    (slots_full && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
-    return is_slow ? SCAN_SLOW : SCAN_RUNS;
+    return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 
-enum scan_cut connection_check_scan(struct connection *connection,
-                                    const struct service_config *config, uint64_t now_ms,
-                                    bool slots_full)
+enum cancel_reason connection_check_work(struct connection *connection,
+                                         const struct service_config *config, uint64_t now_ms,
+                                         const struct shortage *shortage)
 {
-    uint64_t age_ms = now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
+    const uint64_t age_ms = phase_age_ms(connection, now_ms);
+    if (connection->cancel == NULL)
+        return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)
-        return SCAN_TIMED_OUT;
-    if (connection->phase != CONNECTION_STREAM)
-        return connection_peer_has_gone(connection) ? SCAN_CLIENT_GONE : SCAN_RUNS;
-    return check_stream(connection, config, now_ms, age_ms, slots_full);
+        return CANCEL_TIMED_OUT;
+    if (connection->phase == CONNECTION_STREAM)
+        return check_stream(connection, config, now_ms, age_ms, shortage->of_streams);
+    if (connection->is_session && age_ms <= HALF_CLOSED_WORK_MS)
+        return CANCEL_NONE;
+    return peer_has_gone(connection) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
 }
 
 void connection_shut(struct connection *connection)

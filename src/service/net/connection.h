@@ -1,6 +1,6 @@
 /*
- * service/net/connection.h: one client connection: the phase of its current request, and whether
- * that has exceeded its time limit. libmicrohttpd's own timeout only detects inactivity, so a
+ * service/net/connection.h: one client connection of either port: the phase of its current request,
+ * and whether that has exceeded its time limit. A timeout for inactivity would not do, because a
  * client could defeat it by sending a byte now and then. This file uses only the socket and the
  * settings, not the request. For the event loop's thread only.
  */
@@ -14,56 +14,45 @@
 #include "service/config/config.h"
 #include "service/core/meter.h"
 
-struct MHD_Connection;
-struct scan;
-struct settings;
-
 enum connection_phase {
-    CONNECTION_NEW,      /* before the first request */
-    CONNECTION_IDLE,     /* between requests */
-    CONNECTION_HEADER,   /* a part of a request's header has been received */
-    CONNECTION_BODY,     /* the header is complete, the body is being received */
-    CONNECTION_WORK,     /* the request is complete, its response is not ready */
-    CONNECTION_RESPONSE, /* the response is being sent */
-    CONNECTION_STREAM,   /* the response is being sent while it is produced */
-};
-
-/* The TLS handshake state of a connection. A zeroed struct means no handshake. */
-struct handshake {
-    struct MHD_Connection *connection; /* borrowed */
-    struct handshake *next;            /* link in the `running` list */
-    bool is_suspended;
+    CONNECTION_NEW,         /* before the first request */
+    CONNECTION_IDLE,        /* between requests */
+    CONNECTION_HEADER,      /* a part of a request's header has been received */
+    CONNECTION_BODY,        /* the header is complete, the body is being received */
+    CONNECTION_WORK,        /* the request is complete, its response is not ready */
+    CONNECTION_RESPONSE,    /* the response is being sent */
+    CONNECTION_STREAM,      /* the response is being sent while it is produced */
+    CONNECTION_HALF_CLOSED, /* the protocol is done with it, and further input is discarded */
 };
 
 struct connection {
     struct connection *prev, *next;
-    struct settings *settings; /* reference that keeps the TLS certificate alive; may be NULL */
-    int fd;                    /* borrowed from libmicrohttpd */
-    bool over_limit;           /* exceeds the connection limit: gets a 503 and is closed */
-    bool shut;                 /* shut down already; libmicrohttpd will close it */
-    bool request_read;         /* the last request has been received completely */
-    void *request;             /* borrowed: the HTTP request in progress; NULL: none */
-    struct scan *scan;         /* borrowed: the running scan of its request; NULL: none */
-    atomic_bool *abandoned;    /* borrowed: to be set when the client disconnects; NULL: none */
+    int fd;          /* borrowed from the protocol */
+    bool is_watched; /* by event_loop_watch */
+    bool over_limit; /* exceeds the connection limit: is told so, and closed */
+    bool shut;       /* shut down already; the protocol will close it */
+    /* Its client is one of Redis, which expects that an idle connection stays open, and may close
+     * its sending side before it has read the replies. */
+    bool is_session;
+    _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     enum connection_phase phase;
     uint64_t since_ms;       /* when the phase began */
     bool is_extended;        /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
     uint64_t body_bytes;     /* BODY: bytes received so far */
-    uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes given to libmicrohttpd so far */
+    uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes produced so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
     uint64_t acked_bytes;    /* RESPONSE, STREAM: total bytes that the client has acknowledged */
     uint64_t acked_ms;  /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
     bool starved;       /* STREAM: there is no data to send yet */
-    uint64_t looked_ms; /* STREAM: when it was last checked */
+    uint64_t looked_ms; /* STREAM: when it was last checked; HALF_CLOSED: its last input */
     /* STREAM: how far the client lags behind body_min_rate and response_min_rate, respectively */
     int64_t lag_ms, busy_lag_ms;
-    struct handshake handshake;
 };
 
 /* The connections of an event loop. A zeroed list is empty. */
 struct connection_list {
-    struct connection *first;
+    struct connection *oldest, *newest;
     size_t count;
 };
 void connection_list_add(struct connection_list *list, struct connection *connection);
@@ -88,27 +77,27 @@ enum connection_verdict {
     CONNECTION_GONE,    /* the client has disconnected before it sent a whole request */
     CONNECTION_OVERDUE, /* the connection has exceeded a time limit */
 };
-/* Checks the time limits of a connection. Also detects that an idle connection has begun a request.
- * `budget_full`: other responses did not fit into the memory budget, so a higher minimum rate
- * applies to charged responses. */
+
+/* What the service lacks at the moment. Connections that hold it have stricter limits. */
+struct shortage {
+    bool of_connections; /* idle sessions time out */
+    bool of_memory;      /* responses were refused: charged ones have a higher minimum rate */
+    bool of_streams;     /* streams have a higher minimum rate */
+};
+
+/* Checks the time limits of a connection. Also detects that an idle one has begun a request. */
 enum connection_verdict connection_check(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
-                                         bool budget_full);
-
-/* Returns why the connection's scan has to be cancelled, or SCAN_RUNS. `slots_full`: all slots for
- * streams are in use. */
-enum scan_cut connection_check_scan(struct connection *connection,
-                                    const struct service_config *config, uint64_t now_ms,
-                                    bool slots_full);
+                                         const struct shortage *shortage);
+/* Returns why the work that runs for the connection has to be cancelled, or CANCEL_NONE. */
+enum cancel_reason connection_check_work(struct connection *connection,
+                                         const struct service_config *config, uint64_t now_ms,
+                                         const struct shortage *shortage);
 
 /* Returns whether the kernel has received data that has not been read. */
 bool connection_has_unread(const struct connection *connection);
 
-/* Returns whether the client has closed its sending side. This check is needed while a request
- * waits, because libmicrohttpd does not read from the connection then. */
-bool connection_peer_has_gone(const struct connection *connection);
-
-/* Shuts the socket down. libmicrohttpd notices that in its next run and closes the connection. */
+/* Shuts the socket down. The protocol sees that as an event, and closes the connection. */
 void connection_shut(struct connection *connection);
 
 /*

@@ -15,8 +15,6 @@
 #include <systemd/sd-daemon.h>
 #include <unistd.h>
 
-#define BACKLOG 1024
-
 struct address {
     struct sockaddr_storage storage;
     socklen_t size;
@@ -86,7 +84,7 @@ static enum varve_status open_sockets(struct address *address, size_t count, int
     close(alone);
     for (size_t i = 0; i < count; i++) {
         status = bind_socket(address, true, &ret_fds[i], ret_error);
-        if (status == VARVE_OK && listen(ret_fds[i], BACKLOG) != 0)
+        if (status == VARVE_OK && listen(ret_fds[i], LISTENER_BACKLOG) != 0)
             status = socket_error(ret_error, address->text);
         if (status != VARVE_OK)
             return status;

@@ -14,6 +14,7 @@
 #include "service/config/config.h"
 
 #define LISTENER_ADDRESS_BYTES 128u
+#define LISTENER_BACKLOG 1024
 
 /* Returns whether other machines can reach a socket: it is neither bound to a loopback address nor
  * a Unix socket. */

@@ -17,13 +17,6 @@ void mailbox_signal(struct mailbox *mailbox)
     (void)written; /* fails only if the counter is full, and then the loop wakes up anyway */
 }
 
-void mailbox_clear_signal(struct mailbox *mailbox)
-{
-    uint64_t signals = 0;
-    ssize_t size = read(mailbox->wake_fd, &signals, sizeof signals);
-    (void)size;
-}
-
 /* Pushes a list of finished requests onto the stack. Called by a committing thread or a worker. */
 static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {

@@ -17,7 +17,7 @@
 struct mailbox {
     struct varve_write_receiver receiver; /* receives the loop's completed write requests */
     _Atomic(struct varve_write_request *) delivered;
-    int wake_fd; /* for poll: readable after a delivery or mailbox_signal */
+    int wake_fd; /* an eventfd: written by mailbox_signal and by a delivery */
     /* writes of this iteration */
     struct varve_db *gathered_db;
     struct varve_write_request *gathered, **gathered_end;
@@ -29,8 +29,6 @@ void mailbox_deinit(struct mailbox *mailbox);
 
 /* Wakes the loop up. Any thread. */
 void mailbox_signal(struct mailbox *mailbox);
-/* Resets `wake_fd`, so that it is not readable any more. */
-void mailbox_clear_signal(struct mailbox *mailbox);
 
 /* Queues a write for this iteration's mailbox_submit. */
 void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,

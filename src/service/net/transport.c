@@ -89,17 +89,17 @@ static ssize_t send_unsent(struct transport *transport)
     return 0;
 }
 
-/* Continues the handshake, and returns 0 once it is done. Warning alerts from the client do not
+/* Returns 0 once the handshake is done. Warning alerts from the client do not
  * abort the handshake. */
-static ssize_t greet(struct transport *transport)
+static ssize_t handshake_continue(struct transport *transport)
 {
     int result = GNUTLS_E_WARNING_ALERT_RECEIVED;
-    if (transport->has_greeted)
+    if (transport->is_established)
         return 0;
     while (result == GNUTLS_E_WARNING_ALERT_RECEIVED || result == GNUTLS_E_INTERRUPTED)
         result = gnutls_handshake(transport->tls);
-    transport->has_greeted = result == 0;
-    if (transport->has_greeted) {
+    transport->is_established = result == 0;
+    if (transport->is_established) {
         gnutls_transport_set_ptr2(transport->tls, gnutls_transport_get_ptr(transport->tls),
                                   transport);
         gnutls_transport_set_push_function(transport->tls, push);
@@ -113,7 +113,7 @@ ssize_t transport_receive(struct transport *transport, void *ret_data, size_t si
 {
     ssize_t result = 0;
     if (transport->tls != NULL) {
-        result = greet(transport);
+        result = handshake_continue(transport);
         if (result != 0)
             return result;
         do {
@@ -131,7 +131,7 @@ ssize_t transport_send(struct transport *transport, const void *data, size_t siz
 {
     if (transport->tls == NULL)
         return send_plain(transport, data, size);
-    ssize_t result = greet(transport);
+    ssize_t result = handshake_continue(transport);
     if (result != 0)
         return result;
     if (transport->encrypted_bytes == 0) {
@@ -150,6 +150,6 @@ ssize_t transport_send(struct transport *transport, const void *data, size_t siz
 
 void transport_end(struct transport *transport)
 {
-    if (transport->tls != NULL && transport->has_greeted)
+    if (transport->tls != NULL && transport->is_established)
         (void)gnutls_bye(transport->tls, GNUTLS_SHUT_WR);
 }

@@ -19,7 +19,7 @@ struct transport {
     int fd;                    /* borrowed */
     struct settings *settings; /* a reference that keeps the certificate alive; NULL without TLS */
     gnutls_session_t tls;      /* owned; NULL without TLS */
-    bool has_greeted;          /* the handshake is done */
+    bool is_established;       /* the handshake is done */
     struct buf unsent;         /* TLS records that the socket has not taken yet */
     size_t encrypted_bytes;    /* how many of the caller's bytes these records hold */
 };

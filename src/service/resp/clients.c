@@ -70,17 +70,17 @@ enum varve_status client_time(struct call *call)
 
 static bool identify(struct call *call, struct varve_slice user, struct varve_slice token)
 {
-    struct session_host *host = call->session->host;
-    if (host->settings->tokens == NULL) {
+    struct event_loop *loop = call->session->loop;
+    if (loop->settings->tokens == NULL) {
         (void)call_refuse(call, "ERR AUTH <password> called without any password configured: "
                                 "varved has no token_file");
         return false;
     }
     if (session_identify(call->session, user, token))
         return true;
-    meter_add(&host->meter.denials[METER_DENIAL_INVALID_TOKEN], 1);
-    if (log_limit_passes(&host->denials[METER_DENIAL_INVALID_TOKEN], host->now_ms))
-        logger_write(host->service->logger, VARVE_LOG_WARNING,
+    meter_add(&loop->meter.denials[METER_DENIAL_INVALID_TOKEN], 1);
+    if (log_limit_passes(&loop->denials[METER_DENIAL_INVALID_TOKEN], loop->now_ms))
+        logger_write(loop->service->logger, VARVE_LOG_WARNING,
                      "resp_listen: a client used an unknown token");
     (void)call_refuse(call, "WRONGPASS the token is unknown");
     return false;
@@ -241,15 +241,15 @@ static uint64_t count_entries(const struct varve_stats *stats)
 
 enum varve_status client_info(struct call *call)
 {
-    struct service *service = call->session->host->service;
+    struct service *service = call->session->loop->service;
     struct varve_db *db = service_db(service);
     struct varve_stats stats = {0};
     struct buf text = {0};
     if (db != NULL)
         varve_stats_read(db, &stats);
     uint64_t accepted = 0, commands = 0;
-    for (size_t i = 0; i < service->command_loop_count; i++) {
-        const struct meter *meter = service->command_meters[i];
+    for (size_t i = service->loop_count; i < service->meter_count; i++) {
+        const struct meter *meter = service->meters[i];
         accepted += atomic_load_explicit(&meter->connections_accepted, memory_order_relaxed);
         commands += atomic_load_explicit(&meter->commands, memory_order_relaxed);
     }

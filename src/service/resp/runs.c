@@ -21,11 +21,11 @@
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
-void command_runs_init(struct command_runs *runs, struct session_host *host,
-                       struct mailbox *mailbox, struct session_list *ready)
+void command_runs_init(struct command_runs *runs, struct event_loop *loop, struct mailbox *mailbox,
+                       struct session_list *ready)
 {
-    *runs = (struct command_runs){.host = host, .mailbox = mailbox, .ready = ready};
-    runs->transaction.value_bytes_max = host->service->config->engine.max_value_bytes;
+    *runs = (struct command_runs){.loop = loop, .mailbox = mailbox, .ready = ready};
+    runs->transaction.value_bytes_max = loop->service->config->engine.max_value_bytes;
     session_list_init(&runs->members);
     session_list_init(&runs->waiting);
 }
@@ -44,7 +44,7 @@ struct transaction *command_runs_open(struct command_runs *runs)
         transaction_write_count(transaction) > LIMIT_BATCH_OPS ||
         (runs->alone > 0 && runs->members.first != NULL))
         return NULL;
-    transaction->db = service_db(runs->host->service);
+    transaction->db = service_db(runs->loop->service);
     transaction->depends_on = SIZE_MAX;
     return transaction;
 }
@@ -107,13 +107,13 @@ static void fail_run(struct command_runs *runs, struct session *session,
                      const struct command_part *part)
 {
     enum varve_status status = part->write.status;
-    uint64_t now_ms = runs->host->now_ms;
+    uint64_t now_ms = runs->loop->now_ms;
     session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
     if (status == VARVE_CONFLICT) {
         runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && part->member_count > 1;
         if (session->conflicts_since_ms == 0)
             session->conflicts_since_ms = now_ms;
-        if (now_ms - session->conflicts_since_ms <= runs->host->settings->config.request_timeout_ms)
+        if (now_ms - session->conflicts_since_ms <= runs->loop->settings->config.request_timeout_ms)
             session_go_back(session);
         else
             session_refuse_run(session, VARVE_BUSY);
@@ -131,7 +131,7 @@ static void finish(struct command_runs *runs)
     runs->alone -= runs->alone > 0;
     for (struct command_part *part = runs->parts; part < runs->parts + runs->part_count; part++) {
         if (part->write.status == VARVE_CONFLICT)
-            meter_add(&runs->host->meter.command_conflicts, 1);
+            meter_add(&runs->loop->meter.command_conflicts, 1);
         for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting) {
             if (part->write.status == VARVE_OK)
                 session_finish_run(session);
@@ -195,7 +195,7 @@ void command_runs_on_delivered(struct command_runs *runs, struct varve_write_req
         part->db = runs->transaction.db;
         part->job.run = run_commit;
         part->job.priority = THREAD_JOB_HIGH;
-        thread_pool_submit(runs->host->service->workers, &part->job);
+        thread_pool_submit(runs->loop->service->workers, &part->job);
     } else if (--runs->pending == 0) {
         finish(runs);
     }
@@ -248,7 +248,7 @@ static bool commit_on_worker(struct session *session, struct transaction *transa
 static void run_on_worker(struct thread_job *job)
 {
     struct session *session = session_of_job(job);
-    struct service *service = session->host->service;
+    struct service *service = session->loop->service;
     struct transaction transaction = {.db = service_db(service),
                                       .value_bytes_max = service->config->engine.max_value_bytes,
                                       .may_block = true};
@@ -266,7 +266,7 @@ static void run_on_scanner(struct thread_job *job)
 {
     struct session *session = session_of_job(job);
     if (commands_serve(session, NULL, COMMANDS_ON_SCANNER) == COMMANDS_NEED_WALK) {
-        thread_pool_submit(session->host->service->scanners, job);
+        thread_pool_submit(session->loop->service->scanners, job);
         return;
     }
     session_walk_end(&session->walk);
@@ -276,7 +276,7 @@ static void run_on_scanner(struct thread_job *job)
 void command_workers_serve(struct session *session, bool walks,
                            struct varve_write_receiver *receiver)
 {
-    struct service *service = session->host->service;
+    struct service *service = session->loop->service;
     session->delivery.receiver = receiver;
     session->job.run = walks ? run_on_scanner : run_on_worker;
     session->job.priority = THREAD_JOB_HIGH;

@@ -30,7 +30,7 @@ struct command_part {
 };
 
 struct command_runs {
-    struct session_host *host;      /* borrowed */
+    struct event_loop *loop;        /* borrowed */
     struct mailbox *mailbox;        /* borrowed */
     struct session_list *ready;     /* borrowed: receives sessions that can continue */
     struct transaction transaction; /* shared by all runs */
@@ -42,8 +42,8 @@ struct command_runs {
     size_t alone;   /* number of upcoming transactions that are limited to one session each */
 };
 
-void command_runs_init(struct command_runs *runs, struct session_host *host,
-                       struct mailbox *mailbox, struct session_list *ready);
+void command_runs_init(struct command_runs *runs, struct event_loop *loop, struct mailbox *mailbox,
+                       struct session_list *ready);
 void command_runs_deinit(struct command_runs *runs);
 
 /* Returns the transaction that a session can join now, or NULL if it has to wait. */

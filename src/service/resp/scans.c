@@ -118,12 +118,12 @@ static enum varve_status open_iterator(struct call *call,
 
 /*
  * Opens the session's iterator at `start`, or resumes it. Returns the iterator's status, or
- * VARVE_CLOSED if the server is shutting down and its drain timeout has expired.
+ * VARVE_CLOSED if the command has been cancelled.
  */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->walk;
-    if (atomic_load_explicit(&call->session->abandoned, memory_order_relaxed))
+    if (cancel_get(&call->session->cancel) != CANCEL_NONE)
         return VARVE_CLOSED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
@@ -194,7 +194,7 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
         return false;
     }
     if (number > 0)
-        *ret_status = scan_cursors_find(call->session->host->service->scan_cursors,
+        *ret_status = scan_cursors_find(call->session->loop->service->scan_cursors,
                                         (uint64_t)number, ret_start);
     if (*ret_status != VARVE_NOT_FOUND)
         return *ret_status == VARVE_OK;
@@ -246,7 +246,7 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
     char text[24];
     enum varve_status status = VARVE_OK;
     if (next != NULL)
-        status = scan_cursors_add(call->session->host->service->scan_cursors, *next, &number);
+        status = scan_cursors_add(call->session->loop->service->scan_cursors, *next, &number);
     if (status != VARVE_OK)
         return status;
     reply_array(call->reply, 2);
@@ -348,7 +348,7 @@ enum varve_status walk_flushdb(struct call *call)
     if (status != VARVE_OK)
         return status;
     if (walk->iterator == NULL)
-        logger_print(call->session->host->service->logger, VARVE_LOG_INFO,
+        logger_print(call->session->loop->service->logger, VARVE_LOG_INFO,
                      "resp_listen: %s is deleting all keys",
                      call->session->access.name[0] != '\0' ? call->session->access.name
                                                            : "a client");

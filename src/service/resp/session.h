@@ -21,28 +21,14 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
-#include "service/config/settings.h"
 #include "service/config/tokens.h"
-#include "service/core/meter.h"
-#include "service/core/service.h"
 #include "service/log/logger.h"
-#include "service/net/connection.h"
+#include "service/net/loop.h"
 #include "service/net/transport.h"
 #include "service/resp/input.h"
 #include "service/resp/reply.h"
 
 #define SESSION_NAME_BYTES 64u
-
-/* The common state of an event loop's sessions. Workers use only `service`. */
-struct session_host {
-    struct service *service;   /* borrowed */
-    struct settings *settings; /* holds a reference; refreshed in every loop iteration */
-    uint64_t settings_serial;  /* increased with each change of the settings */
-    uint64_t now_ms;
-    uint64_t session_serial; /* counts sessions, for their ids */
-    struct meter meter;
-    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
-};
 
 /* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
  * followed by the size and data of each argument. */
@@ -74,14 +60,14 @@ struct session_walk {
 struct session {
     struct connection peer; /* must be the first member: see session_of_connection */
     struct transport transport;
-    struct session_host *host;
+    struct event_loop *loop; /* borrowed; workers use only its `service` */
     uint64_t id;
 
     /* authentication */
     bool is_known; /* authenticated, with the rights in `access` */
     struct access access;
     struct token token;            /* the client's token, if tokens are configured */
-    uint64_t settings_serial;      /* the host's settings_serial when the token was last checked */
+    uint64_t settings_serial;      /* the loop's settings_serial when the token was last checked */
     char name[SESSION_NAME_BYTES]; /* set by CLIENT SETNAME */
 
     /* input; unparsed commands begin at in_at */
@@ -120,8 +106,8 @@ struct session {
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
-    atomic_bool abandoned; /* the drain deadline has passed: a walk stops */
-    int outcome;           /* result of the worker: enum commands_outcome */
+    _Atomic int cancel; /* for cancel_set: a walk stops */
+    int outcome;        /* result of the worker: enum commands_outcome */
     struct thread_job job;
     struct varve_write_request delivery;
 
@@ -147,7 +133,7 @@ static inline struct session *session_of_connection(struct connection *connectio
 }
 
 /* Returns NULL if there is no memory. Caller frees with session_free, which does not close `fd`. */
-struct session *session_new(struct session_host *host, int fd, uint64_t id);
+struct session *session_new(struct event_loop *loop, int fd, uint64_t id);
 void session_free(struct session *session);
 
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new

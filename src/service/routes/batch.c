@@ -43,10 +43,10 @@ struct batch_work {
     bool on_worker;       /* a worker prepares the batch and may wait for the disk */
     bool long_to_make;    /* the event loop found that the response is large */
     bool writes, reads, checks;
-    uint64_t accepted_at;  /* base time for TTLs, from varve_expiry_after */
-    unsigned conflicts;    /* commits that failed because of hidden conditions only */
-    atomic_bool abandoned; /* the client has disconnected */
-    size_t read_bytes;     /* total size of the values read so far */
+    uint64_t accepted_at; /* base time for TTLs, from varve_expiry_after */
+    unsigned conflicts;   /* commits that failed because of hidden conditions only */
+    _Atomic int cancel;   /* set if the client has disconnected */
+    size_t read_bytes;    /* total size of the values read so far */
     bool reads_too_much;
     uint64_t revision; /* the snapshot's revision */
     /* These fields are valid only while the batch is being prepared. */
@@ -108,7 +108,7 @@ static enum varve_status add_check(struct varve_batch *batch, struct varve_slice
 static bool may_read_on(void *context, size_t bytes)
 {
     struct batch_work *work = context;
-    if (atomic_load_explicit(&work->abandoned, memory_order_relaxed))
+    if (cancel_get(&work->cancel) != CANCEL_NONE)
         return false;
     work->reads_too_much = work->read_bytes + bytes > LIMIT_BATCH_READ_BYTES;
     return !work->reads_too_much;
@@ -433,7 +433,7 @@ static void run_prepare(struct thread_job *job)
 /* Sends the error response, unless the client has disconnected. */
 static enum exchange_step give_up(struct exchange *exchange)
 {
-    bool abandoned = atomic_load_explicit(&work_of(exchange)->abandoned, memory_order_relaxed);
+    bool abandoned = cancel_get(&work_of(exchange)->cancel) != CANCEL_NONE;
     return abandoned ? EXCHANGE_DROPS : exchange_refuse(exchange);
 }
 
@@ -522,7 +522,7 @@ static enum exchange_step handle_batch(struct exchange *exchange)
         return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
     exchange->state = work;
     exchange->free_state = free_work;
-    exchange->peer->abandoned = &work->abandoned;
+    exchange->peer->cancel = &work->cancel;
     work->accepted_at = varve_expiry_after(service_db(exchange->loop->service), 0);
     work->on_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;
     return start(exchange);

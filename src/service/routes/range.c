@@ -127,17 +127,16 @@ static enum exchange_step respond_page(struct exchange *exchange)
 static enum exchange_step finish_scan(struct exchange *exchange, enum varve_status status)
 {
     struct scan *scan = exchange->scan;
-    enum scan_cut cut = scan_cut_reason(scan);
-    exchange->peer->scan = NULL;
+    enum cancel_reason cut = cancel_get(&scan->cancel);
     if (scan->is_slotted) { /* release the slot now; the response has its own budget */
         service_end_scan(exchange->loop->service, false);
         scan->is_slotted = false;
     }
     if (exchange->has_problem)
         return EXCHANGE_DONE;
-    if (status == VARVE_CLOSED && cut != SCAN_RUNS)
+    if (status == VARVE_CLOSED && cut != CANCEL_NONE)
         meter_add(&exchange->loop->meter.scans_cut[cut], 1);
-    if (status == VARVE_CLOSED && cut == SCAN_CLIENT_GONE)
+    if (status == VARVE_CLOSED && cut == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT

@@ -34,22 +34,10 @@ void scan_free(struct scan *scan)
     free(scan);
 }
 
-void scan_cut(struct scan *scan, enum scan_cut cut)
-{
-    int runs = SCAN_RUNS;
-    atomic_compare_exchange_strong_explicit(&scan->cut, &runs, cut, memory_order_relaxed,
-                                            memory_order_relaxed);
-}
-
-enum scan_cut scan_cut_reason(const struct scan *scan)
-{
-    return (enum scan_cut)atomic_load_explicit(&scan->cut, memory_order_relaxed);
-}
-
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem)
 {
-    if (status == VARVE_CLOSED && scan_cut_reason(scan) == SCAN_TIMED_OUT)
+    if (status == VARVE_CLOSED && cancel_get(&scan->cancel) == CANCEL_TIMED_OUT)
         (void)problem_set(ret_problem, PROBLEM_BUSY, "the scan exceeded its time limit");
     else
         (void)problem_set_status(ret_problem, status);
@@ -90,7 +78,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
 static enum varve_status begin_step(struct scan *scan, bool is_page)
 {
     scan->step_bytes = 0;
-    if (scan_cut_reason(scan) != SCAN_RUNS)
+    if (cancel_get(&scan->cancel) != CANCEL_NONE)
         return VARVE_CLOSED;
     if (scan->iterator == NULL)
         return begin(scan, is_page);
@@ -99,7 +87,7 @@ static enum varve_status begin_step(struct scan *scan, bool is_page)
 
 static enum varve_status move_on(struct scan *scan)
 {
-    if (scan_cut_reason(scan) != SCAN_RUNS)
+    if (cancel_get(&scan->cancel) != CANCEL_NONE)
         return VARVE_CLOSED;
     scan->step_bytes += varve_iterator_value(scan->iterator).size;
     return note_pause(scan, scan->range.reverse ? varve_iterator_prev(scan->iterator)
@@ -248,7 +236,7 @@ static enum varve_status pass_group(struct scan *scan)
     struct varve_slice target = buf_slice(&scan->target);
     if (status != VARVE_OK || target.size == 0)
         return status != VARVE_OK ? status : VARVE_END;
-    if (scan_cut_reason(scan) != SCAN_RUNS)
+    if (cancel_get(&scan->cancel) != CANCEL_NONE)
         return VARVE_CLOSED;
     return note_pause(scan, scan->range.reverse
                                 ? varve_iterator_seek_for_prev(scan->iterator, target)

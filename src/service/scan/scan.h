@@ -1,7 +1,7 @@
 /*
  * service/scan/scan.h: a scan over a range for a page, a count or a stream. Scanners (the threads
  * of a pool) run it in steps, so that many scans share them. A scan accesses the store, but not the
- * request. One thread at a time may use a scan; scan_cut and scan_cut_reason are thread safe.
+ * request. One thread at a time may use a scan; any thread may set `cancel`.
  */
 #ifndef SERVICE_SCAN_SCAN_H
 #define SERVICE_SCAN_SCAN_H
@@ -38,7 +38,7 @@ struct scan {
     struct json_page page;       /* zeroed before the page begins */
     struct json_item_parts item; /* the large item that a stream is sending in parts */
     bool in_item;
-    _Atomic int cut; /* enum scan_cut */
+    _Atomic int cancel; /* for cancel_set: ends the scan at its next item or pause */
 };
 
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
@@ -47,9 +47,6 @@ void scan_free(struct scan *scan); /* accepts NULL */
 /* Frees the iterator. Call it to abandon a scan before its last step. */
 void scan_close(struct scan *scan);
 
-/* Cancels the scan at its next item or pause. The first reason is kept. */
-void scan_cut(struct scan *scan, enum scan_cut cut);
-enum scan_cut scan_cut_reason(const struct scan *scan);
 /* Sets the problem for the status of a failed step. Returns `status`. */
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem);

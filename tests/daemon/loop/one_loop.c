@@ -91,7 +91,6 @@ void service_start(void)
     config_init(&config);
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
     service = (struct service){.config = &config, .logger = &logger};
-    service.loops = &loop;
     service.loop_count = 1;
     service.router = &all_routes;
     mutex_init(&service.mu.lock);
@@ -99,10 +98,11 @@ void service_start(void)
     service_set_settings(&service, settings);
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "work"}, &service.workers));
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "scan"}, &service.scanners));
-    must_ok(event_loop_new(&http_calls, &service, 0, listen_anywhere(loop_address), &loop));
+    must_ok(event_loop_new(&http_protocol, &service, 0, listen_anywhere(loop_address), &loop));
     static const struct meter *meter;
     meter = &loop->meter;
-    service.loop_meters = &meter;
+    service.meters = &meter;
+    service.meter_count = 1;
     store_open();
     must_ok(event_loop_start(loop));
     loop_runs = true;

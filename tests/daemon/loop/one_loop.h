@@ -15,7 +15,7 @@
 #include "client.h"
 #include "fault_env.h"
 #include "os/thread_pool.h"
-#include "service/http/event_loop.h"
+#include "service/http/daemon.h"
 #include "tmpdir.h"
 
 #define DEADLINE_S 30 /* only exceeded if something hangs */

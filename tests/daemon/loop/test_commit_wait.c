@@ -1,6 +1,6 @@
 /*
  * Slow commits, and clients that disconnect before their commit ends: how connections wait for the
- * store (service/http/event_loop.c).
+ * store (service/http/daemon.c).
  */
 #include <stdio.h>
 #include <sys/socket.h>

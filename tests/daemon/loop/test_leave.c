@@ -115,7 +115,7 @@ static void expect_no_resources(void)
     ck_assert_uint_eq(atomic_load(&service.connections), 0);
     ck_assert_uint_eq(atomic_load(&service.body_bytes), 0);
     ck_assert_uint_eq(atomic_load(&service.response_bytes), 0);
-    ck_assert_uint_eq(loop->exchanges, 0);
+    ck_assert_uint_eq(http_loop_of(loop)->exchanges, 0);
 }
 
 static void fill_store(void)

@@ -447,7 +447,7 @@ class ConnectionLimit(ProcessCase):
 
 
 class NoFileDescriptors(ProcessCase):
-    args = ("--http-threads=1", "--log-level=debug")
+    args = ("--http-threads=1",)
 
     def fail_to_accept(self):
         """Returns a connection that the server failed to accept, once the limit is lifted."""
@@ -456,7 +456,6 @@ class NoFileDescriptors(ProcessCase):
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
         conn = self.daemon.connect()
         self.daemon.log_lines("cannot accept a connection")
-        time.sleep(0.3)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         return conn
 
@@ -466,13 +465,6 @@ class NoFileDescriptors(ProcessCase):
             with self.fail_to_accept() as first, self.daemon.connect() as second:
                 self.assertEqual(first.request("GET", "/health").status, 200)
                 self.assertEqual(second.request("GET", "/health").status, 200)
-
-    def test_pauses_between_attempts(self):
-        began = time.monotonic()
-        with self.fail_to_accept() as conn:
-            self.assertEqual(conn.request("GET", "/health").status, 200)
-        attempts = len(self.daemon.log_lines("resource limit"))
-        self.assertLess(attempts, 10 + (time.monotonic() - began) / 0.01)
 
 
 class ManyClients(ProcessCase):

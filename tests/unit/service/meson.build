@@ -6,11 +6,11 @@ service_tests = {
   'config': ['authority', 'config', 'config_field', 'config_value', 'file_shares',
     'memory_shares', 'tokens'],
   'log': ['log_writer', 'logger'],
-  'net': ['transport'],
+  'net': ['event_loop', 'transport'],
   'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
   'body': ['batch_body', 'json_body', 'json_reader', 'json_response'],
   'scan': ['cursor', 'range_query', 'scan'],
-  'http': ['event_loop', 'exchange_pool', 'lifecycle', 'wire'],
+  'http': ['exchange_pool', 'lifecycle', 'wire'],
 }
 # The function of the C library that a test replaces.
 wrapped = {'logger': 'write', 'exchange_pool': 'free'}

@@ -1,5 +1,5 @@
 /* Tests the pool of request objects (struct exchange) that an event loop keeps for reuse. */
-#include "service/http/exchange_pool.h"
+#include "service/http/exchange.h"
 
 #include "support.h"
 
@@ -19,10 +19,10 @@ void __wrap_free(void *memory)
 
 TEST(chunks_are_freed_even_if_the_pool_is_full)
 {
-    static struct event_loop loop;
+    static struct http_loop http;
     struct exchange *exchanges[EXCHANGES];
     for (size_t i = 0; i < EXCHANGES; i++)
-        ck_assert_ptr_nonnull(exchanges[i] = exchange_take(&loop));
+        ck_assert_ptr_nonnull(exchanges[i] = exchange_take(&http.loop));
     for (size_t i = 0; i < EXCHANGES; i++) {
         struct buf *chunk = &exchanges[i]->stream.chunks[i % 2];
         ck_ok(buf_assign(chunk, L("a line")));
@@ -30,6 +30,6 @@ TEST(chunks_are_freed_even_if_the_pool_is_full)
         exchange_put_back(exchanges[i]);
         ck_assert_msg(watched == NULL, "the chunk of exchange %zu leaks", i);
     }
-    ck_assert_uint_lt(loop.spare_exchange_count, EXCHANGES);
-    exchange_free_spares(&loop);
+    ck_assert_uint_lt(http.spare_exchange_count, EXCHANGES);
+    exchange_free_spares(&http.loop);
 }

@@ -116,10 +116,10 @@ TEST(cut)
     put_numbers(&f, 2 * LIMIT_SCAN_STEP_ITEMS);
     begin_scan(&f, "", RANGE_COUNT);
     ck_ok(scan_count(f.scan));
-    scan_cut(f.scan, SCAN_DRAINED);
-    scan_cut(f.scan, SCAN_CLIENT_GONE);
+    cancel_set(&f.scan->cancel, CANCEL_DRAINED);
+    cancel_set(&f.scan->cancel, CANCEL_CLIENT_GONE);
     ck_status(scan_count(f.scan), VARVE_CLOSED);
-    ck_assert_int_eq(scan_cut_reason(f.scan), SCAN_DRAINED);
+    ck_assert_int_eq(cancel_get(&f.scan->cancel), CANCEL_DRAINED);
     ck_assert(f.scan->iterator == NULL);
     ck_assert_uint_lt(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 2);
     fixture_deinit(&f);
@@ -286,7 +286,7 @@ TEST(cancelled_stream)
     put_numbers(&f, 20000);
     begin_scan(&f, "", RANGE_STREAM);
     ck_ok(scan_fill(f.scan, &chunk));
-    scan_cut(f.scan, SCAN_STUCK);
+    cancel_set(&f.scan->cancel, CANCEL_STUCK);
     buf_clear(&chunk);
     ck_status(scan_fill(f.scan, &chunk), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
@@ -422,13 +422,13 @@ TEST(cancelled_among_deleted_keys)
     put_around_deleted(&f);
     begin_scan(&f, "start=000001", RANGE_PAGE);
     ck_ok(scan_page(f.scan, &page));
-    scan_cut(f.scan, SCAN_DRAINED);
+    cancel_set(&f.scan->cancel, CANCEL_DRAINED);
     ck_status(scan_page(f.scan, &page), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
     begin_scan(&f, "start=000001", RANGE_STREAM);
     buf_clear(&page);
     ck_status(scan_fill(f.scan, &page), VARVE_BUSY);
-    scan_cut(f.scan, SCAN_TIMED_OUT);
+    cancel_set(&f.scan->cancel, CANCEL_TIMED_OUT);
     ck_status(scan_fill(f.scan, &page), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
     buf_deinit(&page);

@@ -1,0 +1,304 @@
+/*
+ * The daemon has no thread, no listener and no timeouts of its own. It runs in external epoll mode,
+ * because libmicrohttpd's own epoll threads block forever when epoll_wait returns exactly as many
+ * events as their array holds.
+ *
+ * Lingering: suspending and resuming a connection costs three system calls, but a request and its
+ * response need only two. Most commits finish soon, so their connections are not suspended at
+ * first. libmicrohttpd then calls the handler of such a lingering connection again in every
+ * iteration, and reports a timeout of 0. The loop sleeps nevertheless once a run of the daemon has
+ * called only handlers of lingering connections. If libmicrohttpd has other work left after such a
+ * run, the next run does it, at the latest when the commit is delivered. After LINGER_TURNS
+ * iterations the connection is suspended, so that many long waits do not make every iteration
+ * expensive. libmicrohttpd may close a lingering connection; its request then exists without a
+ * connection until the store has delivered the commit.
+ */
+#include "service/http/daemon.h"
+
+#include <errno.h>
+#include <gnutls/gnutls.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+
+#include "service/config/shares.h"
+#include "service/http/wire.h"
+
+/* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
+ * parsed form and the response's header. It is cleared for every request, so it is kept small. It
+ * fits LIMIT_HEAD_BYTES (19 KiB, of which the API promises 18). The rest is for the response's
+ * header and the Cookie field that http.c inserts. */
+#define CONNECTION_MEMORY_BYTES ((20u << 10) + 256)
+#define LINGER_TURNS 32u
+
+/* Requests that wait. */
+
+void request_wait_offload(struct event_loop *loop, struct request_wait *wait)
+{
+    lifecycle_offload(&wait->life);
+    wait->write.receiver = &loop->mailbox.receiver;
+    loop->offloaded++;
+}
+
+void request_wait_suspend(struct request_wait *wait)
+{
+    lifecycle_suspend(&wait->life);
+    MHD_suspend_connection(wait->connection);
+}
+
+void request_wait_linger(struct event_loop *loop, struct request_wait *wait)
+{
+    lifecycle_linger(&wait->life);
+    wait->turns = 0;
+    http_loop_of(loop)->lingering++;
+}
+
+void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
+{
+    if (++wait->turns < LINGER_TURNS)
+        return;
+    http_loop_of(loop)->lingering--;
+    request_wait_suspend(wait);
+}
+
+enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
+                                         bool has_iterator)
+{
+    const enum lifecycle_step step = lifecycle_deliver(&wait->life, has_iterator);
+    loop->offloaded--;
+    http_loop_of(loop)->lingering -= step == LIFECYCLE_ASK;
+    if (step == LIFECYCLE_RESUME)
+        MHD_resume_connection(wait->connection);
+    return step;
+}
+
+enum lifecycle_step request_wait_close(struct event_loop *loop, struct request_wait *wait,
+                                       bool has_iterator)
+{
+    http_loop_of(loop)->lingering -= wait->life.peer == LIFECYCLE_LINGERS;
+    wait->connection = NULL;
+    return lifecycle_close(&wait->life, has_iterator);
+}
+
+/*
+ * TLS handshakes. In epoll mode libmicrohttpd treats a socket as ready until its handshake is
+ * complete, and retries the handshake without a pause. So such a connection is suspended, and the
+ * event loop watches its socket, level-triggered.
+ *
+ * libmicrohttpd documents suspending a connection only from a request handler, but it calls no
+ * handler during a handshake. Suspending between two runs is also safe: the library has no thread
+ * of its own, and has reported every connection that it released.
+ */
+
+static void handshake_add(struct http_loop *http, struct http_connection *connection)
+{
+    connection->next_handshake = http->handshakes;
+    http->handshakes = connection;
+}
+
+static void handshake_remove(struct http_loop *http, const struct http_connection *connection)
+{
+    struct http_connection **link = &http->handshakes;
+    while (*link != NULL && *link != connection)
+        link = &(*link)->next_handshake;
+    if (*link != NULL)
+        *link = connection->next_handshake;
+}
+
+/* GnuTLS returns a session description only after the handshake is complete. If allocating the
+ * description fails, the handshake counts as complete, because a connection that has a request must
+ * not be suspended here. */
+static bool handshake_is_complete(gnutls_session_t session)
+{
+    errno = 0;
+    char *description = gnutls_session_get_desc(session);
+    const bool exists = description != NULL || errno == ENOMEM;
+    gnutls_free(description);
+    return exists;
+}
+
+/* If the socket cannot be watched, libmicrohttpd keeps retrying the handshake. */
+static void handshake_suspend(struct event_loop *loop, struct http_connection *connection)
+{
+    gnutls_session_t session =
+        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION)
+            ->tls_session;
+    if (!handshake_is_complete(session) &&
+        event_loop_watch(loop, &connection->peer,
+                         gnutls_record_get_direction(session) == 0 ? EPOLLIN : EPOLLOUT))
+        MHD_suspend_connection(connection->handle);
+}
+
+void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events)
+{
+    struct http_connection *connection = http_connection_of(peer);
+    event_loop_unwatch(loop, peer);
+    MHD_resume_connection(connection->handle);
+    handshake_add(http_loop_of(loop), connection);
+}
+
+/* Connections. */
+
+/* MHD_add_connection closes the socket if it fails. Otherwise on_connection is called, at once or
+ * in the next run. */
+void daemon_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size)
+{
+    (void)MHD_add_connection(http_loop_of(loop)->daemon, fd, address, size);
+}
+
+/* Gives the connection the current certificate, which it keeps until it closes. */
+static void begin_tls(struct http_loop *http, struct http_connection *connection)
+{
+    const union MHD_ConnectionInfo *info =
+        MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION);
+    connection->settings = settings_ref(http->loop.settings);
+    if (info != NULL && tls_use(connection->settings->tls, info->tls_session) == VARVE_OK)
+        handshake_add(http, connection);
+    else
+        connection_shut(&connection->peer);
+}
+
+static struct http_connection *begin_connection(struct http_loop *http,
+                                                struct MHD_Connection *handle)
+{
+    const int fd = MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+    struct http_connection *connection = calloc(1, sizeof *connection);
+    if (connection == NULL) {
+        shutdown(fd, SHUT_RDWR);
+        return NULL;
+    }
+    connection->handle = handle;
+    event_loop_add(&http->loop, &connection->peer, fd);
+    if (http->loop.settings->tls != NULL && !connection->peer.shut)
+        begin_tls(http, connection);
+    return connection;
+}
+
+/* Runs just before libmicrohttpd closes the socket. If the connection still has a request, ends
+ * that first: libmicrohttpd 0.9.75 does not report the end of a request that it refuses twice,
+ * which happens if the query parameters fill the connection's memory. */
+static void end_connection(struct http_loop *http, struct http_connection *connection)
+{
+    if (connection->request != NULL)
+        http->calls->on_completed(&http->loop, connection->handle, &connection->request,
+                                  MHD_REQUEST_TERMINATED_WITH_ERROR);
+    handshake_remove(http, connection);
+    event_loop_remove(&http->loop, &connection->peer,
+                      !connection->request_read || connection_has_unread(&connection->peer));
+    settings_unref(connection->settings);
+    free(connection);
+}
+
+static void on_connection(void *context, struct MHD_Connection *handle, void **socket_context,
+                          enum MHD_ConnectionNotificationCode code)
+{
+    struct http_loop *http = context;
+    http->has_moved = true;
+    if (code == MHD_CONNECTION_NOTIFY_STARTED)
+        *socket_context = begin_connection(http, handle);
+    else if (*socket_context != NULL)
+        end_connection(http, *socket_context);
+}
+
+struct http_connection *daemon_begin_request(struct event_loop *loop, struct MHD_Connection *handle)
+{
+    struct http_connection *connection =
+        MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
+    /* The handshake is over. From now on only a request handler may suspend the connection. */
+    if (connection != NULL && connection->peer.phase == CONNECTION_NEW)
+        handshake_remove(http_loop_of(loop), connection);
+    return connection;
+}
+
+/* The daemon. */
+
+bool daemon_run(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
+    http->has_moved = false;
+    MHD_run(http->daemon);
+    for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
+        handshake_suspend(loop, http->handshakes);
+    mailbox_submit(&loop->mailbox);
+    return (http->lingering == 0 || http->has_moved) &&
+           MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
+}
+
+/* Keeps the path as it was sent: libmicrohttpd would decode it in place and truncate it at %00. */
+static size_t leave_escaped(void *context, struct MHD_Connection *connection, char *text)
+{
+    return strlen(text);
+}
+
+/* Counts a request that libmicrohttpd refuses by itself. Only its log message has the HTTP status.
+ * If the text changes, such requests are missing from the metrics; nothing else depends on it. */
+static void count_refusal(struct event_loop *loop, const char *format, va_list args)
+{
+    static const char start[] = "Error processing request (HTTP response code is %u";
+    if (strncmp(format, start, sizeof start - 1) != 0)
+        return;
+    va_list copy;
+    va_copy(copy, args);
+    const struct meter_event event = {
+        .route = METER_OTHER, .method = METHOD_OTHER, .status = va_arg(copy, unsigned)};
+    va_end(copy);
+    meter_record(&loop->meter, &event);
+}
+
+static void on_log(void *context, const char *format, va_list args) PRINTF_LIKE(2, 0);
+static void on_log(void *context, const char *format, va_list args)
+{
+    struct event_loop *loop = context;
+    count_refusal(loop, format, args);
+    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
+        return;
+    char text[512];
+    vsnprintf(text, sizeof text, format, args);
+    text[strcspn(text, "\n")] = '\0';
+    logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
+}
+
+/* service/http/wire.h refuses the non-conforming requests that the library accepts. The daemon's
+ * certificate is the fallback for connections that were not given their own. */
+enum varve_status daemon_start(struct event_loop *loop, const struct daemon_calls *calls)
+{
+    struct http_loop *http = http_loop_of(loop);
+    struct MHD_OptionItem options[] = {
+        {MHD_OPTION_CONNECTION_LIMIT, CONFIG_CONNECTIONS_MAX + FILE_SHARES_REFUSED, NULL},
+        {MHD_OPTION_CONNECTION_MEMORY_LIMIT, CONNECTION_MEMORY_BYTES, NULL},
+        {MHD_OPTION_STRICT_FOR_CLIENT, wire_library_is_strict(), NULL},
+        {MHD_OPTION_UNESCAPE_CALLBACK, (intptr_t)leave_escaped, NULL},
+        {MHD_OPTION_URI_LOG_CALLBACK, (intptr_t)calls->on_target, loop},
+        {MHD_OPTION_NOTIFY_COMPLETED, (intptr_t)calls->on_completed, loop},
+        {MHD_OPTION_NOTIFY_CONNECTION, (intptr_t)on_connection, http},
+        {MHD_OPTION_END, 0, NULL},
+    };
+    const struct tls *tls = loop->settings->tls;
+    struct MHD_OptionItem tls_options[] = {
+        {MHD_OPTION_HTTPS_MEM_CERT, 0, tls ? (void *)(uintptr_t)tls_certificate_text(tls) : NULL},
+        {MHD_OPTION_HTTPS_MEM_KEY, 0, tls ? (void *)(uintptr_t)tls_key_text(tls) : NULL},
+        {MHD_OPTION_HTTPS_PRIORITIES, 0, (void *)(uintptr_t)TLS_PRIORITIES},
+        {MHD_OPTION_END, 0, NULL},
+    };
+    unsigned flags = MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET | MHD_ALLOW_SUSPEND_RESUME |
+                     MHD_USE_ERROR_LOG | (tls != NULL ? MHD_USE_TLS : 0);
+    errno = 0;
+    http->calls = calls;
+    http->daemon =
+        MHD_start_daemon(flags, 0, NULL, NULL, calls->on_request, loop, MHD_OPTION_EXTERNAL_LOGGER,
+                         on_log, loop, MHD_OPTION_ARRAY, options, MHD_OPTION_ARRAY,
+                         tls != NULL ? tls_options : &tls_options[3], MHD_OPTION_END);
+    if (http->daemon == NULL)
+        return status_raise_errno(VARVE_IO, errno);
+    loop->library_fd = MHD_get_daemon_info(http->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;
+    return VARVE_OK;
+}
+
+void daemon_stop(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    if (http->daemon != NULL)
+        MHD_stop_daemon(http->daemon);
+}

@@ -1,0 +1,24 @@
+/*
+ * service/http/request.h: receives a request. It checks the header before the body is sent: route,
+ * token, header fields and parameters. It limits the body's size, charges it to the service's
+ * memory budget and checks its digest. It does not call libmicrohttpd. For the event loop's thread
+ * only.
+ */
+#ifndef SERVICE_HTTP_REQUEST_H
+#define SERVICE_HTTP_REQUEST_H
+
+#include <stddef.h>
+
+#include "base/status.h"
+#include "service/http/exchange.h"
+
+/* Finds the request's route and runs all checks that need only the header. service/http/wire.h must
+ * already have checked the header's syntax. On failure the problem is set. */
+MUST_CHECK enum varve_status request_admit(struct exchange *exchange);
+/* Buffers the next part of the body. Discards it if the request has already been refused or the
+ * route takes no body. */
+void request_body_take(struct exchange *exchange, const char *data, size_t size);
+/* Checks the digest when the body is complete. On failure the problem is set. */
+MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);
+
+#endif

@@ -1,0 +1,489 @@
+/*
+ * An iteration:
+ *
+ *   1. wait for sockets and the mailbox, unless the protocol has more to do;
+ *   2. accept new connections;
+ *   3. take what the store and the workers have delivered;
+ *   4. let the protocol serve each ready connection once;
+ *   5. twice a second, check all deadlines;
+ *   6. during a shutdown, shut the connections that are idle.
+ *
+ * The loop never frees a protocol's connection. It shuts the socket down, which is an event, and
+ * the protocol then ends the connection as if its client had gone.
+ */
+#include "service/net/loop.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include <varve/db.h>
+
+#include "service/config/shares.h"
+#include "service/net/listener.h"
+
+#define EVENTS_MAX 256
+#define SLEEP_MS 250
+#define DRAIN_SLEEP_MS 20
+/* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
+#define ACCEPTS_MAX 16u
+
+#define HALF_CLOSED_MAX 64u          /* at the limit, a new socket replaces the oldest */
+#define HALF_CLOSED_QUIET_MS 5000u   /* a socket is closed after this long without input */
+#define HALF_CLOSED_BYTES (1u << 20) /* input that is discarded in one turn */
+
+bool event_loop_watch(struct event_loop *loop, struct connection *connection, uint32_t events)
+{
+    struct epoll_event event = {.events = events, .data.ptr = connection};
+    connection->is_watched = epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, connection->fd, &event) == 0;
+    return connection->is_watched;
+}
+
+/* Closing the socket would not be enough while a duplicate of its descriptor is open. */
+void event_loop_unwatch(struct event_loop *loop, struct connection *connection)
+{
+    if (connection->is_watched)
+        (void)epoll_ctl(loop->epoll_fd, EPOLL_CTL_DEL, connection->fd, NULL);
+    connection->is_watched = false;
+}
+
+static size_t connection_count(const struct event_loop *loop)
+{
+    return atomic_load_explicit(&loop->service->connections, memory_order_relaxed);
+}
+
+static void uncount_connection(struct event_loop *loop)
+{
+    atomic_fetch_sub_explicit(&loop->service->connections, 1, memory_order_relaxed);
+}
+
+/*
+ * Half-closed connections. Closing a socket with unread data resets the connection, and then the
+ * client may lose a response that it has not read yet. So such a socket is closed only for writing,
+ * and further input is discarded until the client stops.
+ */
+
+/* Returns false if the client has closed its side. TCP drops data without copying it if MSG_TRUNC
+ * is set; other sockets ignore that flag. */
+static bool discard_input(int fd)
+{
+    char dropped[64u << 10];
+    for (size_t i = 0; i < HALF_CLOSED_BYTES / sizeof dropped; i++) {
+        ssize_t size = recv(fd, dropped, sizeof dropped, MSG_DONTWAIT | MSG_TRUNC);
+        if (size <= 0)
+            return size < 0 && (errno == EAGAIN || errno == EINTR);
+    }
+    return true;
+}
+
+static void half_closed_end(struct event_loop *loop, struct connection *connection)
+{
+    connection_list_remove(&loop->half_closed, connection);
+    event_loop_unwatch(loop, connection);
+    close(connection->fd);
+    free(connection);
+    uncount_connection(loop);
+}
+
+/* Returns false if there is none. */
+static bool half_closed_end_oldest(struct event_loop *loop)
+{
+    if (loop->half_closed.count == 0)
+        return false;
+    half_closed_end(loop, loop->half_closed.oldest);
+    return true;
+}
+
+/* Keeps a duplicate of `fd`, unless the client has stopped sending. Returns whether it has. */
+static bool half_closed_begin(struct event_loop *loop, int fd)
+{
+    shutdown(fd, SHUT_WR);
+    struct connection *connection = discard_input(fd) ? calloc(1, sizeof *connection) : NULL;
+    if (connection == NULL)
+        return false;
+    connection->fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+    if (connection->fd < 0 || !event_loop_watch(loop, connection, EPOLLIN)) {
+        if (connection->fd >= 0)
+            close(connection->fd);
+        free(connection);
+        return false;
+    }
+    if (loop->half_closed.count == HALF_CLOSED_MAX)
+        half_closed_end_oldest(loop);
+    connection_enter(connection, CONNECTION_HALF_CLOSED, loop->now_ms);
+    connection->looked_ms = loop->now_ms;
+    connection_list_add(&loop->half_closed, connection);
+    return true;
+}
+
+static void half_closed_read(struct event_loop *loop, struct connection *connection)
+{
+    connection->looked_ms = loop->now_ms;
+    if (!discard_input(connection->fd))
+        half_closed_end(loop, connection);
+}
+
+static void half_closed_check(struct event_loop *loop)
+{
+    for (struct connection *c = loop->half_closed.oldest, *next = NULL; c != NULL; c = next) {
+        next = c->next;
+        if (loop->now_ms - c->looked_ms > HALF_CLOSED_QUIET_MS ||
+            loop->now_ms - c->since_ms > loop->settings->config.request_timeout_ms)
+            half_closed_end(loop, c);
+    }
+}
+
+/*
+ * The limit on connections. A few more are accepted, to tell their clients why they are refused.
+ * Half-closed connections count towards this allowance.
+ */
+
+size_t event_loop_connections_max(const struct event_loop *loop)
+{
+    return file_shares_served(loop->service->connection_files,
+                              loop->settings->config.max_connections);
+}
+
+bool event_loop_admits(struct event_loop *loop, struct connection *connection)
+{
+    if (connection->over_limit)
+        connection->over_limit =
+            connection_count(loop) > event_loop_connections_max(loop) + loop->half_closed.count;
+    return !connection->over_limit;
+}
+
+/* Shuts the oldest connection among the most recent ones that is over the limit and sends nothing.
+ * Returns false if there is none. */
+static bool shut_refused_client(struct event_loop *loop)
+{
+    struct connection *idle = NULL, *c = loop->connections.newest;
+    for (size_t i = 0; c != NULL && i < 4 * FILE_SHARES_REFUSED; i++, c = c->prev) {
+        if (c->over_limit && !c->shut && connection_is_quiet(c, UINT64_MAX))
+            idle = c;
+    }
+    if (idle != NULL)
+        connection_shut(idle);
+    return idle != NULL;
+}
+
+void event_loop_add(struct event_loop *loop, struct connection *connection, int fd)
+{
+    struct service *service = loop->service;
+    const size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
+    const size_t limit = event_loop_connections_max(loop);
+    connection->fd = fd;
+    connection->over_limit = others >= limit + loop->half_closed.count;
+    connection_enter(connection, CONNECTION_NEW, loop->now_ms);
+    if (others >= limit + file_shares_refused(service->connection_files, limit) &&
+        !half_closed_end_oldest(loop) && !shut_refused_client(loop))
+        connection_shut(connection);
+    connection_list_add(&loop->connections, connection);
+    meter_add(connection->over_limit ? &loop->meter.connections_refused
+                                     : &loop->meter.connections_accepted,
+              1);
+}
+
+void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send)
+{
+    connection_list_remove(&loop->connections, connection);
+    event_loop_unwatch(loop, connection);
+    if (connection->shut || !may_send || !half_closed_begin(loop, connection->fd))
+        uncount_connection(loop);
+}
+
+/* Accepting. */
+
+static void watch_listener(struct event_loop *loop, bool accepts)
+{
+    struct epoll_event event = {.events = EPOLLIN, .data.ptr = &loop->listen_fd};
+    if (loop->listen_fd >= 0 && accepts != loop->accepts &&
+        epoll_ctl(loop->epoll_fd, accepts ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, loop->listen_fd,
+                  &event) == 0)
+        loop->accepts = accepts;
+}
+
+/* The listener stays readable while its connections cannot be accepted, so the loop ignores it
+ * until the next tick. */
+static void pause_accepting(struct event_loop *loop, int error)
+{
+    watch_listener(loop, false);
+    if (log_limit_passes(&loop->accept_warnings, loop->now_ms))
+        logger_print(loop->service->logger, VARVE_LOG_WARNING,
+                     "cannot accept a connection: %s; trying again", strerror(error));
+}
+
+/* Returns true if more connections may be waiting. */
+static bool accept_some(struct event_loop *loop)
+{
+    for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
+        struct sockaddr_storage storage;
+        struct sockaddr *address = (struct sockaddr *)&storage;
+        socklen_t size = sizeof storage;
+        const int fd = accept4(loop->listen_fd, address, &size, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        const int error = errno;
+        if (fd >= 0) {
+            loop->protocol->on_accept(loop, fd, address, size);
+        } else if (error != ECONNABORTED && error != EINTR) {
+            if (error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM)
+                pause_accepting(loop, error);
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Serves the connections in the listener's backlog, which closing it would reset. */
+static void close_listener(struct event_loop *loop)
+{
+    bool has_more = true;
+    for (unsigned i = 0; has_more && i < LISTENER_BACKLOG / ACCEPTS_MAX; i++) {
+        has_more = accept_some(loop);
+        (void)loop->protocol->serve(loop);
+    }
+    watch_listener(loop, false);
+    close(loop->listen_fd);
+    loop->listen_fd = -1;
+}
+
+/* Waiting. */
+
+/* A library's epoll descriptor is polled beside the loop's own instead of being added to it. With
+ * nested sets, the kernel takes a global lock whenever the library adds a socket. */
+static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll_event *ret_events)
+{
+    struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
+                              {.fd = loop->library_fd, .events = POLLIN}};
+    if (loop->library_fd < 0)
+        return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, timeout_ms);
+    if (poll(polled, ARRAY_COUNT(polled), timeout_ms) <= 0 || polled[0].revents == 0)
+        return 0;
+    return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, 0);
+}
+
+/* Updates the time, the heartbeat and the settings. */
+static void refresh(struct event_loop *loop)
+{
+    const struct settings *before = loop->settings;
+    loop->now_us = service_clock_us();
+    loop->now_ms = loop->now_us / 1000;
+    atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
+    service_follow_settings(loop->service, &loop->settings);
+    loop->settings_serial += before != loop->settings;
+}
+
+/* Accepts last, because that may free a half-closed connection which `events` still names. */
+static void take_events(struct event_loop *loop, int timeout_ms)
+{
+    struct epoll_event events[EVENTS_MAX];
+    const int count = wait_for_events(loop, timeout_ms, events);
+    bool has_clients = false;
+    refresh(loop);
+    for (int i = 0; i < count; i++) {
+        void *source = events[i].data.ptr;
+        has_clients |= source == &loop->listen_fd;
+        if (source == &loop->listen_fd || source == &loop->mailbox)
+            continue;
+        struct connection *connection = source;
+        if (connection->phase == CONNECTION_HALF_CLOSED)
+            half_closed_read(loop, connection);
+        else
+            loop->protocol->on_event(loop, connection, events[i].events);
+    }
+    if (has_clients)
+        (void)accept_some(loop);
+}
+
+static void on_delivered(void *context, struct varve_write_request *request)
+{
+    struct event_loop *loop = context;
+    loop->protocol->on_delivered(loop, request);
+}
+
+/* Deadlines. */
+
+static void check_connection(struct event_loop *loop, struct connection *connection,
+                             struct shortage *shortage)
+{
+    const struct service_config *config = &loop->settings->config;
+    const enum cancel_reason reason =
+        connection_check_work(connection, config, loop->now_ms, shortage);
+    if (reason != CANCEL_NONE) {
+        cancel_set(connection->cancel, reason);
+        shortage->of_streams = false; /* each tick cancels at most one stream to free a slot */
+        if (connection->phase == CONNECTION_STREAM)
+            connection_shut(connection);
+    }
+    if (connection->shut)
+        return;
+    const enum connection_verdict verdict =
+        connection_check(connection, config, loop->now_ms, shortage);
+    if (verdict != CONNECTION_STAYS)
+        connection_shut(connection);
+    if (verdict == CONNECTION_OVERDUE)
+        meter_add(&loop->meter.connections_timed_out, 1);
+}
+
+/* Logs the number of suppressed refusal lines for each rate limit window that has ended. */
+static void report_left_out(struct event_loop *loop, uint64_t now_ms)
+{
+    for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
+        char text[128];
+        uint64_t count = log_limit_take_left_out(&loop->denials[denial], now_ms);
+        if (count == 0)
+            continue;
+        snprintf(text, sizeof text, "%" PRIu64 " more similar refusals were not logged: %s", count,
+                 meter_denial_name((enum meter_denial)denial));
+        logger_write(loop->service->logger, VARVE_LOG_WARNING, text);
+    }
+}
+
+static void tick(struct event_loop *loop)
+{
+    struct service *service = loop->service;
+    const uint64_t refused =
+        atomic_load_explicit(&service->responses_refused, memory_order_relaxed);
+    struct shortage shortage = {
+        .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
+        .of_memory = refused != loop->refused_before,
+        .of_streams = atomic_load_explicit(&service->streams, memory_order_relaxed) >=
+                      loop->settings->config.max_streams,
+    };
+    connection_list_skip_pause(&loop->connections, loop->ticked_ms, loop->now_ms);
+    loop->ticked_ms = loop->now_ms;
+    loop->refused_before = refused;
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        check_connection(loop, c, &shortage);
+        if (loop->protocol->on_tick != NULL)
+            loop->protocol->on_tick(loop, c);
+    }
+    half_closed_check(loop);
+    watch_listener(loop, true);
+    report_left_out(loop, loop->now_ms);
+}
+
+/* The thread. */
+
+/* Does one step of the graceful shutdown. Returns true when there is nothing left to wait for. */
+static bool drain(struct event_loop *loop, uint64_t until_ms)
+{
+    struct varve_db *db = service_db(loop->service);
+    const bool is_over = loop->now_ms >= until_ms;
+    if (loop->listen_fd >= 0)
+        close_listener(loop);
+    if (db != NULL &&
+        loop->now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed))
+        varve_interrupt(db);
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        if (is_over && c->cancel != NULL)
+            cancel_set(c->cancel, CANCEL_DRAINED);
+        if (!c->shut && (is_over || connection_is_quiet(c, loop->now_ms)))
+            connection_shut(c);
+    }
+    while (is_over && half_closed_end_oldest(loop)) {
+    }
+    return loop->connections.count + loop->half_closed.count + loop->offloaded == 0;
+}
+
+static void *run(void *context)
+{
+    struct event_loop *loop = context;
+    for (int timeout_ms = 0;;) {
+        take_events(loop, timeout_ms);
+        mailbox_take(&loop->mailbox, on_delivered, loop);
+        const bool has_more = loop->protocol->serve(loop);
+        if (loop->now_ms - loop->ticked_ms >= CONNECTION_CHECK_MS)
+            tick(loop);
+        const uint64_t until_ms = atomic_load_explicit(&loop->drain_until_ms, memory_order_acquire);
+        if (until_ms != 0 && drain(loop, until_ms))
+            break;
+        timeout_ms = has_more ? 0 : until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
+    }
+    report_left_out(loop, UINT64_MAX);
+    return NULL;
+}
+
+/* The mailbox is watched edge-triggered, so that its eventfd never has to be read. */
+static enum varve_status open_files(struct event_loop *loop)
+{
+    struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = &loop->mailbox};
+    enum varve_status status = mailbox_init(&loop->mailbox);
+    if (status != VARVE_OK)
+        return status;
+    loop->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+    if (loop->epoll_fd < 0 ||
+        epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, loop->mailbox.wake_fd, &event) != 0)
+        return status_raise_errno(VARVE_NO_FILES, errno);
+    watch_listener(loop, true);
+    return loop->accepts ? VARVE_OK : status_raise_errno(VARVE_IO, errno);
+}
+
+enum varve_status event_loop_new(const struct protocol *protocol, struct service *service,
+                                 unsigned index, int listen_fd, struct event_loop **ret_loop)
+{
+    struct event_loop *loop = calloc(1, protocol->loop_bytes);
+    if (loop == NULL) {
+        close(listen_fd);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    loop->protocol = protocol;
+    loop->service = service;
+    loop->index = index;
+    loop->listen_fd = listen_fd;
+    loop->library_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;
+    refresh(loop);
+    loop->ticked_ms = loop->now_ms;
+    enum varve_status status = protocol->init(loop);
+    if (status == VARVE_OK)
+        status = open_files(loop);
+    if (status != VARVE_OK) {
+        event_loop_free(loop);
+        return status;
+    }
+    *ret_loop = loop;
+    return VARVE_OK;
+}
+
+void event_loop_free(struct event_loop *loop)
+{
+    if (loop == NULL)
+        return;
+    loop->protocol->deinit(loop);
+    if (loop->listen_fd >= 0)
+        close(loop->listen_fd);
+    if (loop->epoll_fd >= 0)
+        close(loop->epoll_fd);
+    mailbox_deinit(&loop->mailbox);
+    settings_unref(loop->settings);
+    free(loop);
+}
+
+enum varve_status event_loop_start(struct event_loop *loop)
+{
+    int error = pthread_create(&loop->thread, NULL, run, loop);
+    if (error != 0)
+        return status_raise_errno(VARVE_IO, error);
+    loop->has_thread = true;
+    char name[16];
+    snprintf(name, sizeof name, "%s-%u", loop->protocol->name, loop->index);
+    pthread_setname_np(loop->thread, name);
+    return VARVE_OK;
+}
+
+void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms)
+{
+    atomic_store_explicit(&loop->interrupt_at_ms, interrupt_at_ms, memory_order_relaxed);
+    atomic_store_explicit(&loop->drain_until_ms, until_ms, memory_order_release);
+    mailbox_signal(&loop->mailbox);
+}
+
+void event_loop_join(struct event_loop *loop)
+{
+    if (loop->has_thread)
+        pthread_join(loop->thread, NULL);
+    loop->has_thread = false;
+}

@@ -1,0 +1,125 @@
+/*
+ * service/net/loop.h: an event loop: a thread that accepts the connections of one listener, waits
+ * for their sockets, enforces their limits and deadlines, and drains them at the end. It reads no
+ * request; a protocol does that, in callbacks. README.md describes an iteration.
+ *
+ * An event loop and everything that belongs to it are for its thread only, except for functions and
+ * fields that say otherwise.
+ */
+#ifndef SERVICE_NET_LOOP_H
+#define SERVICE_NET_LOOP_H
+
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <sys/socket.h>
+
+#include "base/status.h"
+#include "service/config/settings.h"
+#include "service/core/meter.h"
+#include "service/core/service.h"
+#include "service/net/connection.h"
+#include "service/net/mailbox.h"
+
+struct event_loop;
+
+/* What a port speaks. All callbacks but `init` and `deinit` run on the loop's thread. */
+struct protocol {
+    const char *name; /* of the threads */
+    /* The size of the protocol's own struct, whose first member is the struct event_loop. */
+    size_t loop_bytes;
+    /* Set up and release the rest of that struct, which begins zeroed. `deinit` is called even if
+     * `init` has failed, and never while the loop has connections. */
+    enum varve_status (*init)(struct event_loop *loop);
+    void (*deinit)(struct event_loop *loop);
+
+    /* Takes ownership of a new non-blocking socket, and calls event_loop_add for it. */
+    void (*on_accept)(struct event_loop *loop, int fd, const struct sockaddr *address,
+                      socklen_t address_size);
+    /* Notes the epoll events of a watched connection. It must not remove any connection. */
+    void (*on_event)(struct event_loop *loop, struct connection *connection, uint32_t events);
+    /* Called for each request that the store or a worker has delivered to the mailbox. */
+    void (*on_delivered)(struct event_loop *loop, struct varve_write_request *request);
+    /* Gives each connection that is ready one turn, and removes those that have ended. Returns true
+     * if it has more to do without a further event. */
+    bool (*serve)(struct event_loop *loop);
+    /* Called for each connection twice a second. It must not remove any connection. May be NULL. */
+    void (*on_tick)(struct event_loop *loop, struct connection *connection);
+};
+
+struct event_loop {
+    const struct protocol *protocol;
+    struct service *service; /* borrowed */
+    unsigned index;          /* position among the loops of its port */
+
+    /* used by any thread */
+    struct mailbox mailbox; /* other threads only deliver to it or wake the loop */
+    struct meter meter;
+    _Atomic uint64_t heartbeat_ms;    /* when the last iteration began */
+    _Atomic uint64_t drain_until_ms;  /* 0: not draining */
+    _Atomic uint64_t interrupt_at_ms; /* while draining: when long waits are interrupted */
+
+    /* for the protocol to read */
+    struct settings *settings; /* holds a reference; refreshed in every iteration */
+    uint64_t settings_serial;  /* increased with each change of `settings` */
+    uint64_t now_us, now_ms;   /* when this iteration began */
+
+    /* for the protocol to write */
+    int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
+    size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
+    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
+
+    /* private */
+    pthread_t thread;
+    bool has_thread;
+    int epoll_fd;
+    int listen_fd; /* owned; -1 after it was closed */
+    bool accepts;  /* epoll watches the listener */
+    struct log_limit accept_warnings;
+    struct connection_list connections, half_closed;
+    uint64_t ticked_ms;
+    uint64_t refused_before; /* service->responses_refused at the last tick */
+};
+
+/* Creates an event loop that serves the connections of `listen_fd`, which it owns even on failure.
+ * `protocol` must be static. VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_IO. Caller frees with
+ * event_loop_free once no other thread can deliver to the loop. */
+MUST_CHECK enum varve_status event_loop_new(const struct protocol *protocol,
+                                            struct service *service, unsigned index, int listen_fd,
+                                            struct event_loop **ret_loop);
+void event_loop_free(struct event_loop *loop); /* accepts NULL */
+
+/* Starts the thread. VARVE_IO. To end it, call event_loop_drain and then event_loop_join. */
+MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
+
+/* Starts a graceful shutdown and returns at once. The loop closes the listener and idle
+ * connections, lets requests in flight finish until `until_ms` (of service_clock_ms), then cancels
+ * their work, closes all connections and ends the thread. Writes that have begun to commit are
+ * always finished. From `interrupt_at_ms` on, waits for flushes, compactions and backups are
+ * interrupted (varve_interrupt), so that there is time to respond. Any thread. */
+void event_loop_drain(struct event_loop *loop, uint64_t interrupt_at_ms, uint64_t until_ms);
+void event_loop_join(struct event_loop *loop); /* does nothing if the thread was not started */
+
+/* The functions below are for protocols. */
+
+/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Sets its
+ * `over_limit` if the client is to be refused, and shuts it if there is no room even for that. */
+void event_loop_add(struct event_loop *loop, struct connection *connection, int fd);
+/* Forgets a connection, just before the protocol closes its socket. If the client `may_send` more,
+ * the loop keeps the connection half-closed for a while, so that the last response is not lost. */
+void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send);
+
+/* Returns how many connections all loops together serve at most. */
+size_t event_loop_connections_max(const struct event_loop *loop);
+/* Returns whether the connection may be served. One that was accepted over the limit may, if enough
+ * others have closed since. */
+bool event_loop_admits(struct event_loop *loop, struct connection *connection);
+
+/* Has `on_event` called for the socket's epoll `events`, until event_loop_unwatch or
+ * event_loop_remove. Returns false if the kernel has no memory for that. */
+bool event_loop_watch(struct event_loop *loop, struct connection *connection, uint32_t events);
+void event_loop_unwatch(struct event_loop *loop, struct connection *connection);
+
+#endif

@@ -1,0 +1,278 @@
+/*
+ * Runs an event loop without a store, with a protocol of its own: each byte from the client is a
+ * request, which waits until the test thread delivers it.
+ */
+#include "service/net/loop.h"
+
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <semaphore.h>
+#include <stdio.h>
+#include <sys/epoll.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "must.h"
+#include "os/sync.h"
+#include "service/http/http.h"
+#include "service/net/listener.h"
+#include "service/resp/resp.h"
+#include "support.h"
+
+#define TIMEOUT_S 60
+#define REQUESTS 200
+#define FILES_MAX 256
+
+static struct service_config config;
+static struct logger logger;
+static struct service service;
+static struct event_loop *loop;
+static struct sockaddr_in address;
+static int client;
+
+/* There is only one connection and one request at a time. */
+static struct connection peer;
+static bool is_open, is_ready;
+static struct varve_write_request request;
+static const struct settings *request_settings;
+static _Atomic int request_cancel;
+
+static sem_t waits;
+static atomic_uint iterations, ticks, deliveries;
+
+static enum varve_status init(struct event_loop *self)
+{
+    return VARVE_OK;
+}
+
+static void deinit(struct event_loop *self)
+{
+}
+
+static void on_accept(struct event_loop *self, int fd, const struct sockaddr *from, socklen_t size)
+{
+    peer = (struct connection){0};
+    is_open = true;
+    event_loop_add(self, &peer, fd);
+    must(event_loop_watch(self, &peer, EPOLLIN));
+}
+
+static void on_event(struct event_loop *self, struct connection *connection, uint32_t events)
+{
+    is_ready = true;
+}
+
+static void on_delivered(struct event_loop *self, struct varve_write_request *delivered)
+{
+    self->offloaded--;
+    atomic_fetch_add(&deliveries, 1);
+    if (!is_open)
+        return;
+    peer.cancel = NULL;
+    connection_enter(&peer, CONNECTION_IDLE, self->now_ms);
+    (void)send(peer.fd, "!", 1, MSG_NOSIGNAL);
+}
+
+static bool serve(struct event_loop *self)
+{
+    char byte = 0;
+    atomic_fetch_add(&iterations, 1);
+    if (is_ready && recv(peer.fd, &byte, 1, 0) == 1) {
+        connection_enter(&peer, CONNECTION_WORK, self->now_ms);
+        peer.cancel = &request_cancel;
+        request_settings = self->settings;
+        self->offloaded++;
+        sem_post(&waits);
+    } else if (is_ready) {
+        event_loop_remove(self, &peer, false);
+        close(peer.fd);
+        is_open = false;
+    }
+    is_ready = false;
+    return false;
+}
+
+static void on_tick(struct event_loop *self, struct connection *connection)
+{
+    atomic_fetch_add(&ticks, 1);
+}
+
+static const struct protocol bytes_protocol = {
+    .name = "test",
+    .loop_bytes = sizeof(struct event_loop),
+    .init = init,
+    .deinit = deinit,
+    .on_accept = on_accept,
+    .on_event = on_event,
+    .on_delivered = on_delivered,
+    .serve = serve,
+    .on_tick = on_tick,
+};
+
+static void service_setup(void)
+{
+    struct settings *settings = NULL;
+    config_init(&config);
+    logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
+    service = (struct service){.config = &config, .logger = &logger};
+    mutex_init(&service.mu.lock);
+    must_ok(settings_load(&config, &settings, NULL));
+    service_set_settings(&service, settings);
+}
+
+static void service_teardown(void)
+{
+    settings_unref(service.mu.settings);
+    mutex_deinit(&service.mu.lock);
+}
+
+/* Starts a loop and connects to it. */
+static void start(void)
+{
+    socklen_t size = sizeof address;
+    struct timeval patience = {.tv_sec = TIMEOUT_S};
+    address = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    service_setup();
+    must(sem_init(&waits, 0, 0) == 0);
+    atomic_store(&deliveries, 0);
+    atomic_store(&request_cancel, CANCEL_NONE);
+
+    int listener = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    must(bind(listener, (struct sockaddr *)&address, sizeof address) == 0);
+    must(listen(listener, 1) == 0);
+    must(getsockname(listener, (struct sockaddr *)&address, &size) == 0);
+    must_ok(event_loop_new(&bytes_protocol, &service, 0, listener, &loop));
+    must_ok(event_loop_start(loop));
+    client = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    must(setsockopt(client, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience) == 0);
+    must(connect(client, (struct sockaddr *)&address, sizeof address) == 0);
+}
+
+static void stop(void)
+{
+    event_loop_drain(loop, 0, 1);
+    event_loop_join(loop);
+    event_loop_free(loop);
+    close(client);
+    ck_assert_uint_eq(atomic_load(&service.connections), 0);
+    service_teardown();
+}
+
+/* Sends a request and returns once it waits. */
+static void ask(void)
+{
+    must(send(client, "?", 1, MSG_NOSIGNAL) == 1);
+    must(sem_wait(&waits) == 0);
+}
+
+static void deliver(void)
+{
+    request.next = NULL;
+    loop->mailbox.receiver.deliver(&loop->mailbox.receiver, &request);
+}
+
+static void expect_bytes(ssize_t count)
+{
+    char byte = 0;
+    ck_assert_int_eq(recv(client, &byte, 1, 0), count);
+}
+
+static void wait_for_more(atomic_uint *counter, unsigned more)
+{
+    for (const unsigned before = atomic_load(counter); atomic_load(counter) - before < more;)
+        sleep_us(500);
+}
+
+/* Each delivery must wake the loop: at one for each timeout, this test would take too long. */
+TEST(request_sees_new_settings_and_its_delivery)
+{
+    start();
+    for (int i = 0; i < REQUESTS; i++) {
+        struct settings *settings = NULL;
+        must_ok(settings_load(&config, &settings, NULL));
+        service_set_settings(&service, settings);
+        ask();
+        ck_assert_ptr_eq(request_settings, settings);
+        deliver();
+        expect_bytes(1);
+    }
+    stop();
+}
+
+/* The loop waits for work that still uses the request's memory, even after the drain timeout. */
+TEST(end_cancels_work_and_waits_for_its_delivery)
+{
+    start();
+    ask();
+    event_loop_drain(loop, 0, 1);
+    expect_bytes(0);
+    wait_for_more(&iterations, 3);
+    ck_assert_int_eq(cancel_get(&request_cancel), CANCEL_DRAINED);
+    deliver();
+    stop();
+    ck_assert_uint_eq(atomic_load(&deliveries), 1);
+}
+
+/* The listener is readable all the time. An iteration for each failure would be a busy loop. */
+TEST(failed_accept_is_not_retried_at_once)
+{
+    struct rlimit usual;
+    start();
+    ask();
+    const int second = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
+    must(setrlimit(RLIMIT_NOFILE, &(struct rlimit){.rlim_max = usual.rlim_max}) == 0);
+    must(connect(second, (struct sockaddr *)&address, sizeof address) == 0);
+    const unsigned before = atomic_load(&iterations), ticks_before = atomic_load(&ticks);
+    wait_for_more(&ticks, 2);
+    const unsigned made = atomic_load(&iterations) - before;
+    const unsigned allowed = 10 * (atomic_load(&ticks) - ticks_before);
+    deliver();
+    event_loop_drain(loop, 0, 1);
+    event_loop_join(loop);
+    must(setrlimit(RLIMIT_NOFILE, &usual) == 0);
+    ck_assert_uint_le(made, allowed);
+    close(second);
+    stop();
+}
+
+static int open_file_count(void)
+{
+    int count = 0;
+    for (int fd = 0; fd < FILES_MAX; fd++)
+        count += fcntl(fd, F_GETFD) != -1;
+    return count;
+}
+
+static enum varve_status try_loop(const struct protocol *protocol)
+{
+    char text[LISTENER_ADDRESS_BYTES];
+    int fd = -1;
+    config.listen_port = 0;
+    enum varve_status status = listener_open(&config, 1, &fd, text, NULL);
+    if (status == VARVE_OK)
+        status = event_loop_new(protocol, &service, 0, fd, &loop);
+    if (status == VARVE_OK)
+        event_loop_free(loop);
+    return status;
+}
+
+/* Raises the file descriptor limit from 0, so that each step of startup fails in turn. */
+TEST_LOOP(failed_start_closes_its_listener, 0, 2)
+{
+    struct rlimit usual;
+    must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
+    enum varve_status status = VARVE_NO_FILES;
+    for (rlim_t limit = 0; status != VARVE_OK; limit++) {
+        ck_assert_uint_lt(limit, FILES_MAX);
+        const struct rlimit low = {.rlim_cur = limit, .rlim_max = usual.rlim_max};
+        const int before = open_file_count();
+        service_setup();
+        must(setrlimit(RLIMIT_NOFILE, &low) == 0);
+        status = try_loop(_i == 0 ? &http_protocol : &resp_protocol);
+        must(setrlimit(RLIMIT_NOFILE, &usual) == 0);
+        service_teardown();
+        ck_assert_int_eq(open_file_count(), before);
+    }
+}
