@@ -91,6 +91,10 @@ OWNED_CALLS = [
      'only the event loop waits for sockets; the server waits for signals, the log for its file'),
     ('engine', r'->\s*deliver\s*\(', 'src/engine/write/request.c',
      'write requests go back by request_list_return()'),
+    ('service', r'\bvarve_(?:write|put|delete)\w*\s*\(', 'src/service/core/transaction.c',
+     'writes reach the store by transaction_submit()'),
+    ('service', r'\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(',
+     'src/service/core/transaction.c', 'keys are read through a transaction'),
 ]
 
 # The patterns are written so that none matches its own source text.

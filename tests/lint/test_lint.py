@@ -74,6 +74,17 @@ class LintTest(unittest.TestCase):
                 self.assert_found('calls', 'src/service/row.c',
                                   '/* Rows. */\nvoid row_wait(int fd)\n{\n    %s;\n}\n' % call)
 
+    def test_store_is_used_by_the_executor_alone(self):
+        self.put('src/service/meson.build', "files('core/transaction.c', 'core/row.c')\n")
+        for call in ('write', 'write_async', 'write_async_list', 'put', 'delete', 'get',
+                     'get_cached', 'iterator_new'):
+            text = '/* Rows. */\nvoid row_end(struct row *row)\n{\n    varve_%s(row);\n}\n' % call
+            with self.subTest(call=call):
+                self.put('src/service/core/transaction.c', text.replace('row_end', 'submit'))
+                self.put('src/service/core/row.c', '/* Rows. */\n')
+                self.assertEqual(self.findings(), set())
+                self.assert_found('calls', 'src/service/core/row.c', text)
+
     def test_clean_tree(self):
         self.assertEqual(self.findings(), set())
         self.assertEqual(self.findings(warnings=True), set())

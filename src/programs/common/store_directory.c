@@ -1,23 +1,18 @@
-/*
- * A store that the engine opens in this process. A batch's gets run before its commit, not
- * atomically with it. Their results may be stale if another thread writes the same keys.
- */
+/* A store that the engine opens in this process. It executes requests as the server does. */
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <varve/backup.h>
-#include <varve/batch.h>
 #include <varve/iterator.h>
 #include <varve/stats.h>
 
 #include "base/buf.h"
 #include "programs/common/key_range.h"
 #include "programs/common/store.h"
+#include "service/core/transaction.h"
 #include "json/json_writer.h"
-
-#define REVISION_OF_BATCH UINT64_MAX /* placeholder until the commit assigns a revision */
 
 struct shared {
     struct varve_db *db;
@@ -28,7 +23,8 @@ struct directory {
     struct store store;
     struct shared *shared;
     struct varve_db *db; /* same as shared->db */
-    struct varve_batch *batch;
+    struct work work;
+    struct transaction transaction;
     struct varve_value *pinned; /* values that the last get or batch returned */
     size_t pinned_count;
     struct buf document;
@@ -62,9 +58,12 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
                                              : VARVE_SYNC_OFF;
 }
 
-/* Releases the values that were returned before, and allocates memory for `count` new ones. */
-static enum varve_status pin_begin(struct directory *dir, size_t count)
+/* Begins a transaction. Releases the values that were returned before, and allocates memory for
+ * `count` new ones. */
+static enum varve_status begin(struct directory *dir, size_t count)
 {
+    transaction_clear(&dir->transaction, SIZE_MAX);
+    dir->transaction.will_write = false;
     for (size_t i = 0; i < dir->pinned_count; i++)
         varve_value_release(&dir->pinned[i]);
     free(dir->pinned);
@@ -77,7 +76,7 @@ static enum varve_status pin(struct directory *dir, struct varve_slice key,
                              const struct varve_value **ret_value)
 {
     struct varve_value *value = &dir->pinned[dir->pinned_count];
-    enum varve_status status = varve_get(dir->db, key, NULL, value);
+    enum varve_status status = transaction_read(&dir->transaction, key, value);
     if (status == VARVE_OK)
         dir->pinned_count++;
     *ret_value = value;
@@ -89,7 +88,7 @@ static enum varve_status directory_get(struct store *store, struct varve_slice k
 {
     struct directory *dir = of(store);
     const struct varve_value *value = NULL;
-    enum varve_status status = pin_begin(dir, 1);
+    enum varve_status status = begin(dir, 1);
     if (status == VARVE_OK)
         status = pin(dir, key, &value);
     if (status != VARVE_OK)
@@ -100,72 +99,62 @@ static enum varve_status directory_get(struct store *store, struct varve_slice k
     return VARVE_OK;
 }
 
-static enum varve_status add_check(struct directory *dir, struct varve_slice key, uint64_t revision)
+static enum varve_status run_op(struct directory *dir, struct varve_client_op *op)
 {
-    const struct varve_check condition = {
-        .key = key, .kind = VARVE_CHECK_IS, .revisions = &revision, .revision_count = 1};
-    return varve_batch_check(dir->batch, &condition);
-}
-
-static enum varve_status add_put(struct directory *dir, const struct varve_client_op *op)
-{
-    uint64_t expires_at = op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s) : op->expires_at;
-    return expires_at != 0 ? varve_batch_put_expiring(dir->batch, op->key, op->value, expires_at)
-                           : varve_batch_put(dir->batch, op->key, op->value);
-}
-
-/* Sets the results of a get, including the effects of earlier operations of the batch. */
-static enum varve_status run_get(struct directory *dir, struct varve_client_op *ops, size_t at)
-{
-    struct varve_client_op *op = &ops[at];
     const struct varve_value *value = NULL;
-    for (size_t i = at; i-- > 0;) {
-        bool writes = ops[i].kind == VARVE_CLIENT_PUT || ops[i].kind == VARVE_CLIENT_DELETE;
-        if (!writes || varve_slice_compare(ops[i].key, op->key) != 0)
-            continue;
-        bool is_put = ops[i].kind == VARVE_CLIENT_PUT;
-        op->value = is_put ? ops[i].value : (struct varve_slice){0};
-        op->revision = is_put ? REVISION_OF_BATCH : 0;
-        op->expires_at =
-            is_put && ops[i].ttl_s != 0
-                ? varve_expiry_unix_s(dir->db, varve_expiry_after(dir->db, ops[i].ttl_s))
-                : ops[i].expires_at;
-        return VARVE_OK;
-    }
-    enum varve_status status = pin(dir, op->key, &value);
-    op->value = status == VARVE_OK ? value->data : (struct varve_slice){0};
-    op->revision = status == VARVE_OK ? value->revision : 0;
-    op->expires_at = status == VARVE_OK ? value->expires_at : 0;
-    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
-}
-
-static enum varve_status run_op(struct directory *dir, struct varve_client_op *ops, size_t at)
-{
-    switch (ops[at].kind) {
+    enum varve_status status = VARVE_OK;
+    switch (op->kind) {
     case VARVE_CLIENT_PUT:
-        return add_put(dir, &ops[at]);
+        return transaction_put(&dir->transaction, op->key, op->value,
+                               op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
+                                              : op->expires_at);
     case VARVE_CLIENT_DELETE:
-        return varve_batch_delete(dir->batch, ops[at].key);
+        return transaction_delete(&dir->transaction, op->key);
     case VARVE_CLIENT_GET:
-        return run_get(dir, ops, at);
+        status = pin(dir, op->key, &value); /* the value is zeroed if the key is absent */
+        op->value = value->data;
+        op->revision = value->revision;
+        op->expires_at = value->expires_at;
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
     case VARVE_CLIENT_CHECK:
-        return add_check(dir, ops[at].key, ops[at].revision);
+        return VARVE_OK;
     }
     return status_raise(VARVE_INVALID);
 }
 
-/* Records the failure of a batch and returns `status`. On a conflict, each failed check in `ops`
- * receives the current revision of its key. */
-static enum varve_status fail_write(struct directory *dir, struct varve_client_op *ops,
-                                    size_t count, enum varve_status status)
+/* Executes a batch. Its checks are the first conditions. */
+static enum varve_status run_ops(struct directory *dir, struct varve_client_op *ops, size_t count)
 {
-    uint64_t revision = 0;
-    (void)fail(dir, status, status == VARVE_CONFLICT ? "a condition does not hold" : NULL);
-    for (size_t i = 0, check = 0; status == VARVE_CONFLICT && i < count; i++)
-        if (ops[i].kind == VARVE_CLIENT_CHECK &&
-            !varve_batch_check_held(dir->batch, check++, &revision))
-            dir->failure.revision = ops[i].revision = revision;
+    struct transaction *transaction = &dir->transaction;
+    enum varve_status status = begin(dir, count);
+    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+        if (ops[i].kind == VARVE_CLIENT_CHECK)
+            status = transaction_require_revision(transaction, ops[i].key, ops[i].revision);
+        else if (ops[i].kind == VARVE_CLIENT_GET)
+            status = transaction_snapshot(transaction);
+        else
+            transaction->will_write = true;
+    }
+    for (size_t i = 0; status == VARVE_OK && i < count; i++)
+        status = run_op(dir, &ops[i]);
     return status;
+}
+
+/* After a conflict, gives each failed check the current revision of its key. Returns false if no
+ * check has failed: another thread has changed a key that the batch has read. */
+static bool report_checks(struct directory *dir, struct varve_client_op *ops, size_t count)
+{
+    bool has_failed = false;
+    uint64_t revision = 0;
+    for (size_t i = 0, check = 0; i < count; i++) {
+        if (ops[i].kind != VARVE_CLIENT_CHECK ||
+            transaction_condition_held(&dir->transaction, check++, &revision))
+            continue;
+        (void)fail(dir, VARVE_CONFLICT, "a condition does not hold");
+        dir->failure.revision = ops[i].revision = revision;
+        has_failed = true;
+    }
+    return has_failed;
 }
 
 static enum varve_status directory_batch(struct store *store, struct varve_client_op *ops,
@@ -174,16 +163,17 @@ static enum varve_status directory_batch(struct store *store, struct varve_clien
 {
     struct directory *dir = of(store);
     uint64_t revision = 0;
-    varve_batch_clear(dir->batch);
-    enum varve_status status = pin_begin(dir, count);
-    for (size_t i = 0; status == VARVE_OK && i < count; i++)
-        status = run_op(dir, ops, i);
-    if (status == VARVE_OK)
-        status = varve_write(dir->db, dir->batch, sync_of(sync), &revision);
+    enum varve_status status = VARVE_OK;
+    do {
+        status = run_ops(dir, ops, count);
+        if (status == VARVE_OK)
+            status = transaction_commit(&dir->transaction, sync_of(sync), &revision);
+    } while (status == VARVE_CONFLICT && !report_checks(dir, ops, count));
+    transaction_clear(&dir->transaction, SIZE_MAX);
     if (status != VARVE_OK)
-        return fail_write(dir, ops, count, status);
+        return status == VARVE_CONFLICT ? status : fail(dir, status, NULL);
     for (size_t i = 0; i < count; i++)
-        if (ops[i].kind == VARVE_CLIENT_GET && ops[i].revision == REVISION_OF_BATCH)
+        if (ops[i].kind == VARVE_CLIENT_GET && ops[i].revision == TRANSACTION_OWN_REVISION)
             ops[i].revision = revision;
     if (ret_revision != NULL)
         *ret_revision = revision;
@@ -234,7 +224,7 @@ static enum varve_status directory_range(struct store *store,
         key_bound_after_prefix(&end, range->prefix);
         options.end = key_bound_slice(&end);
     }
-    enum varve_status status = varve_iterator_new(dir->db, &options, &it);
+    enum varve_status status = transaction_iterate(&dir->transaction, &options, &it);
     if (status != VARVE_OK)
         return fail(dir, status, NULL);
     if (ret_revision != NULL)
@@ -380,8 +370,8 @@ static enum varve_status directory_close(struct store *store)
 {
     struct directory *dir = of(store);
     enum varve_status status = VARVE_OK;
-    (void)pin_begin(dir, 0);
-    varve_batch_free(dir->batch);
+    (void)begin(dir, 0);
+    transaction_deinit(&dir->transaction);
     buf_deinit(&dir->document);
     if (dir->shared != NULL && atomic_fetch_sub(&dir->shared->users, 1) == 1) {
         status = varve_close(dir->db);
@@ -412,11 +402,12 @@ static const struct store_ops directory_ops = {
 static struct directory *make(void)
 {
     struct directory *dir = calloc(1, sizeof *dir);
-    if (dir == NULL || varve_batch_new(&dir->batch) != VARVE_OK) {
-        free(dir);
+    if (dir == NULL)
         return NULL;
-    }
     dir->store.ops = &directory_ops;
+    dir->work.place = WORK_UNBOUNDED;
+    dir->transaction.work = &dir->work;
+    dir->transaction.max_value_bytes = VARVE_VALUE_BYTES_MAX; /* the store has its own limit */
     return dir;
 }
 
@@ -426,7 +417,7 @@ static enum varve_status directory_share(struct store *store, struct store **ret
     if (dir == NULL)
         return fail(of(store), status_raise(VARVE_NO_MEMORY), NULL);
     dir->shared = of(store)->shared;
-    dir->db = dir->shared->db;
+    dir->db = dir->transaction.db = dir->shared->db;
     atomic_fetch_add(&dir->shared->users, 1);
     *ret_store = &dir->store;
     return VARVE_OK;
@@ -448,7 +439,7 @@ enum varve_status store_open_directory(const char *path, const struct varve_opti
         return status;
     }
     dir->shared = shared;
-    dir->db = shared->db;
+    dir->db = dir->transaction.db = shared->db;
     atomic_init(&shared->users, 1);
     *ret_store = &dir->store;
     return VARVE_OK;

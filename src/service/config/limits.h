@@ -26,8 +26,6 @@
 #define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
 #define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
-#define LIMIT_BATCH_READ_BYTES (256u << 20)    /* size of values a batch reads; 413 if exceeded */
-#define LIMIT_INLINE_READ_BYTES (1u << 20)     /* batches that read more run on a worker */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */

@@ -1,4 +1,11 @@
 /*
+ * The way of a request:
+ *
+ *   1. admit() sees each key and range, before anything is read or written.
+ *   2. A read looks among the transaction's writes, and then in the store (read_store).
+ *   3. transaction_seal encodes conditions and writes as a batch.
+ *   4. transaction_submit hands the batch to the store, which validates the conditions.
+ *
  * Few transactions read their own writes. So the index of written keys is created only by the first
  * read that would have to search many writes, and is updated from then on.
  */
@@ -9,14 +16,16 @@
 
 #include "base/hash.h"
 
-#define WRITES_WITHOUT_INDEX 8u
+#define KEYS_WITHOUT_INDEX 8u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
  * command such as APPEND copies a whole value. */
-#define COPIED_BYTES_MAX (32u << 20) /* in addition to value_bytes_max */
+#define COPIED_BYTES_MAX (32u << 20) /* in addition to max_value_bytes */
 
 struct transaction_condition {
-    struct varve_slice key;
-    uint64_t revision; /* 0: absent */
+    struct varve_check check; /* `revisions` is NULL if `revision` is the only one */
+    uint64_t revision;
+    bool is_evaluated; /* on the snapshot, where the key has the revision `found` */
+    uint64_t found;
 };
 
 struct transaction_copy {
@@ -30,38 +39,80 @@ static struct transaction_write *writes_of(const struct transaction *transaction
     return (struct transaction_write *)(void *)transaction->writes.data;
 }
 
+static struct transaction_condition *conditions_of(const struct transaction *transaction)
+{
+    return (struct transaction_condition *)(void *)transaction->conditions.data;
+}
+
 static size_t condition_count(const struct transaction *transaction)
 {
     return transaction->conditions.size / sizeof(struct transaction_condition);
 }
 
-static void free_copies(struct transaction *transaction, size_t kept_bytes)
+/* The index */
+
+/* An array of `count` structs of `stride` bytes, each of which begins with its key. */
+struct keys {
+    const uint8_t *items;
+    size_t stride, count;
+};
+
+static struct varve_slice key_at(struct keys keys, size_t at)
 {
-    while (transaction->copied_bytes > kept_bytes) {
-        struct transaction_copy *next = transaction->copies->next;
-        transaction->copied_bytes -= transaction->copies->size;
-        free(transaction->copies);
-        transaction->copies = next;
+    return *(const struct varve_slice *)(const void *)(keys.items + at * keys.stride);
+}
+
+/* Returns the entry of `key`, or the empty entry where it belongs. */
+static uint32_t *index_entry(const struct transaction_index *index, struct keys keys,
+                             struct varve_slice key)
+{
+    size_t at = hash_slice(key) & (index->size - 1);
+    while (index->entries[at] != 0 &&
+           varve_slice_compare(key_at(keys, index->entries[at] - 1), key) != 0)
+        at = (at + 1) & (index->size - 1);
+    return &index->entries[at];
+}
+
+/* Forgets the index if it has more than the first `count` keys. */
+static void index_truncate(struct transaction_index *index, size_t count)
+{
+    if (index->count <= count)
+        return;
+    free(index->entries);
+    *index = (struct transaction_index){0};
+}
+
+/* Finds the 1-based position of the last item with `key`; 0: there is none. */
+static enum varve_status index_find(struct transaction_index *index, struct keys keys,
+                                    struct varve_slice key, size_t *ret_position)
+{
+    if (keys.count <= KEYS_WITHOUT_INDEX) {
+        *ret_position = keys.count;
+        while (*ret_position > 0 && varve_slice_compare(key_at(keys, *ret_position - 1), key) != 0)
+            --*ret_position;
+        return VARVE_OK;
     }
+    if (keys.count * 2 > index->size) {
+        size_t size = 64;
+        while (size < keys.count * 4)
+            size *= 2;
+        index_truncate(index, 0);
+        index->entries = calloc(size, sizeof *index->entries);
+        if (index->entries == NULL)
+            return status_raise(VARVE_NO_MEMORY);
+        index->size = size;
+    }
+    for (; index->count < keys.count; index->count++)
+        *index_entry(index, keys, key_at(keys, index->count)) = (uint32_t)index->count + 1;
+    *ret_position = *index_entry(index, keys, key);
+    return VARVE_OK;
 }
 
-void transaction_clear(struct transaction *transaction)
-{
-    transaction_go_back(transaction, (struct transaction_mark){0});
-}
-
-void transaction_deinit(struct transaction *transaction)
-{
-    free_copies(transaction, 0);
-    buf_deinit(&transaction->writes);
-    buf_deinit(&transaction->conditions);
-    free(transaction->index.entries);
-    *transaction = (struct transaction){0};
-}
+/* Memory and savepoints */
 
 uint8_t *transaction_allocate(struct transaction *transaction, size_t size)
 {
-    if (transaction->copied_bytes + size > transaction->value_bytes_max + COPIED_BYTES_MAX)
+    if (transaction->copied_bytes + size > transaction->max_value_bytes + COPIED_BYTES_MAX)
         return NULL;
     struct transaction_copy *copy = malloc(sizeof *copy + size);
     if (copy == NULL)
@@ -85,137 +136,6 @@ enum varve_status transaction_copy(struct transaction *transaction, struct varve
     return VARVE_OK;
 }
 
-/* Returns the hash index entry of `key`, or the empty entry where it belongs. */
-static uint32_t *find_entry(const struct transaction *transaction, struct varve_slice key)
-{
-    const struct transaction_write *writes = writes_of(transaction);
-    size_t mask = transaction->index.size - 1;
-    size_t at = hash_slice(key) & mask;
-    uint32_t *entries = transaction->index.entries;
-    while (entries[at] != 0 && varve_slice_compare(writes[entries[at] - 1].key, key) != 0)
-        at = (at + 1) & mask;
-    return &entries[at];
-}
-
-static enum varve_status follow_writes(struct transaction *transaction)
-{
-    size_t count = transaction_write_count(transaction);
-    if (count * 2 > transaction->index.size) {
-        size_t size = 64;
-        while (size < count * 4)
-            size *= 2;
-        uint32_t *entries = calloc(size, sizeof *entries);
-        if (entries == NULL)
-            return status_raise(VARVE_NO_MEMORY);
-        free(transaction->index.entries);
-        transaction->index.entries = entries;
-        transaction->index.size = size;
-        transaction->index.count = 0;
-    }
-    for (; transaction->index.count < count; transaction->index.count++)
-        *find_entry(transaction, writes_of(transaction)[transaction->index.count].key) =
-            (uint32_t)transaction->index.count + 1;
-    return VARVE_OK;
-}
-
-/* Finds the last write of `key`; NULL: there is none. */
-static enum varve_status find_write(struct transaction *transaction, struct varve_slice key,
-                                    const struct transaction_write **ret_write)
-{
-    const struct transaction_write *writes = writes_of(transaction);
-    size_t count = transaction_write_count(transaction);
-    *ret_write = NULL;
-    if (count > WRITES_WITHOUT_INDEX) {
-        enum varve_status status = follow_writes(transaction);
-        uint32_t number = status == VARVE_OK ? *find_entry(transaction, key) : 0;
-        if (number != 0)
-            *ret_write = &writes[number - 1];
-        return status;
-    }
-    while (count > 0 && varve_slice_compare(writes[count - 1].key, key) != 0)
-        count--;
-    if (count > 0)
-        *ret_write = &writes[count - 1];
-    return VARVE_OK;
-}
-
-static enum varve_status read_written(struct transaction *transaction,
-                                      const struct transaction_write *write,
-                                      struct varve_value *ret_value)
-{
-    size_t at = (size_t)(write - writes_of(transaction));
-    if (at < transaction->depends_on)
-        transaction->depends_on = at;
-    uint64_t expires_at =
-        write->expires_at > 0 ? varve_expiry_unix_s(transaction->db, write->expires_at) : 0;
-    if (write->is_delete ||
-        (expires_at > 0 && expires_at <= varve_store_time_ms(transaction->db) / 1000))
-        return VARVE_NOT_FOUND;
-    *ret_value = (struct varve_value){
-        .data = write->value, .revision = UINT64_MAX, .expires_at = expires_at};
-    return VARVE_OK;
-}
-
-enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,
-                                   struct varve_value *ret_value)
-{
-    const struct transaction_write *write = NULL;
-    if (transaction->is_own && transaction->writes.size > 0) {
-        enum varve_status status = find_write(transaction, key, &write);
-        if (status != VARVE_OK)
-            return status;
-        if (write != NULL)
-            return read_written(transaction, write, ret_value);
-    }
-    enum varve_status status =
-        transaction->may_block
-            ? varve_get(transaction->db, key, transaction->snapshot, ret_value)
-            : varve_get_cached(transaction->db, key, transaction->snapshot, ret_value);
-    if (!transaction->is_own || (status != VARVE_OK && status != VARVE_NOT_FOUND))
-        return status;
-    struct transaction_condition condition = {
-        .key = key, .revision = status == VARVE_OK ? ret_value->revision : 0};
-    if (buf_append(&transaction->conditions, &condition, sizeof condition) == VARVE_OK)
-        return status;
-    if (status == VARVE_OK)
-        varve_value_release(ret_value);
-    return VARVE_NO_MEMORY;
-}
-
-enum varve_status transaction_expect(struct transaction *transaction, struct varve_slice key,
-                                     uint64_t revision)
-{
-    struct varve_value value = {0};
-    enum varve_status status = transaction_read(transaction, key, &value);
-    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
-        status = value.revision == revision ? VARVE_OK : VARVE_CONFLICT;
-    varve_value_release(&value);
-    return status;
-}
-
-static enum varve_status add_write(struct transaction *transaction,
-                                   const struct transaction_write *write)
-{
-    enum varve_status status = buf_append(&transaction->writes, write, sizeof *write);
-    if (status == VARVE_OK)
-        transaction->bytes += write->key.size + write->value.size;
-    return status;
-}
-
-enum varve_status transaction_put(struct transaction *transaction, struct varve_slice key,
-                                  struct varve_slice value, uint64_t expires_at)
-{
-    if (value.size > transaction->value_bytes_max)
-        return VARVE_TOO_LARGE;
-    return add_write(transaction, &(struct transaction_write){
-                                      .key = key, .value = value, .expires_at = expires_at});
-}
-
-enum varve_status transaction_delete(struct transaction *transaction, struct varve_slice key)
-{
-    return add_write(transaction, &(struct transaction_write){.key = key, .is_delete = true});
-}
-
 struct transaction_mark transaction_mark(const struct transaction *transaction)
 {
     return (struct transaction_mark){.writes = transaction_write_count(transaction),
@@ -229,52 +149,329 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
     transaction->writes.size = mark.writes * sizeof(struct transaction_write);
     transaction->conditions.size = mark.conditions * sizeof(struct transaction_condition);
     transaction->bytes = mark.bytes;
-    free_copies(transaction, mark.copied_bytes);
-    if (transaction->index.count > transaction_write_count(transaction)) {
-        memset(transaction->index.entries, 0,
-               transaction->index.size * sizeof *transaction->index.entries);
-        transaction->index.count = 0;
+    transaction->validated = 0;
+    index_truncate(&transaction->write_index, mark.writes);
+    index_truncate(&transaction->condition_index, 0);
+    while (transaction->copied_bytes > mark.copied_bytes) {
+        struct transaction_copy *next = transaction->copies->next;
+        transaction->copied_bytes -= transaction->copies->size;
+        free(transaction->copies);
+        transaction->copies = next;
     }
 }
 
-enum varve_status transaction_validate(const struct transaction *transaction)
+static void release_snapshot(struct transaction *transaction)
 {
-    const struct transaction_condition *conditions = (const void *)transaction->conditions.data;
-    size_t count = condition_count(transaction);
-    if (count < 2)
+    if (transaction->snapshot != NULL)
+        varve_snapshot_release(transaction->db, transaction->snapshot);
+    transaction->snapshot = NULL;
+}
+
+void transaction_clear(struct transaction *transaction, size_t kept_bytes)
+{
+    size_t bytes = transaction->writes.capacity + transaction->conditions.capacity;
+    if (transaction->batch != NULL) {
+        bytes += varve_batch_bytes(transaction->batch);
+        varve_batch_clear(transaction->batch);
+    }
+    release_snapshot(transaction);
+    transaction_go_back(transaction, (struct transaction_mark){0});
+    if (bytes < kept_bytes)
+        return;
+    buf_deinit(&transaction->writes);
+    buf_deinit(&transaction->conditions);
+    varve_batch_free(transaction->batch);
+    transaction->batch = NULL;
+}
+
+void transaction_deinit(struct transaction *transaction)
+{
+    transaction_clear(transaction, 0);
+}
+
+/* Admission */
+
+/* Decides whether the request may touch the keys from `start` to `*end`, or only the key `start` if
+ * `end` is NULL. Empty bounds are open. */
+static enum varve_status admit(struct work *work, struct varve_slice start,
+                               const struct varve_slice *end)
+{
+    work_charge(work, WORK_ENTRY_BYTES + start.size + (end != NULL ? end->size : 0));
+    return work_is_cancelled(work) ? VARVE_CLOSED : VARVE_OK;
+}
+
+/* Returns whether a request that has looked up `bytes` may read one more key. The store calls it
+ * too, while it reads the keys of conditions. */
+static bool may_read_on(void *context, size_t bytes)
+{
+    struct work *work = context;
+    work->reads_too_much = work->place != WORK_UNBOUNDED && bytes > WORK_READ_BYTES;
+    return !work->reads_too_much && !work_is_cancelled(work);
+}
+
+/* Writing */
+
+static enum varve_status add_write(struct transaction *transaction,
+                                   const struct transaction_write *write)
+{
+    enum varve_status status = admit(transaction->work, write->key, NULL);
+    if (status == VARVE_OK)
+        status = buf_append(&transaction->writes, write, sizeof *write);
+    if (status == VARVE_OK)
+        transaction->bytes += write->key.size + write->value.size;
+    work_charge(transaction->work, write->value.size);
+    return status;
+}
+
+enum varve_status transaction_put(struct transaction *transaction, struct varve_slice key,
+                                  struct varve_slice value, uint64_t expires_at)
+{
+    if (value.size > transaction->max_value_bytes)
+        return VARVE_TOO_LARGE;
+    return add_write(transaction, &(struct transaction_write){
+                                      .key = key, .value = value, .expires_at = expires_at});
+}
+
+enum varve_status transaction_delete(struct transaction *transaction, struct varve_slice key)
+{
+    return add_write(transaction, &(struct transaction_write){.key = key, .is_delete = true});
+}
+
+enum varve_status transaction_require(struct transaction *transaction,
+                                      const struct varve_check *check)
+{
+    struct transaction_condition condition = {.check = *check, .revision = check->revisions[0]};
+    struct varve_slice copy = {0};
+    enum varve_status status = admit(transaction->work, check->key, NULL);
+    if (status == VARVE_OK && check->revision_count > 1)
+        status = transaction_copy(
+            transaction, varve_slice_of(check->revisions, check->revision_count * sizeof(uint64_t)),
+            &copy);
+    condition.check.revisions = (const void *)copy.data;
+    return status == VARVE_OK ? buf_append(&transaction->conditions, &condition, sizeof condition)
+                              : status;
+}
+
+enum varve_status transaction_require_revision(struct transaction *transaction,
+                                               struct varve_slice key, uint64_t revision)
+{
+    return transaction_require(transaction, &(struct varve_check){.key = key,
+                                                                  .kind = VARVE_CHECK_IS,
+                                                                  .revisions = &revision,
+                                                                  .revision_count = 1});
+}
+
+static struct varve_check check_of(const struct transaction_condition *condition)
+{
+    struct varve_check check = condition->check;
+    if (check.revisions == NULL)
+        check.revisions = &condition->revision;
+    return check;
+}
+
+/* Reading */
+
+enum varve_status transaction_snapshot(struct transaction *transaction)
+{
+    if (transaction->snapshot != NULL)
         return VARVE_OK;
-    struct transaction reader = {.db = transaction->db, .may_block = transaction->may_block};
-    enum varve_status status = varve_snapshot_acquire(reader.db, &reader.snapshot);
+    enum varve_status status = varve_snapshot_acquire(transaction->db, &transaction->snapshot);
+    if (status == VARVE_OK)
+        transaction->revision = varve_snapshot_revision(transaction->snapshot);
+    return status;
+}
+
+static enum varve_status read_store(struct transaction *transaction, struct varve_slice key,
+                                    struct varve_value *ret_value)
+{
+    struct work *work = transaction->work;
+    if (!may_read_on(work, work->read_bytes))
+        return VARVE_CLOSED;
+    enum varve_status status =
+        work->place == WORK_ON_LOOP
+            ? varve_get_cached(transaction->db, key, transaction->snapshot, ret_value)
+            : varve_get(transaction->db, key, transaction->snapshot, ret_value);
+    size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
+    work->read_bytes += bytes;
+    work_charge(work, bytes);
+    return status;
+}
+
+static enum varve_status read_written(struct transaction *transaction, size_t at,
+                                      struct varve_value *ret_value)
+{
+    const struct transaction_write *write = &writes_of(transaction)[at];
+    if (at < transaction->depends_on)
+        transaction->depends_on = at;
+    uint64_t expires_at =
+        write->expires_at > 0 ? varve_expiry_unix_s(transaction->db, write->expires_at) : 0;
+    if (write->is_delete ||
+        (expires_at > 0 && expires_at <= varve_store_time_ms(transaction->db) / 1000))
+        return VARVE_NOT_FOUND;
+    *ret_value = (struct varve_value){
+        .data = write->value, .revision = TRANSACTION_OWN_REVISION, .expires_at = expires_at};
+    work_charge(transaction->work, write->value.size);
+    return VARVE_OK;
+}
+
+enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,
+                                   struct varve_value *ret_value)
+{
+    struct keys written = {transaction->writes.data, sizeof(struct transaction_write),
+                           transaction_write_count(transaction)};
+    size_t position = 0;
+    if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
+        return VARVE_WOULD_BLOCK;
+    enum varve_status status = admit(transaction->work, key, NULL);
+    if (status == VARVE_OK)
+        status = index_find(&transaction->write_index, written, key, &position);
     if (status != VARVE_OK)
         return status;
+    if (position > 0)
+        return read_written(transaction, position - 1, ret_value);
+    status = read_store(transaction, key, ret_value);
+    if (!transaction->will_write || (status != VARVE_OK && status != VARVE_NOT_FOUND))
+        return status;
+    uint64_t revision = status == VARVE_OK ? ret_value->revision : 0;
+    struct transaction_condition condition = {
+        .check = {.key = key, .kind = VARVE_CHECK_IS, .revision_count = 1},
+        .revision = revision,
+        .is_evaluated = transaction->snapshot != NULL,
+        .found = revision};
+    if (buf_append(&transaction->conditions, &condition, sizeof condition) == VARVE_OK)
+        return status;
+    if (status == VARVE_OK)
+        varve_value_release(ret_value);
+    return VARVE_NO_MEMORY;
+}
+
+enum varve_status transaction_iterate(struct transaction *transaction,
+                                      const struct varve_iterator_options *options,
+                                      struct varve_iterator **ret_iterator)
+{
+    enum varve_status status = admit(transaction->work, options->start, &options->end);
+    if (status == VARVE_OK)
+        status = varve_iterator_new(transaction->db, options, ret_iterator);
+    return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+}
+
+/* Committing */
+
+bool transaction_condition_held(const struct transaction *transaction, size_t index,
+                                uint64_t *ret_revision)
+{
+    if (transaction->writes.size > 0)
+        return varve_batch_check_held(transaction->batch, index, ret_revision);
+    const struct transaction_condition *condition = &conditions_of(transaction)[index];
+    struct varve_check check = check_of(condition);
+    bool is_listed = false;
+    for (size_t i = 0; i < check.revision_count; i++)
+        is_listed |= check.revisions[i] == condition->found;
+    *ret_revision = condition->found;
+    return is_listed == (check.kind == VARVE_CHECK_IS);
+}
+
+/* Looks up the revision for the next condition, unless an earlier one has the same key. */
+static enum varve_status evaluate_next(struct transaction *transaction)
+{
+    struct transaction_condition *conditions = conditions_of(transaction);
+    struct transaction_condition *next = &conditions[transaction->validated];
+    struct keys earlier = {transaction->conditions.data, sizeof *next, transaction->validated};
+    struct varve_value value = {0};
+    size_t position = 0;
+    enum varve_status status = work_go_on(transaction->work);
+    work_charge(transaction->work, WORK_ENTRY_BYTES + next->check.key.size);
+    if (status == VARVE_OK)
+        status = index_find(&transaction->condition_index, earlier, next->check.key, &position);
+    if (status == VARVE_OK && position == 0)
+        status = read_store(transaction, next->check.key, &value);
+    next->found = position > 0 ? conditions[position - 1].found : value.revision;
+    varve_value_release(&value);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static enum varve_status validate(struct transaction *transaction)
+{
+    size_t count = condition_count(transaction);
+    uint64_t revision = 0;
+    enum varve_status status = transaction_snapshot(transaction);
+    while (status == VARVE_OK && transaction->validated < count) {
+        if (!conditions_of(transaction)[transaction->validated].is_evaluated)
+            status = evaluate_next(transaction);
+        transaction->validated += status == VARVE_OK;
+    }
     for (size_t i = 0; status == VARVE_OK && i < count; i++)
-        status = transaction_expect(&reader, conditions[i].key, conditions[i].revision);
-    varve_snapshot_release(reader.db, reader.snapshot);
-    return status == VARVE_WOULD_BLOCK ? VARVE_CONFLICT : status;
+        status = transaction_condition_held(transaction, i, &revision) ? VARVE_OK : VARVE_CONFLICT;
+    return status;
 }
 
 enum varve_status transaction_fill(const struct transaction *transaction,
                                    struct transaction_mark begin, struct transaction_mark end,
-                                   struct varve_batch *batch)
+                                   struct varve_batch **batch)
 {
-    const struct transaction_condition *conditions = (const void *)transaction->conditions.data;
     enum varve_status status = VARVE_OK;
+    if (*batch == NULL)
+        status = varve_batch_new(batch);
+    else
+        varve_batch_clear(*batch);
     for (size_t i = begin.conditions; status == VARVE_OK && i < end.conditions; i++) {
-        const struct transaction_condition *condition = &conditions[i];
-        struct varve_check check = {.key = condition->key,
-                                    .kind = VARVE_CHECK_IS,
-                                    .revisions = &condition->revision,
-                                    .revision_count = 1};
-        status = varve_batch_check(batch, &check);
+        struct varve_check check = check_of(&conditions_of(transaction)[i]);
+        status = varve_batch_check(*batch, &check);
     }
     for (size_t i = begin.writes; status == VARVE_OK && i < end.writes; i++) {
         const struct transaction_write *write = &writes_of(transaction)[i];
         if (write->is_delete)
-            status = varve_batch_delete(batch, write->key);
+            status = varve_batch_delete(*batch, write->key);
         else if (write->expires_at > 0)
-            status = varve_batch_put_expiring(batch, write->key, write->value, write->expires_at);
+            status = varve_batch_put_expiring(*batch, write->key, write->value, write->expires_at);
         else
-            status = varve_batch_put(batch, write->key, write->value);
+            status = varve_batch_put(*batch, write->key, write->value);
     }
     return status;
+}
+
+enum varve_status transaction_seal(struct transaction *transaction)
+{
+    bool writes = transaction->writes.size > 0;
+    enum varve_status status =
+        writes ? transaction_fill(transaction, (struct transaction_mark){0},
+                                  transaction_mark(transaction), &transaction->batch)
+               : validate(transaction);
+    if (writes && status == VARVE_OK)
+        varve_batch_set_check_fn(transaction->batch, may_read_on, transaction->work);
+    if (status != VARVE_WOULD_BLOCK)
+        release_snapshot(transaction);
+    return status;
+}
+
+void transaction_submit(struct varve_db *db, struct varve_write_request *list,
+                        enum work_place place)
+{
+    if (place == WORK_ON_LOOP) {
+        varve_write_async_list(db, list);
+        return;
+    }
+    if (list->receiver == NULL) {
+        list->status = varve_write(db, list->batch, list->sync, &list->revision);
+        return;
+    }
+    enum varve_status status = varve_write_async(db, list);
+    if (status == VARVE_OK)
+        return; /* the request belongs to the store */
+    list->status = status;
+    list->next = NULL;
+    list->receiver->deliver(list->receiver, list);
+}
+
+enum varve_status transaction_commit(struct transaction *transaction, enum varve_sync sync,
+                                     uint64_t *ret_revision)
+{
+    struct varve_write_request write = {.sync = sync, .status = transaction_seal(transaction)};
+    write.batch = transaction->batch;
+    write.revision = transaction->revision;
+    if (write.status == VARVE_OK && transaction->writes.size > 0)
+        transaction_submit(transaction->db, &write, WORK_ON_WORKER);
+    if (write.status == VARVE_OK && ret_revision != NULL)
+        *ret_revision = write.revision;
+    return write.status;
 }

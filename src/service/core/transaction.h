@@ -1,8 +1,11 @@
 /*
- * service/core/transaction.h: reads and writes that take effect atomically (optimistic concurrency
- * control). Writes are kept in memory until the commit, and reads see them. Every read becomes a
- * condition of the commit. If the commit fails with VARVE_CONFLICT, the transaction can be executed
- * again. This file does not commit anything itself. For one thread at a time.
+ * service/core/transaction.h: the executor. Every protocol reads and writes the store through it;
+ * README.md has the argument. Writes are kept in memory until the commit, and reads see them. In a
+ * transaction that writes, every read becomes a condition of the commit (optimistic concurrency
+ * control): after VARVE_CONFLICT it can be cleared and executed again. For one thread at a time.
+ *
+ * Functions that take a key or a range charge the transaction's work, and return VARVE_CLOSED if
+ * that has been cancelled or has read too much.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -11,32 +14,40 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <varve/db.h>
+#include <varve/async.h>
+#include <varve/iterator.h>
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "service/core/work.h"
 
+/* A hash table over the keys of a transaction's writes or conditions. */
+struct transaction_index {
+    uint32_t *entries;  /* owned: 1-based positions; 0: empty */
+    size_t size, count; /* number of slots; number of indexed keys */
+};
+
+/* To initialize, zero the struct and set the first four members. */
 struct transaction {
     struct varve_db *db;
-    size_t value_bytes_max;
-    bool may_block; /* reads may wait for the disk */
-    bool is_own;    /* if true, reads see pending writes and become commit conditions */
-    /* The snapshot to read from; NULL: the latest state. Set only while is_own is false. */
-    const struct varve_snapshot *snapshot;
+    struct work *work; /* borrowed: the request that is being executed */
+    size_t max_value_bytes;
+    bool will_write; /* reads become conditions */
 
-    struct buf writes;               /* owned: an array of struct transaction_write, in order */
-    struct buf conditions;           /* owned: an array of struct transaction_condition */
+    const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
+    uint64_t revision;                     /* of the last snapshot */
+    struct buf writes;                     /* owned: an array of struct transaction_write */
+    struct buf conditions;                 /* owned: an array of struct transaction_condition */
+    struct transaction_index write_index, condition_index;
+    size_t validated;                /* conditions that transaction_seal has evaluated so far */
     size_t bytes;                    /* size of all written keys and values */
     struct transaction_copy *copies; /* owned */
     size_t copied_bytes;             /* total size of `copies` */
     size_t depends_on; /* lowest index in `writes` that a read has used; the caller resets it */
-    struct {
-        uint32_t *entries;  /* owned: hash table of 1-based positions in `writes`; 0: empty */
-        size_t size, count; /* number of hash slots; number of indexed writes */
-    } index;
+    struct varve_batch *batch; /* owned: filled by transaction_seal */
 };
 
-/* A put or a delete. Slices are borrowed until the transaction is cleared. */
+/* A put or a delete. */
 struct transaction_write {
     struct varve_slice key, value;
     uint64_t expires_at; /* for varve_batch_put_expiring; 0: never */
@@ -48,39 +59,55 @@ static inline size_t transaction_write_count(const struct transaction *transacti
     return transaction->writes.size / sizeof(struct transaction_write);
 }
 
-/* Above this size, further commands wait for the next transaction. */
-#define TRANSACTION_BYTES (1u << 20)
-
-static inline bool transaction_is_full(const struct transaction *transaction)
-{
-    return transaction->bytes + transaction->copied_bytes > TRANSACTION_BYTES;
-}
-
+/* Undoes everything, and releases the snapshot. The memory is kept for reuse if it is at most about
+ * `kept_bytes`. */
+void transaction_clear(struct transaction *transaction, size_t kept_bytes);
 void transaction_deinit(struct transaction *transaction);
-void transaction_clear(struct transaction *transaction);
 
-/* Like varve_get. A value that the transaction itself has written has the revision UINT64_MAX,
- * because it is not committed yet. VARVE_WOULD_BLOCK: the disk is needed and `may_block` is false.
- * Caller frees with varve_value_release. */
+/* Reading */
+
+/* Makes all further reads see the present state, unless there is a snapshot already.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transaction);
+
+/* The revision of a value that the transaction itself has written. */
+#define TRANSACTION_OWN_REVISION UINT64_MAX
+
+/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_WOULD_BLOCK, only on an
+ * event loop: the disk is needed, or the budget is spent. Caller frees with varve_value_release. */
 MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
 
-/* Reads `key` with transaction_read. Returns VARVE_CONFLICT if its revision is not `revision`. An
- * absent key has revision 0. */
-MUST_CHECK enum varve_status transaction_expect(struct transaction *transaction,
-                                                struct varve_slice key, uint64_t revision);
+/* Like varve_iterator_new, but VARVE_NO_MEMORY stands for VARVE_BUSY. The iterator does not see the
+ * transaction's writes, and may outlive it. Not for an event loop. */
+MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,
+                                                 const struct varve_iterator_options *options,
+                                                 struct varve_iterator **ret_iterator);
 
-/* These functions borrow key and value until the transaction is cleared. `expires_at`: 0 for never.
- * VARVE_TOO_LARGE, VARVE_NO_MEMORY. */
+/* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY. */
+
+/* `expires_at`: 0 for never. VARVE_TOO_LARGE. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
                                              struct varve_slice key, struct varve_slice value,
                                              uint64_t expires_at);
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
-/* Allocates memory that stays valid until the transaction is cleared. Returns NULL if allocation
- * fails, or if the transaction's total would exceed value_bytes_max plus 32 MiB. */
+/* Adds a condition on the state before the transaction, as varve_batch_check does. */
+MUST_CHECK enum varve_status transaction_require(struct transaction *transaction,
+                                                 const struct varve_check *check);
+/* Requires that `key` has `revision`; 0 stands for an absent key. */
+MUST_CHECK enum varve_status transaction_require_revision(struct transaction *transaction,
+                                                          struct varve_slice key,
+                                                          uint64_t revision);
+/* After VARVE_CONFLICT, like varve_batch_check_held. Conditions are numbered in the order in which
+ * they were added, including those of reads. */
+bool transaction_condition_held(const struct transaction *transaction, size_t index,
+                                uint64_t *ret_revision);
+
+/* Allocates memory that lives until the transaction is cleared. Returns NULL if allocation fails,
+ * or if the transaction's total would exceed max_value_bytes plus 32 MiB. */
 uint8_t *transaction_allocate(struct transaction *transaction, size_t size);
 /* Copies `bytes` into memory from transaction_allocate. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
@@ -95,16 +122,35 @@ struct transaction_mark {
 struct transaction_mark transaction_mark(const struct transaction *transaction);
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
 
-/* A read-only transaction calls this instead of committing. Checks that all its reads saw the same
- * state of the store. On VARVE_CONFLICT the transaction must be executed again. Other errors are
- * those of varve_get. */
-MUST_CHECK enum varve_status transaction_validate(const struct transaction *transaction);
+/* Committing */
 
-/* Adds the conditions and writes between two savepoints to an empty batch. Fails like
- * varve_batch_put. */
+/*
+ * Ends the execution, and releases the snapshot. If there are writes, fills `batch` for
+ * transaction_submit, and fails like varve_batch_put. Otherwise there is nothing to commit, so it
+ * evaluates the conditions on one snapshot: VARVE_CONFLICT, or a failure of transaction_read. After
+ * VARVE_WOULD_BLOCK, call it again in a new slice.
+ */
+MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
+
+/* For a transaction that is committed in parts: puts the conditions and writes between two
+ * savepoints into `*batch`, which is emptied first, or created if it is NULL. */
 MUST_CHECK enum varve_status transaction_fill(const struct transaction *transaction,
                                               struct transaction_mark begin,
                                               struct transaction_mark end,
-                                              struct varve_batch *batch);
+                                              struct varve_batch **batch);
+
+/*
+ * Submits writes to the store: a list on an event loop, one write elsewhere. Each is delivered to
+ * its receiver exactly once; a write without a receiver is finished when the call returns. On an
+ * event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions need the disk. A
+ * worker then submits it again.
+ */
+void transaction_submit(struct varve_db *db, struct varve_write_request *list,
+                        enum work_place place);
+
+/* Seals the transaction, submits it and waits for the result. Not for an event loop. `ret_revision`
+ * may be NULL. */
+MUST_CHECK enum varve_status transaction_commit(struct transaction *transaction,
+                                                enum varve_sync sync, uint64_t *ret_revision);
 
 #endif

@@ -103,14 +103,6 @@ enum varve_status exchange_read_sync(struct exchange *exchange)
     return status;
 }
 
-enum varve_status exchange_begin_batch(struct exchange *exchange)
-{
-    if (exchange->batch == NULL)
-        return varve_batch_new(&exchange->batch);
-    varve_batch_clear(exchange->batch);
-    return VARVE_OK;
-}
-
 static void wait(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->phase = EXCHANGE_WAITING;
@@ -122,7 +114,7 @@ enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *
 {
     wait(exchange, then);
     request_wait_linger(exchange->loop, &exchange->wait);
-    exchange->wait.write.batch = exchange->batch;
+    exchange->wait.write.batch = exchange->transaction.batch;
     exchange->wait.write.sync = exchange->sync;
     mailbox_gather(&exchange->loop->mailbox, exchange->db, &exchange->wait.write);
     return EXCHANGE_WAITS;
@@ -139,11 +131,42 @@ enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_prio
     return EXCHANGE_WAITS;
 }
 
-enum exchange_step exchange_defer(struct exchange *exchange, void (*run)(struct thread_job *job),
-                                  exchange_then_fn *then)
+/* Like exchange_work, for reads that would block the event loop. The metrics count them. */
+static enum exchange_step defer(struct exchange *exchange, void (*run)(struct thread_job *job),
+                                exchange_then_fn *then)
 {
     meter_record_deferred(&exchange->loop->meter, exchange->route->meter, exchange->method);
     return exchange_work(exchange, THREAD_JOB_HIGH, run, then);
+}
+
+static void run_task(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    work_begin(&exchange->work, WORK_ON_WORKER);
+    enum varve_status status = exchange->task(exchange);
+    if (status == VARVE_WOULD_BLOCK)
+        thread_pool_submit(exchange->loop->service->workers, job);
+    else
+        exchange_job_done(exchange, status);
+}
+
+enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
+                                    exchange_then_fn *then)
+{
+    struct transaction *transaction = &exchange->transaction;
+    transaction->db = exchange->db;
+    transaction->work = &exchange->work;
+    transaction->max_value_bytes = exchange->loop->service->config->engine.max_value_bytes;
+    transaction->will_write = false;
+    exchange->task = task;
+    work_begin(&exchange->work, WORK_ON_LOOP);
+    enum varve_status status = exchange->needs_worker ? VARVE_WOULD_BLOCK : task(exchange);
+    if (status != VARVE_WOULD_BLOCK)
+        return then(exchange, status);
+    if (exchange->needs_worker)
+        return exchange_work(exchange, THREAD_JOB_HIGH, run_task, then);
+    exchange->needs_worker = true;
+    return defer(exchange, run_task, then);
 }
 
 static void hand_to_scanner(struct exchange *exchange, void (*run)(struct thread_job *job))
@@ -157,7 +180,7 @@ enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct t
                                  exchange_then_fn *then)
 {
     wait(exchange, then);
-    exchange->peer->cancel = &exchange->scan->cancel;
+    exchange->peer->cancel = &exchange->work.cancel;
     request_wait_suspend(&exchange->wait);
     hand_to_scanner(exchange, run);
     return EXCHANGE_WAITS;
@@ -199,9 +222,7 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status)
 static void run_commit(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
-    enum varve_status status = varve_write_async(exchange->db, &exchange->wait.write);
-    if (status != VARVE_OK)
-        exchange_job_done(exchange, status);
+    transaction_submit(exchange->db, &exchange->wait.write, WORK_ON_WORKER);
 }
 
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status)
@@ -213,7 +234,7 @@ enum exchange_step exchange_go_on(struct exchange *exchange)
 {
     enum varve_status status = exchange->wait.write.status;
     if (status == VARVE_WOULD_BLOCK) /* validating the write's conditions needs disk reads */
-        return exchange_defer(exchange, run_commit, exchange->then);
+        return defer(exchange, run_commit, exchange->then);
     return exchange->then(exchange, status);
 }
 
@@ -225,7 +246,6 @@ enum exchange_step exchange_go_on(struct exchange *exchange)
 
 #define SPARE_EXCHANGES_MAX 256u
 #define KEPT_BUFFER_BYTES (8u << 10)
-#define KEPT_CHECKS 64u
 
 struct exchange *exchange_take(struct event_loop *loop)
 {
@@ -240,6 +260,7 @@ struct exchange *exchange_take(struct event_loop *loop)
     if (exchange == NULL)
         return NULL;
     exchange->loop = loop;
+    exchange->work.access = &exchange->access;
     http->exchanges++;
     return exchange;
 }
@@ -260,7 +281,7 @@ static void end_request(struct exchange *exchange)
 /* Frees an exchange whose request has ended. */
 static void exchange_free(struct exchange *exchange)
 {
-    varve_batch_free(exchange->batch);
+    transaction_deinit(&exchange->transaction);
     buf_deinit(&exchange->raw_target);
     buf_deinit(&exchange->header_list);
     buf_deinit(&exchange->body);
@@ -274,19 +295,6 @@ static void buf_recycle(struct buf *buf)
     buf_clear(buf);
     if (buf->capacity > KEPT_BUFFER_BYTES)
         buf_deinit(buf);
-}
-
-static void batch_recycle(struct exchange *exchange)
-{
-    if (exchange->batch == NULL)
-        return;
-    bool large = varve_batch_bytes(exchange->batch) > KEPT_BUFFER_BYTES ||
-                 varve_batch_check_count(exchange->batch) > KEPT_CHECKS;
-    varve_batch_clear(exchange->batch);
-    if (large) {
-        varve_batch_free(exchange->batch);
-        exchange->batch = NULL;
-    }
 }
 
 static void end_scan(struct exchange *exchange)
@@ -315,7 +323,7 @@ void exchange_put_back(struct exchange *exchange)
         exchange_free(exchange);
         return;
     }
-    batch_recycle(exchange);
+    transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
                           &exchange->value, &exchange->response.body};
     for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)

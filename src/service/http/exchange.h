@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/body/json_response.h"
+#include "service/core/transaction.h"
 #include "service/http/daemon.h"
 #include "service/http/lifecycle.h"
 #include "service/http/route.h"
@@ -82,6 +83,10 @@ struct stream {
     uint64_t items;       /* items scanned so far, and already counted in the metrics */
 };
 
+/* The part of a handler that uses `transaction`. After VARVE_WOULD_BLOCK it is called again, on a
+ * worker and with a new budget. */
+typedef enum varve_status exchange_task_fn(struct exchange *exchange);
+
 struct exchange {
     /*
      * The members before `loop` are buffers that the next request reuses. The other members are
@@ -91,7 +96,7 @@ struct exchange {
     struct buf header_list; /* an array of struct header */
     struct buf body;
     struct buf value;
-    struct varve_batch *batch;
+    struct transaction transaction;
 
     struct event_loop *loop;
     struct connection *peer;     /* NULL after the connection has closed */
@@ -136,6 +141,9 @@ struct exchange {
     /* waiting for the store, a worker or a scanner */
     struct request_wait wait;
     exchange_then_fn *then; /* called when the wait is over */
+    exchange_task_fn *task; /* what exchange_execute runs */
+    bool needs_worker;      /* the task is too long for the event loop */
+    struct work work;
     struct thread_job job;
 
     /* the response */
@@ -184,25 +192,22 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
 
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
-/* Empties `batch`, or creates it. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status exchange_begin_batch(struct exchange *exchange);
 
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
  * resulting status. */
 
 /*
- * Commits `batch`. exchange_revision then returns its revision. If validating its conditions needs
- * disk reads, a worker submits the batch.
+ * Runs `task` until it returns a status other than VARVE_WOULD_BLOCK: first on the event loop,
+ * unless `needs_worker` is set, and then on workers. The request waits only for workers.
  */
+enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
+                                    exchange_then_fn *then);
+/* Commits the sealed transaction. exchange_revision then returns its revision. */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* Calls `run` on a worker, passing it the exchange's `job`. `run` must end with exchange_job_done.
  * Pass THREAD_JOB_LOW for a job that may wait for a very long time. */
 enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
                                  void (*run)(struct thread_job *job), exchange_then_fn *then);
-/* Like exchange_work, for reads that would block the event loop on the disk. They are counted in
- * the metrics. */
-enum exchange_step exchange_defer(struct exchange *exchange, void (*run)(struct thread_job *job),
-                                  exchange_then_fn *then);
 /* Runs the steps of the exchange's scan on scanner threads. After each step `run` either submits
  * the job to service->scanners again or calls exchange_job_done. */
 enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),

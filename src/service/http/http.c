@@ -204,9 +204,9 @@ static void release(struct exchange *exchange, enum lifecycle_step step)
 /* Cancels the scan of a request whose connection closed before the end of the response. */
 static void cancel_scan(struct exchange *exchange)
 {
-    cancel_set(&exchange->scan->cancel, CANCEL_CLIENT_GONE);
+    cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
     if (exchange->response.streams)
-        meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->scan->cancel)], 1);
+        meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->work.cancel)], 1);
 }
 
 static void on_completed(void *context, struct MHD_Connection *connection, void **exchange,

@@ -63,7 +63,7 @@ static bool turn(struct exchange *exchange)
 static enum exchange_step finish_first(struct exchange *exchange, enum varve_status status)
 {
     take_chunk(exchange, status);
-    if (cancel_get(&exchange->scan->cancel) == CANCEL_CLIENT_GONE)
+    if (cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
     if (status_failed(status)) {
         (void)scan_explain(exchange->scan, status, &exchange->problem);
@@ -86,7 +86,7 @@ enum exchange_step stream_begin(struct exchange *exchange)
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
-    if (cancel_get(&exchange->scan->cancel) != CANCEL_NONE)
+    if (cancel_get(&exchange->work.cancel) != CANCEL_NONE)
         return STREAM_CUT;
     if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
         if (!exchange->wait.life.offloaded)
@@ -109,8 +109,8 @@ void stream_on_filled(struct exchange *exchange)
     enum varve_status status = exchange->wait.write.status;
     exchange->peer->starved = false;
     take_chunk(exchange, status);
-    if (status_failed(status) && cancel_get(&exchange->scan->cancel) == CANCEL_NONE) {
-        cancel_set(&exchange->scan->cancel, CANCEL_FAILED);
+    if (status_failed(status) && cancel_get(&exchange->work.cancel) == CANCEL_NONE) {
+        cancel_set(&exchange->work.cancel, CANCEL_FAILED);
         logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
                      "request %s: the stream was cut off after %" PRIu64 " items: %s",
                      exchange->id.text, exchange->scan->count, varve_status_text(status));

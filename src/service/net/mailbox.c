@@ -10,6 +10,8 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+#include "service/core/transaction.h"
+
 void mailbox_signal(struct mailbox *mailbox)
 {
     uint64_t one = 1;
@@ -62,7 +64,7 @@ void mailbox_submit(struct mailbox *mailbox)
         return;
     mailbox->gathered = NULL;
     mailbox->gathered_end = &mailbox->gathered;
-    varve_write_async_list(mailbox->gathered_db, list);
+    transaction_submit(mailbox->gathered_db, list, WORK_ON_LOOP);
 }
 
 void mailbox_take(struct mailbox *mailbox,

@@ -10,6 +10,14 @@
 #include "service/core/transaction.h"
 #include "service/resp/session.h"
 
+/* Above this size, further commands wait for the next transaction. */
+#define COMMANDS_TRANSACTION_BYTES (1u << 20)
+
+static inline bool transaction_is_full(const struct transaction *transaction)
+{
+    return transaction->bytes + transaction->copied_bytes > COMMANDS_TRANSACTION_BYTES;
+}
+
 enum commands_outcome {
     COMMANDS_SERVED,    /* one command was served, and there may be more */
     COMMANDS_NONE_LEFT, /* the next command is not complete */

@@ -25,7 +25,7 @@ void command_runs_init(struct command_runs *runs, struct event_loop *loop, struc
                        struct session_list *ready)
 {
     *runs = (struct command_runs){.loop = loop, .mailbox = mailbox, .ready = ready};
-    runs->transaction.value_bytes_max = loop->service->config->engine.max_value_bytes;
+    runs->transaction.max_value_bytes = loop->service->config->engine.max_value_bytes;
     session_list_init(&runs->members);
     session_list_init(&runs->waiting);
 }
@@ -83,15 +83,14 @@ void command_runs_wait(struct command_runs *runs, struct session *session)
 
 static void clear(struct command_runs *runs)
 {
-    transaction_clear(&runs->transaction);
+    transaction_clear(&runs->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
     for (size_t i = 0; i < runs->part_count; i++) {
         struct varve_batch **batch = &runs->parts[i].write.batch;
-        size_t kept_bytes = i == 0 ? TRANSACTION_BYTES : TRANSACTION_BYTES / COMMAND_PARTS_MAX;
+        size_t kept_bytes =
+            i == 0 ? COMMANDS_TRANSACTION_BYTES : COMMANDS_TRANSACTION_BYTES / COMMAND_PARTS_MAX;
         if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
             varve_batch_free(*batch);
             *batch = NULL;
-        } else if (*batch != NULL) {
-            varve_batch_clear(*batch);
         }
     }
     runs->part_count = 0;
@@ -147,12 +146,24 @@ static void finish(struct command_runs *runs)
 static void run_commit(struct thread_job *job)
 {
     struct command_part *part = container_of(job, struct command_part, job);
-    enum varve_status status = varve_write_async(part->db, &part->write);
-    if (status == VARVE_OK)
-        return;
-    part->write.status = status;
-    part->write.next = NULL;
-    part->write.receiver->deliver(part->write.receiver, &part->write);
+    transaction_submit(part->db, &part->write, WORK_ON_WORKER);
+}
+
+/* Checks that the reads of runs that have written nothing saw one state of the store. This repeats
+ * reads that the runs have been charged for. */
+static enum varve_status validate(struct transaction *transaction)
+{
+    enum varve_status status = VARVE_OK;
+    if (transaction_mark(transaction).conditions < 2)
+        return status;
+    struct work work;
+    transaction->work = &work;
+    do {
+        work = (struct work){0};
+        status = transaction_seal(transaction);
+    } while (status == VARVE_WOULD_BLOCK && work_is_spent(&work));
+    transaction->work = NULL;
+    return status == VARVE_WOULD_BLOCK ? VARVE_CONFLICT : status;
 }
 
 /*
@@ -165,12 +176,10 @@ static void gather(struct command_runs *runs, struct command_part *part)
     *write = (struct varve_write_request){
         .batch = write->batch, .receiver = &runs->mailbox->receiver, .sync = VARVE_SYNC_DEFAULT};
     if (transaction_write_count(&runs->transaction) == 0) {
-        write->status = transaction_validate(&runs->transaction);
+        write->status = validate(&runs->transaction);
         return;
     }
-    write->status = write->batch == NULL ? varve_batch_new(&write->batch) : VARVE_OK;
-    if (write->status == VARVE_OK)
-        write->status = transaction_fill(&runs->transaction, part->begin, part->end, write->batch);
+    write->status = transaction_fill(&runs->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
     runs->pending++;
@@ -190,7 +199,7 @@ void command_runs_commit(struct command_runs *runs)
 
 void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write)
 {
-    struct command_part *part = (struct command_part *)(void *)write;
+    struct command_part *part = container_of(write, struct command_part, write);
     if (write->status == VARVE_WOULD_BLOCK) {
         part->db = runs->transaction.db;
         part->job.run = run_commit;
@@ -222,26 +231,14 @@ static void give_back(struct session *session)
 static bool commit_on_worker(struct session *session, struct transaction *transaction,
                              uint64_t until_ms)
 {
-    struct varve_batch *batch = NULL;
-    enum varve_status status = VARVE_OK;
-    if (transaction_write_count(transaction) > 0) {
-        status = varve_batch_new(&batch);
-        if (status == VARVE_OK)
-            status = transaction_fill(transaction, (struct transaction_mark){0},
-                                      transaction_mark(transaction), batch);
-        if (status == VARVE_OK)
-            status = varve_write(transaction->db, batch, VARVE_SYNC_DEFAULT, NULL);
-        varve_batch_free(batch);
-    } else {
-        status = transaction_validate(transaction);
-    }
+    enum varve_status status = transaction_commit(transaction, VARVE_SYNC_DEFAULT, NULL);
     if (status == VARVE_OK)
         session_finish_run(session);
     else if (status == VARVE_CONFLICT && service_clock_ms() < until_ms)
         session_go_back(session);
     else
         session_refuse_run(session, status == VARVE_CONFLICT ? VARVE_BUSY : status);
-    transaction_clear(transaction);
+    transaction_clear(transaction, SIZE_MAX);
     return status == VARVE_OK;
 }
 
@@ -250,8 +247,7 @@ static void run_on_worker(struct thread_job *job)
     struct session *session = session_of_job(job);
     struct service *service = session->loop->service;
     struct transaction transaction = {.db = service_db(service),
-                                      .value_bytes_max = service->config->engine.max_value_bytes,
-                                      .may_block = true};
+                                      .max_value_bytes = service->config->engine.max_value_bytes};
     uint64_t until_ms = service_clock_ms() + atomic_load(&service->request_timeout_ms);
     bool done = false;
     while (!done) {

@@ -22,7 +22,7 @@
 
 /* Consecutive runs that are committed as one batch. */
 struct command_part {
-    struct varve_write_request write; /* must be first; owns its batch, which may be NULL */
+    struct varve_write_request write; /* owns its batch, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
     struct varve_db *db; /* the store that `job` commits to */

@@ -105,30 +105,18 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
 #define FLUSH_KEYS 1000u
 
 /*
- * Opens an iterator. Turns VARVE_BUSY into VARVE_NO_MEMORY, because a handler returns VARVE_BUSY to
- * ask for another step.
- */
-static enum varve_status open_iterator(struct call *call,
-                                       const struct varve_iterator_options *options,
-                                       struct varve_iterator **ret_iterator)
-{
-    enum varve_status status = varve_iterator_new(call->db, options, ret_iterator);
-    return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
-}
-
-/*
  * Opens the session's iterator at `start`, or resumes it. Returns the iterator's status, or
  * VARVE_CLOSED if the command has been cancelled.
  */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->walk;
-    if (cancel_get(&call->session->cancel) != CANCEL_NONE)
+    if (work_is_cancelled(&call->session->work))
         return VARVE_CLOSED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
     struct varve_iterator_options options = {.start = start, .max_hidden = LIMIT_SCAN_STEP_HIDDEN};
-    enum varve_status status = open_iterator(call, &options, &walk->iterator);
+    enum varve_status status = transaction_iterate(call->transaction, &options, &walk->iterator);
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
@@ -340,28 +328,25 @@ enum varve_status walk_dbsize(struct call *call)
 enum varve_status walk_flushdb(struct call *call)
 {
     struct session_walk *walk = &call->session->walk;
-    struct varve_batch *batch = NULL;
+    struct transaction *transaction = call->transaction;
     if (call->count > 2 ||
         (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
         return call_refuse_syntax(call);
-    enum varve_status status = varve_batch_new(&batch);
-    if (status != VARVE_OK)
-        return status;
     if (walk->iterator == NULL)
         logger_print(call->session->loop->service->logger, VARVE_LOG_INFO,
                      "resp_listen: %s is deleting all keys",
                      call->session->access.name[0] != '\0' ? call->session->access.name
                                                            : "a client");
-    for (status = walk_begin(call, (struct varve_slice){0});
-         status == VARVE_OK && varve_batch_count(batch) < FLUSH_KEYS;) {
-        status = varve_batch_delete(batch, varve_iterator_key(walk->iterator));
+    enum varve_status status = walk_begin(call, (struct varve_slice){0});
+    while (status == VARVE_OK && transaction_write_count(transaction) < FLUSH_KEYS) {
+        struct varve_slice key = {0};
+        status = transaction_copy(transaction, varve_iterator_key(walk->iterator), &key);
+        if (status == VARVE_OK)
+            status = transaction_delete(transaction, key);
         if (status == VARVE_OK)
             status = varve_iterator_next(walk->iterator);
     }
-    enum varve_status written = VARVE_OK;
-    if (varve_batch_count(batch) > 0)
-        written = varve_write(call->db, batch, VARVE_SYNC_DEFAULT, NULL);
-    varve_batch_free(batch);
+    enum varve_status written = transaction_commit(transaction, VARVE_SYNC_DEFAULT, NULL);
     if (written != VARVE_OK) {
         reply_status(call->reply, written);
         return VARVE_OK;
@@ -407,7 +392,8 @@ enum varve_status walk_randomkey(struct call *call)
 {
     struct varve_iterator *iterator = NULL;
     struct buf first = {0}, last = {0}, place = {0};
-    enum varve_status status = open_iterator(call, NULL, &iterator);
+    enum varve_status status = transaction_iterate(
+        call->transaction, &(struct varve_iterator_options){.fill_cache = true}, &iterator);
     if (status == VARVE_OK)
         status = copy_key(iterator, varve_iterator_seek_first(iterator), &first);
     if (status == VARVE_OK)

@@ -22,6 +22,7 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/config/tokens.h"
+#include "service/core/work.h"
 #include "service/log/logger.h"
 #include "service/net/loop.h"
 #include "service/net/transport.h"
@@ -98,6 +99,7 @@ struct session {
     uint64_t conflicts_since_ms; /* when the current series of conflicts began; 0: none */
     unsigned conflicts;          /* consecutive conflicts */
 
+    struct work work; /* of this turn, or of the command that another thread executes */
     struct session_queue queue;
     struct session_walk walk;
 
@@ -106,8 +108,7 @@ struct session {
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
-    _Atomic int cancel; /* for cancel_set: a walk stops */
-    int outcome;        /* result of the worker: enum commands_outcome */
+    int outcome; /* result of the worker: enum commands_outcome */
     struct thread_job job;
     struct varve_write_request delivery;
 

@@ -322,7 +322,7 @@ enum varve_status string_setrange(struct call *call)
         return call_refuse_integer(call);
     if (at < 0)
         return call_refuse(call, "ERR offset is out of range");
-    if (part.size > 0 && (uint64_t)at + part.size > call->transaction->value_bytes_max)
+    if (part.size > 0 && (uint64_t)at + part.size > call->transaction->max_value_bytes)
         return call_refuse(call, "ERR string exceeds maximum allowed size (max_value_bytes)");
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)

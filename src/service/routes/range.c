@@ -51,7 +51,7 @@ static enum varve_status take_slot(struct exchange *exchange)
 /* Creates the exchange's scan. On failure the problem is set. */
 static enum varve_status begin_scan(struct exchange *exchange)
 {
-    enum varve_status status = scan_new(exchange->db, &exchange->scan);
+    enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
     if (status != VARVE_OK)
         return problem_set_status(&exchange->problem, status);
     exchange->scan->slots = exchange->loop->settings->config.max_streams;
@@ -127,7 +127,7 @@ static enum exchange_step respond_page(struct exchange *exchange)
 static enum exchange_step finish_scan(struct exchange *exchange, enum varve_status status)
 {
     struct scan *scan = exchange->scan;
-    enum cancel_reason cut = cancel_get(&scan->cancel);
+    enum cancel_reason cut = cancel_get(&exchange->work.cancel);
     if (scan->is_slotted) { /* release the slot now; the response has its own budget */
         service_end_scan(exchange->loop->service, false);
         scan->is_slotted = false;

@@ -12,13 +12,15 @@
 
 #include "base/hash.h"
 #include "service/config/limits.h"
+#include "service/core/transaction.h"
 
-enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan)
+enum varve_status scan_new(struct varve_db *db, struct work *work, struct scan **ret_scan)
 {
     struct scan *scan = calloc(1, sizeof *scan);
     if (scan == NULL)
         return status_raise(VARVE_NO_MEMORY);
     scan->db = db;
+    scan->work = work;
     *ret_scan = scan;
     return VARVE_OK;
 }
@@ -37,7 +39,7 @@ void scan_free(struct scan *scan)
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem)
 {
-    if (status == VARVE_CLOSED && cancel_get(&scan->cancel) == CANCEL_TIMED_OUT)
+    if (status == VARVE_CLOSED && cancel_get(&scan->work->cancel) == CANCEL_TIMED_OUT)
         (void)problem_set(ret_problem, PROBLEM_BUSY, "the scan exceeded its time limit");
     else
         (void)problem_set_status(ret_problem, status);
@@ -63,9 +65,10 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
     };
-    enum varve_status status = varve_iterator_new(scan->db, &options, &scan->iterator);
-    if (status != VARVE_OK) /* replace VARVE_BUSY: to the caller it means "run another step" */
-        return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+    struct transaction reader = {.db = scan->db, .work = scan->work};
+    enum varve_status status = transaction_iterate(&reader, &options, &scan->iterator);
+    if (status != VARVE_OK)
+        return status;
     scan->revision = varve_iterator_view_revision(scan->iterator);
     if (range->none)
         return VARVE_END;
@@ -77,8 +80,8 @@ static enum varve_status begin(struct scan *scan, bool is_page)
  * exhausted, and VARVE_BUSY if reaching the next item needs another step. */
 static enum varve_status begin_step(struct scan *scan, bool is_page)
 {
-    scan->step_bytes = 0;
-    if (cancel_get(&scan->cancel) != CANCEL_NONE)
+    work_begin(scan->work, WORK_ON_WORKER);
+    if (work_is_cancelled(scan->work))
         return VARVE_CLOSED;
     if (scan->iterator == NULL)
         return begin(scan, is_page);
@@ -87,17 +90,11 @@ static enum varve_status begin_step(struct scan *scan, bool is_page)
 
 static enum varve_status move_on(struct scan *scan)
 {
-    if (cancel_get(&scan->cancel) != CANCEL_NONE)
+    if (work_is_cancelled(scan->work))
         return VARVE_CLOSED;
-    scan->step_bytes += varve_iterator_value(scan->iterator).size;
+    work_charge_entry(scan->work, scan->iterator);
     return note_pause(scan, scan->range.reverse ? varve_iterator_prev(scan->iterator)
                                                 : varve_iterator_next(scan->iterator));
-}
-
-/* Returns whether other scans should have their turn. */
-static bool step_is_over(const struct scan *scan)
-{
-    return scan->step_bytes >= LIMIT_SCAN_STEP_BYTES;
 }
 
 void scan_close(struct scan *scan)
@@ -116,8 +113,7 @@ static enum varve_status end(struct scan *scan, enum varve_status status)
 enum varve_status scan_count(struct scan *scan)
 {
     enum varve_status status = begin_step(scan, false);
-    for (size_t i = 0; status == VARVE_OK && i < LIMIT_SCAN_STEP_ITEMS && !step_is_over(scan);
-         i++) {
+    while (status == VARVE_OK && !work_is_spent(scan->work)) {
         scan->count++;
         status = move_on(scan);
     }
@@ -210,7 +206,7 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         status = buf_reserve(out, LIMIT_SCAN_CHUNK_BYTES - out->size);
     if (status == VARVE_OK)
         status = begin_step(scan, false);
-    while (status == VARVE_OK && !full && !has_more && !step_is_over(scan)) {
+    while (status == VARVE_OK && !full && !has_more && !work_is_spent(scan->work)) {
         has_more = scan->count == scan->range.limit;
         if (!has_more)
             status = add_item(scan, out, &full);
@@ -236,8 +232,9 @@ static enum varve_status pass_group(struct scan *scan)
     struct varve_slice target = buf_slice(&scan->target);
     if (status != VARVE_OK || target.size == 0)
         return status != VARVE_OK ? status : VARVE_END;
-    if (cancel_get(&scan->cancel) != CANCEL_NONE)
+    if (work_is_cancelled(scan->work))
         return VARVE_CLOSED;
+    work_charge_entry(scan->work, scan->iterator);
     return note_pause(scan, scan->range.reverse
                                 ? varve_iterator_seek_for_prev(scan->iterator, target)
                                 : varve_iterator_seek(scan->iterator, target));
@@ -279,7 +276,7 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         scan->page.out == NULL ? json_page_begin(&scan->page, out) : VARVE_OK;
     if (status == VARVE_OK)
         status = begin_step(scan, true);
-    while (status == VARVE_OK && !has_more && !step_is_over(scan)) {
+    while (status == VARVE_OK && !has_more && !work_is_spent(scan->work)) {
         struct varve_slice key = varve_iterator_key(scan->iterator);
         struct varve_slice group = range_query_group(&scan->range, key);
         enum varve_status added = add_page_item(scan, group);

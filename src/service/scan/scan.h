@@ -1,12 +1,11 @@
 /*
  * service/scan/scan.h: a scan over a range for a page, a count or a stream. Scanners (the threads
  * of a pool) run it in steps, so that many scans share them. A scan accesses the store, but not the
- * request. One thread at a time may use a scan; any thread may set `cancel`.
+ * request. One thread at a time may use a scan.
  */
 #ifndef SERVICE_SCAN_SCAN_H
 #define SERVICE_SCAN_SCAN_H
 
-#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -17,16 +16,16 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "service/body/json_response.h"
-#include "service/core/meter.h"
+#include "service/core/work.h"
 #include "service/message/problem.h"
 #include "service/scan/range_query.h"
 
 struct scan {
     struct range_query range;        /* owned */
     struct varve_db *db;             /* borrowed */
+    struct work *work;               /* borrowed: each step is a slice of it */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
     bool paused;                     /* the iterator is paused; the next step must resume it */
-    size_t step_bytes;               /* bytes of values read in this step */
     size_t slots;                    /* limit on concurrent long scans (max_streams) */
     bool is_slotted;                 /* this scan counts towards that limit */
     uint64_t revision;               /* the snapshot's revision; set when the iterator is created */
@@ -38,11 +37,11 @@ struct scan {
     struct json_page page;       /* zeroed before the page begins */
     struct json_item_parts item; /* the large item that a stream is sending in parts */
     bool in_item;
-    _Atomic int cancel; /* for cancel_set: ends the scan at its next item or pause */
 };
 
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
-MUST_CHECK enum varve_status scan_new(struct varve_db *db, struct scan **ret_scan);
+MUST_CHECK enum varve_status scan_new(struct varve_db *db, struct work *work,
+                                      struct scan **ret_scan);
 void scan_free(struct scan *scan); /* accepts NULL */
 /* Frees the iterator. Call it to abandon a scan before its last step. */
 void scan_close(struct scan *scan);
@@ -51,9 +50,7 @@ void scan_close(struct scan *scan);
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem);
 
-/* A step skips at most LIMIT_SCAN_STEP_HIDDEN deleted or expired keys, and ends after
- * LIMIT_SCAN_STEP_BYTES of values. Values count even if only keys are wanted, because their blocks
- * must be read and decompressed. */
+/* A step ends when its budget is spent, or after LIMIT_SCAN_STEP_HIDDEN deleted or expired keys. */
 
 /* Runs a step of a count. VARVE_OK: another step is needed. VARVE_END: `count` is complete.
  * VARVE_CLOSED: the scan was cancelled. Other statuses are failures of the store. The iterator is

@@ -8,11 +8,15 @@
 #include "support.h"
 #include "tmpdir.h"
 
+/* The entries of put_numbers that one step visits, give or take one. */
+#define STEP_ITEMS (WORK_SLICE_BYTES / (WORK_ENTRY_BYTES + 11))
+
 struct fixture {
     struct tmpdir dir;
     struct varve_db *db;
     struct query query;
     struct problem problem;
+    struct work work;
     struct scan *scan;
 };
 
@@ -45,7 +49,8 @@ static void fixture_deinit(struct fixture *f)
 static void begin_scan(struct fixture *f, const char *query, enum range_form form)
 {
     end_scan(f);
-    ck_ok(scan_new(f->db, &f->scan));
+    f->work = (struct work){0};
+    ck_ok(scan_new(f->db, &f->work, &f->scan));
     ck_ok(query_parse(&f->query, varve_slice_str(query), &f->problem));
     ck_ok(range_query_parse(&f->scan->range, &f->query, form, &f->problem));
 }
@@ -81,12 +86,12 @@ TEST(counts)
     fixture_init(&f);
     ck_assert_uint_eq(count_all(&f, "", &steps), 0);
     ck_assert_uint_eq(f.scan->revision, 0);
-    put_numbers(&f, 2 * LIMIT_SCAN_STEP_ITEMS + 2);
+    put_numbers(&f, 2 * STEP_ITEMS + 9);
     ck_ok(varve_delete(f.db, L("000007"), VARVE_SYNC_DEFAULT, NULL));
-    ck_assert_uint_eq(count_all(&f, "", &steps), 2 * LIMIT_SCAN_STEP_ITEMS + 1);
+    ck_assert_uint_eq(count_all(&f, "", &steps), 2 * STEP_ITEMS + 8);
     ck_assert_uint_eq(f.scan->revision, 2);
     ck_assert_uint_eq(steps, 3);
-    ck_assert_uint_eq(count_all(&f, "reverse=true", &steps), 2 * LIMIT_SCAN_STEP_ITEMS + 1);
+    ck_assert_uint_eq(count_all(&f, "reverse=true", &steps), 2 * STEP_ITEMS + 8);
     ck_assert_uint_eq(count_all(&f, "start=000005&end=000010", &steps), 4);
     ck_assert_uint_eq(steps, 1);
     ck_assert_uint_eq(count_all(&f, "prefix=00001", &steps), 10);
@@ -99,12 +104,12 @@ TEST(scan_sees_one_snapshot)
 {
     struct fixture f;
     fixture_init(&f);
-    put_numbers(&f, LIMIT_SCAN_STEP_ITEMS + 10);
+    put_numbers(&f, STEP_ITEMS + 10);
     begin_scan(&f, "", RANGE_COUNT);
     ck_ok(scan_count(f.scan));
     ck_ok(varve_put(f.db, L("zzz"), L(""), VARVE_SYNC_DEFAULT, NULL));
     ck_status(scan_count(f.scan), VARVE_END);
-    ck_assert_uint_eq(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 10);
+    ck_assert_uint_eq(f.scan->count, STEP_ITEMS + 10);
     ck_assert_uint_eq(f.scan->revision, 1);
     fixture_deinit(&f);
 }
@@ -113,15 +118,15 @@ TEST(cut)
 {
     struct fixture f;
     fixture_init(&f);
-    put_numbers(&f, 2 * LIMIT_SCAN_STEP_ITEMS);
+    put_numbers(&f, 2 * STEP_ITEMS);
     begin_scan(&f, "", RANGE_COUNT);
     ck_ok(scan_count(f.scan));
-    cancel_set(&f.scan->cancel, CANCEL_DRAINED);
-    cancel_set(&f.scan->cancel, CANCEL_CLIENT_GONE);
+    cancel_set(&f.work.cancel, CANCEL_DRAINED);
+    cancel_set(&f.work.cancel, CANCEL_CLIENT_GONE);
     ck_status(scan_count(f.scan), VARVE_CLOSED);
-    ck_assert_int_eq(cancel_get(&f.scan->cancel), CANCEL_DRAINED);
+    ck_assert_int_eq(cancel_get(&f.work.cancel), CANCEL_DRAINED);
     ck_assert(f.scan->iterator == NULL);
-    ck_assert_uint_lt(f.scan->count, LIMIT_SCAN_STEP_ITEMS + 2);
+    ck_assert_uint_lt(f.scan->count, STEP_ITEMS + 2);
     fixture_deinit(&f);
 }
 
@@ -286,7 +291,7 @@ TEST(cancelled_stream)
     put_numbers(&f, 20000);
     begin_scan(&f, "", RANGE_STREAM);
     ck_ok(scan_fill(f.scan, &chunk));
-    cancel_set(&f.scan->cancel, CANCEL_STUCK);
+    cancel_set(&f.work.cancel, CANCEL_STUCK);
     buf_clear(&chunk);
     ck_status(scan_fill(f.scan, &chunk), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
@@ -422,20 +427,20 @@ TEST(cancelled_among_deleted_keys)
     put_around_deleted(&f);
     begin_scan(&f, "start=000001", RANGE_PAGE);
     ck_ok(scan_page(f.scan, &page));
-    cancel_set(&f.scan->cancel, CANCEL_DRAINED);
+    cancel_set(&f.work.cancel, CANCEL_DRAINED);
     ck_status(scan_page(f.scan, &page), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
     begin_scan(&f, "start=000001", RANGE_STREAM);
     buf_clear(&page);
     ck_status(scan_fill(f.scan, &page), VARVE_BUSY);
-    cancel_set(&f.scan->cancel, CANCEL_TIMED_OUT);
+    cancel_set(&f.work.cancel, CANCEL_TIMED_OUT);
     ck_status(scan_fill(f.scan, &page), VARVE_CLOSED);
     ck_assert(f.scan->iterator == NULL);
     buf_deinit(&page);
     fixture_deinit(&f);
 }
 
-#define LARGE_BYTES (LIMIT_SCAN_STEP_BYTES / 2)
+#define LARGE_BYTES (WORK_SLICE_BYTES / 2)
 
 /* These scans return no values, but the size of the values still limits each step to two
  * entries. */
@@ -505,7 +510,8 @@ TEST(refused_iterator_ends_the_scan)
     ck_status(scan_explain(f.scan, scan_page(f.scan, &out), &f.problem), VARVE_NO_MEMORY);
     ck_assert_int_eq(problem_http_status(&f.problem), 503);
     struct session session = {0};
-    struct call call = {.session = &session, .db = f.db};
+    struct transaction transaction = {.db = f.db, .work = &session.work};
+    struct call call = {.session = &session, .transaction = &transaction, .db = f.db};
     ck_status(walk_dbsize(&call), VARVE_NO_MEMORY);
     ck_status(walk_randomkey(&call), VARVE_NO_MEMORY);
 
