@@ -5,8 +5,6 @@
 #include "base/crc32c.h"
 #include "os/heap.h"
 #include "programs/bench/bench.h"
-#include "programs/bench/compare.h"
-#include "programs/bench/options.h"
 #include "programs/common/print_line.h"
 
 #define EXIT_USAGE 2
@@ -32,20 +30,15 @@ int main(int count, char **arguments)
 {
     struct bench_options options = {0};
     struct varve_error error = {0};
-    if (bench_options_parse((size_t)count - 1, arguments + 1, &options, &error) != VARVE_OK)
+    if (bench_options_parse(count, arguments, &options, &error) != VARVE_OK)
         return tell(&error, EXIT_USAGE);
     if (options.help)
         return print_help();
-    if (options.compared_count == 0 &&
-        options.engine == &engine_varve) /* tune malloc as varved does, only for varve */
+    if (options.engine == &engine_varve) /* tune malloc as varved does, only for varve */
         heap_set_up();
     if (options.software_crc)
         crc32c_use_software();
-    enum varve_status status =
-        options.compared_count != 0
-            ? compare_run(&options, (size_t)count - 1, arguments + 1, stdout, &error)
-            : bench_run(&options, stdout, &error);
-    if (status != VARVE_OK)
+    if (bench_run(&options, stdout, &error) != VARVE_OK)
         return tell(&error, EXIT_FAILURE);
     if (ferror(stdout) != 0 || fclose(stdout) != 0) {
         fprintf(stderr, "varve-bench: cannot write the output\n");

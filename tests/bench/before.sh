@@ -56,10 +56,12 @@ pair() {
 
 engine_start() {
     mkfifo "$work/$1.fifo"
+    unit=s # older builds take seconds without a unit
+    "$work/$1/src/programs/varve-bench" --help | grep -q -e --duration=SECONDS && unit=
     # Processors differ in speed too, so both builds get the same ones, one for each thread.
     taskset -c "0-$((threads - 1))" \
         "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
-        --reads="$reads" ${DURATION:+"--duration=$DURATION"} --benchmarks="$workloads" --json \
+        --reads="$reads" ${DURATION:+"--duration=$DURATION$unit"} --benchmarks="$workloads" --json \
         --db="$work/$1.db" >"$work/$1.fifo" &
     group=$! fifos="$fifos $1.fifo"
 }

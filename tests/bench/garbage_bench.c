@@ -142,7 +142,7 @@ int main(int argc, char **argv)
         .path = argv[1],
         .create = true,
         .cache_bytes = (size_t)64 << 20,
-        .memtable_bytes = ENGINE_WRITE_BUFFER_BYTES,
+        .memtable_bytes = (size_t)64 << 20,
         .compaction =
             strcmp(argv[3], "tiered") == 0 ? ENGINE_COMPACTION_TIERED : ENGINE_COMPACTION_LEVELED,
     };

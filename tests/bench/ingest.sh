@@ -24,7 +24,7 @@ run() {
 
 prepare
 run --benchmarks=filluniquerandom
-run --use-existing-db --benchmarks=overwrite --duration="$seconds_most"
+run --use-existing-db --benchmarks=overwrite --duration="${seconds_most}s"
 rate=$(python3 - "$work/run.json" "$share" <<'PY'
 import json
 import sys
@@ -34,7 +34,7 @@ last = json.loads(open(path, encoding="utf-8").readlines()[-1])
 print(int(last["ops"] / last["seconds"] * int(share) / 100))
 PY
 ) || fail "no rate"
-run --use-existing-db --benchmarks=overwrite --duration="$seconds_steady" --rate="$rate"
+run --use-existing-db --benchmarks=overwrite --duration="${seconds_steady}s" --rate="$rate"
 python3 - "$work/run.json" <<'PY' || fail "no table"
 import json
 import sys

@@ -4,18 +4,21 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "base/flags.h"
 #include "programs/bench/generator.h"
 #include "programs/bench/process.h"
 #include "programs/bench/report.h"
 #include "programs/bench/runner.h"
 #include "programs/bench/watch.h"
+#include "programs/bench/workload.h"
 
 #define PATH_BYTES 4096
-#define NS_PER_S 1000000000u
+#define NS_PER_MS 1000000u
 
 struct bench {
     const struct bench_options *options;
@@ -142,13 +145,13 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
                                      uint64_t *ret_table_space_most_bytes)
 {
     const struct bench_options *options = bench->options;
-    bool is_timed = workload_is_drawn(config->workload) && options->duration_s != 0;
+    bool is_timed = workload_is_drawn(config->workload) && options->duration_ms != 0;
     struct progress progress = {
         .out = stderr,
         .workload = config->workload->name,
         .flow = &bench->flow,
         .ops = ops_of(bench, config->workload),
-        .duration_ns = is_timed ? options->duration_s * NS_PER_S : 0,
+        .duration_ns = is_timed ? options->duration_ms * NS_PER_MS : 0,
     };
     bool is_told = isatty(STDERR_FILENO) == 1 && !config->workload->silent;
     flow_begin(&bench->flow, process_now_ns()); /* discards the figures of the previous run */
@@ -319,5 +322,219 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
     }
     status = clean_up(bench, status);
     free(bench);
+    return status;
+}
+
+/* One table defines the options for base/flags.h, the help text and struct bench_options. */
+
+#define NUM_MAX 10000000000u
+#define MIB(n) ((uint64_t)(n) << 20)
+#define INSERT_KEY_BYTES_MIN 16 /* enough digits for all inserts of any run */
+#define WORKLOADS_STANDARD                                                                         \
+    "fillseq,fillrandom,filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom,"     \
+    "readwhilewriting,compact,readrandom,readseq,fillsync"
+
+/* Columns: member of struct bench_options, then those of struct flag. */
+#define OPTION_MAP(X)                                                                              \
+    X(num, "num", FLAG_COUNT, "N", "number of keys, and of operations per workload", 1, NUM_MAX,   \
+      "1000000")                                                                                   \
+    X(writes, "writes", FLAG_COUNT, "N",                                                           \
+      "operations of fillrandom, overwrite and deleterandom (default num)", 1, NUM_MAX)            \
+    X(reads, "reads", FLAG_COUNT, "N", "operations of random reads, seeks and YCSB (default num)", \
+      1, NUM_MAX)                                                                                  \
+    X(threads, "threads", FLAG_COUNT, "N", "threads that share the operations of a workload", 1,   \
+      OPTIONS_THREADS_MAX, "1")                                                                    \
+    X(key_bytes, "key_bytes", FLAG_SIZE, "SIZE", "size of a key", 1, GENERATOR_KEY_BYTES_MAX,      \
+      "16")                                                                                        \
+    X(value_bytes, "value_bytes", FLAG_SIZE, "SIZE", "size of a value", 0, MIB(16), "100")         \
+    X(sync, "sync", FLAG_SWITCH, NULL, "sync every write")                                         \
+    X(use_existing_db, "use_existing_db", FLAG_SWITCH, NULL,                                       \
+      "use the store in --db, which must have all num keys")                                       \
+    X(cache_bytes, "cache_bytes", FLAG_SIZE, "SIZE", "size of the block cache", MIB(1),            \
+      MIB(1 << 20), "64M")                                                                         \
+    X(memtable_bytes, "memtable_bytes", FLAG_SIZE, "SIZE", "size of a write buffer", 64 << 10,     \
+      MIB(4096), "64M")                                                                            \
+    X(memory_budget_bytes, "memory_budget", FLAG_SIZE, "SIZE",                                     \
+      "varve only: limit for all its memory", MIB(4), MIB(1 << 20))                                \
+    X(seed, "seed", FLAG_COUNT, "N", "seed of all keys and values", 0, 0, "1")                     \
+    X(software_crc, "crc", FLAG_CHOICE, "hardware|software", "varve only: how checksums are made", \
+      0, 0, "hardware")                                                                            \
+    X(compaction, "compaction", FLAG_CHOICE, "own|leveled|tiered",                                 \
+      "tiered is RocksDB's universal", 0, 0, "own")                                                \
+    X(compression, "compression", FLAG_CHOICE, "none|lz4|zstd", "on all levels", 0, 0, "none")     \
+    X(verify, "verify", FLAG_SWITCH, NULL,                                                         \
+      "compare full scans with a model of all writes; needs one thread")                           \
+    X(watch, "watch", FLAG_SWITCH, NULL,                                                           \
+      "report the peak size of the tables during each workload")                                   \
+    X(duration_ms, "duration", FLAG_DURATION, "TIME",                                              \
+      "run random workloads for this time, ignoring --reads and --writes", 0, 1000000000)          \
+    X(rate, "rate", FLAG_COUNT, "N", "random workloads: start this many operations per second", 0, \
+      1000000000)                                                                                  \
+    X(histogram, "histogram", FLAG_SWITCH, NULL,                                                   \
+      "print the latency distribution of each workload")                                           \
+    X(json, "json", FLAG_SWITCH, NULL, "print one JSON object per workload")
+
+#define OPTION_ROW(member, ...) {__VA_ARGS__},
+enum { AT_ENGINE, AT_BENCHMARKS, AT_DB, AT_NUMBERS };
+static const struct flag flags[] = {
+    {"engine", FLAG_TEXT, "NAME", "varve (default), leveldb, rocksdb, or log for a text file"},
+    {"benchmarks", FLAG_TEXT, "LIST", "workloads, with commas (default: most of db_bench's)"},
+    {"db", FLAG_TEXT, "DIRECTORY", "new or empty directory; it is kept (default: a temporary one)"},
+    OPTION_MAP(OPTION_ROW)};
+
+static enum varve_status set_workloads(struct bench_options *options, const char *names,
+                                       struct varve_error *ret_error)
+{
+    do {
+        char name[64];
+        const size_t size = strcspn(names, ",");
+        snprintf(name, sizeof name, "%.*s", (int)size, names);
+        const struct workload *workload = workload_find(name);
+        if (workload == NULL)
+            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                             "--benchmarks: unknown workload \"%s\"; --help lists all", name);
+        if (options->workload_count == OPTIONS_WORKLOADS_MAX)
+            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                             "--benchmarks: more than %d workloads", OPTIONS_WORKLOADS_MAX);
+        options->workloads[options->workload_count++] = workload;
+        names += size;
+    } while (*names++ == ',');
+    return VARVE_OK;
+}
+
+/* Checks that the order of workloads gives each one the store it needs: empty or filled. */
+static enum varve_status check_order(const struct bench_options *options,
+                                     struct varve_error *ret_error)
+{
+    bool has_keys = options->use_existing_db;
+    for (size_t i = 0; i < options->workload_count; i++) {
+        const struct workload *workload = options->workloads[i];
+        if (workload->fresh && options->use_existing_db)
+            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                             "%s needs an empty store, so it cannot be used with --use-existing-db",
+                             workload->name);
+        if (workload->needs_keys && !has_keys)
+            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                             "%s needs keys: run a fill workload before it, or use --db and "
+                             "--use-existing-db",
+                             workload->name);
+        if (workload->mix != NULL && workload->mix->inserts != 0 &&
+            options->key_bytes < INSERT_KEY_BYTES_MIN)
+            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                             "--key-bytes=%lu: %s inserts keys of up to %d digits",
+                             options->key_bytes, workload->name, INSERT_KEY_BYTES_MIN);
+        has_keys = has_keys || workload->choose != NULL;
+    }
+    return VARVE_OK;
+}
+
+/* Checks the options that not every engine supports. */
+static enum varve_status check_engine(const struct bench_options *options,
+                                      const struct engine *engine, struct varve_error *ret_error)
+{
+    if (options->memory_budget_bytes != 0 && engine != &engine_varve)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--memory-budget: %s does not have this option", engine->name);
+    if (options->compaction == ENGINE_COMPACTION_TIERED && engine->is_leveled_only)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--compaction=tiered: %s only supports leveled", engine->name);
+    if (options->compression != ENGINE_COMPRESSION_NONE && !engine->has_lz4_and_zstd)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--compression: %s supports neither lz4 nor zstd", engine->name);
+    return VARVE_OK;
+}
+
+static enum varve_status check_together(const struct bench_options *options,
+                                        struct varve_error *ret_error)
+{
+    uint64_t digits = 1;
+    for (uint64_t number = options->num - 1; number >= 10; number /= 10)
+        digits++;
+    if (options->key_bytes < digits)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--key-bytes=%lu is too small: the keys of --num=%lu have %lu digits",
+                         options->key_bytes, options->num, digits);
+    if (options->use_existing_db && options->db == NULL)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--use-existing-db needs --db=DIRECTORY");
+    enum varve_status status = check_engine(options, options->engine, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    if (options->verify && (options->threads != 1 || options->use_existing_db))
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "--verify needs --threads=1 and no --use-existing-db");
+    return check_order(options, ret_error);
+}
+
+enum varve_status bench_options_parse(int count, char *const *arguments,
+                                      struct bench_options *ret_options,
+                                      struct varve_error *ret_error)
+{
+    struct flag_value values[ARRAY_COUNT(flags)] = {
+        [AT_ENGINE].text = "varve", [AT_BENCHMARKS].text = WORKLOADS_STANDARD};
+    struct command_line line = {flags, ARRAY_COUNT(flags), values};
+    struct bench_options options = {0};
+    for (int i = 1; i < count; i++)
+        options.help |= strcmp(arguments[i], "--help") == 0 || strcmp(arguments[i], "-h") == 0;
+    enum varve_status status = flags_parse(&line, options.help ? 1 : count, arguments, ret_error);
+    const struct flag_value *value = &values[AT_NUMBERS];
+#define OPTION_TAKE(member, ...) options.member = (value++)->number;
+    OPTION_MAP(OPTION_TAKE)
+    options.db = values[AT_DB].text;
+    options.writes = options.writes != 0 ? options.writes : options.num;
+    options.reads = options.reads != 0 ? options.reads : options.num;
+    if (status == VARVE_OK)
+        status = engine_find(values[AT_ENGINE].text, &options.engine, ret_error);
+    if (status == VARVE_OK)
+        status = set_workloads(&options, values[AT_BENCHMARKS].text, ret_error);
+    if (status == VARVE_OK)
+        status = check_together(&options, ret_error);
+    if (status == VARVE_OK)
+        *ret_options = options;
+    return status;
+}
+
+static const char help_end[] =
+    "\n"
+    "Settings of all stores: keys are decimal numbers padded with zeros; values compress to\n"
+    "about half their size; Bloom filters of 10 bits per key, blocks of 4 KiB, 2 write\n"
+    "buffers, 2 background threads, a write-ahead log, checksums verified.\n"
+    "\n"
+    "What the columns mean:\n"
+    "  us/op     elapsed time divided by the operations of all threads\n"
+    "  p50...    latencies of single operations; readseq and readreverse measure one in 17\n"
+    "  pause us  the longest time in which no operation finished, on any thread\n"
+    "  silent    whole seconds in which no operation finished\n"
+    "  w-amp     write amplification: bytes written by flushes and compactions per byte of\n"
+    "            keys and values written; \"log\" adds the write-ahead log, \"device\" is what\n"
+    "            the kernel counts\n"
+    "\n"
+    "A run fails if a key is missing or out of order, or a get returns another key's value.\n"
+    "Without --verify, readseq and readreverse check only the size of a value.\n"
+    "With --rate every operation has a scheduled start. One that is late starts at once, and\n"
+    "its latency counts from the scheduled start. With --duration, operations still scheduled\n"
+    "at the end are dropped.\n"
+    "YCSB chooses keys with a Zipfian distribution (skew 0.99); inserts add keys after the\n"
+    "first num.\n"
+    "Compactions that continue after a workload slow down the next one. To avoid that, add\n"
+    "compact (it compacts everything) or waitforcompaction (it waits until nothing was\n"
+    "written for 10 s).\n"
+    "LevelDB reports table bytes in MiB, RocksDB in hundredths of a GiB.\n";
+
+enum varve_status bench_options_help(struct buf *text)
+{
+    enum varve_status status =
+        buf_append_format(text, "usage: varve-bench [--NAME=VALUE ...]\n\noptions and defaults:\n");
+    for (size_t i = 0; i < ARRAY_COUNT(flags) && status == VARVE_OK; i++) {
+        char line[FLAG_TEXT_BYTES];
+        status = buf_append_format(text, "%s\n", flag_describe(&flags[i], line));
+    }
+    if (status == VARVE_OK)
+        status = buf_append_format(text, "\nworkloads:\n");
+    for (size_t i = 0; workload_at(i) != NULL && status == VARVE_OK; i++)
+        status =
+            buf_append_format(text, "  %-17s %s\n", workload_at(i)->name, workload_at(i)->text);
+    if (status == VARVE_OK)
+        status = buf_append_slice(text, varve_slice_str(help_end));
     return status;
 }

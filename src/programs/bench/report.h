@@ -20,7 +20,7 @@ struct report {
     bool with_histogram;       /* print the latency distribution */
     uint64_t rate;             /* operations per second as requested; 0: unlimited */
     bool has_pauses;           /* whether the next two fields are valid */
-    uint64_t longest_pause_ns; /* see flow.h */
+    uint64_t longest_pause_ns; /* see pace.h */
     uint64_t silent_seconds;
     uint64_t puts, put_bytes;
     uint64_t table_bytes, all_bytes, device_bytes; /* bytes written during the workload */

@@ -10,9 +10,9 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "programs/bench/process.h"
-#include "programs/bench/ycsb.h"
+#include "programs/bench/workload.h"
 
-#define NS_PER_S 1000000000u
+#define NS_PER_MS 1000000u
 
 _Static_assert(OPTIONS_THREADS_MAX <= FLOW_LANES, "each thread needs a lane of its own");
 
@@ -94,8 +94,8 @@ static struct pace pace_of(const struct run_config *config, const struct task *t
     if (!workload_is_drawn(config->workload))
         return pace;
     pace.rate = options->rate;
-    if (options->duration_s != 0) {
-        pace.duration_ns = options->duration_s * NS_PER_S;
+    if (options->duration_ms != 0) {
+        pace.duration_ns = options->duration_ms * NS_PER_MS;
         pace.count = UINT64_MAX;
     }
     return pace;

@@ -6,9 +6,9 @@
 
 #include "base/histogram.h"
 #include "base/status.h"
+#include "programs/bench/bench.h"
 #include "programs/bench/engine.h"
 #include "programs/bench/generator.h"
-#include "programs/bench/options.h"
 #include "programs/bench/workload.h"
 
 /* The parameters of a run. All pointers must stay valid until the run is over. */

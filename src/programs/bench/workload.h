@@ -12,11 +12,9 @@
 #include "base/histogram.h"
 #include "base/status.h"
 #include "programs/bench/engine.h"
-#include "programs/bench/flow.h"
 #include "programs/bench/generator.h"
 #include "programs/bench/pace.h"
 #include "programs/bench/value_sums.h"
-#include "programs/bench/zipfian.h"
 
 /* The state of one thread in a run. */
 struct task {
@@ -87,5 +85,45 @@ struct workload_counts {
     uint64_t keys, writes, reads;
 };
 uint64_t workload_ops(const struct workload *workload, const struct workload_counts *counts);
+
+/*
+ * The operations that workloads consist of.
+ */
+
+/* Records in the task's error that the store returned a wrong result. Returns VARVE_CORRUPT. */
+enum varve_status task_wrong(struct task *task, const char *what, struct varve_slice key);
+
+/* Starts the next operation, after waiting for its scheduled time. False if there is none. */
+bool task_next(struct task *task);
+/* Counts a successful operation and records its latency. */
+void task_done(struct task *task);
+/* For operations that are timed without `pace`: records the latency since *last_ns, then sets
+ * *last_ns to the current time. */
+void task_tick(struct task *task, uint64_t *last_ns);
+
+MUST_CHECK enum varve_status task_put(struct task *task, uint64_t number);
+/* Reads a key that must exist. */
+MUST_CHECK enum varve_status task_get(struct task *task, uint64_t number);
+
+/*
+ * The core workloads of YCSB (Cooper, Silberstein, Tam, Ramakrishnan and
+ * Sears, "Benchmarking cloud serving systems with YCSB", SoCC 2010): mixes of operations with a
+ * skewed choice of keys.
+ */
+
+/* Percentages of operations. The rest are reads. */
+struct ycsb_mix {
+    unsigned updates, inserts, scans, modifies;
+    bool latest; /* reads prefer the newest keys; else popular keys are scattered */
+};
+
+extern const struct ycsb_mix ycsb_a, ycsb_b, ycsb_c, ycsb_d, ycsb_e, ycsb_f;
+
+/* Runs one thread of a YCSB workload. */
+enum varve_status ycsb_run(struct task *task);
+
+/* Returns the key number of the task's insert with index `inserted`. `first` is the first number
+ * past the key set's range before the run. */
+uint64_t ycsb_inserted_number(const struct task *task, uint64_t first, uint64_t inserted);
 
 #endif

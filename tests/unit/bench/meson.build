@@ -1,5 +1,5 @@
 # varve-bench: its components, and every workload on every engine.
-foreach name : ['compare', 'generator', 'options', 'pace', 'workload']
+foreach name : ['generator', 'options', 'pace', 'workload']
   test('unit-bench-' + name,
     executable('test_bench_' + name, 'test_' + name + '.c',
       dependencies: [bench_dep, testlib_dep]),

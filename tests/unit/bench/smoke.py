@@ -53,11 +53,6 @@ class Absent(Bench):
         self.assertEqual((done.returncode, done.stdout), (2, ''))
         self.assertIn(f'the engine {ENGINE} was not built in', done.stderr)
 
-    def test_missing_engine_is_not_compared(self):
-        done = self.run_program(f'--num={NUM}', f'--compare=varve,{ENGINE}', engine='varve')
-        self.assertEqual((done.returncode, done.stdout), (2, ''))
-        self.assertIn(f'the engine {ENGINE} was not built in', done.stderr)
-
 
 class Built(Bench):
     def check_all(self, threads):
@@ -126,7 +121,7 @@ class Built(Bench):
         self.assertRegex(lines[2], rf'^{ENGINE} +readrandom +1 +100 ')
 
     def test_duration_limits_random_workloads(self):
-        lines = self.run_well('--num=10', '--duration=1', '--threads=2', '--json',
+        lines = self.run_well('--num=10', '--duration=1s', '--threads=2', '--json',
                               '--benchmarks=filluniquerandom,readrandom,readseq')
         fill, read, scan = [json.loads(line) for line in lines.splitlines()]
         self.assertEqual((fill['ops'], scan['ops']), (10, 20))
@@ -155,28 +150,6 @@ class Built(Bench):
                 if re.fullmatch(r' +[0-9.]+ +[0-9]+ +[0-9.]+ +[0-9.]+', line)]
         self.assertEqual(sum(int(row[1]) for row in rows), 2 * 500)
         self.assertEqual([row[3] for row in rows].count('100.0000'), 2)
-
-    def test_engines_are_compared_in_a_table(self):
-        engines = ['varve'] + [ENGINE] * (ENGINE != 'varve')
-        out = self.run_well('--num=200', '--compare=' + ','.join(engines), '--rounds=2',
-                            '--benchmarks=fillseq,readseq,readrandom,readseq')
-        rows = [line.split(' | ') for line in out.splitlines()]
-        self.assertEqual(len(rows), 6)
-        self.assertTrue(out.startswith('| us/op | ' + ' | '.join(engines)))
-        self.assertEqual([row[0] for row in rows[2:]],
-                         ['| fillseq', '| readseq', '| readrandom', '| readseq 2'])
-        for row in rows[2:]:
-            for cell in row[1:1 + len(engines)]:
-                self.assertRegex(cell, r'^[0-9.e-]+ \([0-9.e-]+–[0-9.e-]+\)')
-        self.assertEqual(os.listdir(self.directory.name), [])
-
-    def test_comparison_stops_after_a_failed_run(self):
-        done = subprocess.run([PROGRAM, f'--compare={ENGINE}', '--num=10'], capture_output=True,
-                              env=dict(os.environ, TMPDIR=self.path('none')), text=True,
-                              check=False)
-        self.assertEqual((done.returncode, done.stdout), (1, ''))
-        self.assertIn(self.path('none'), done.stderr)
-        self.assertIn(f'round 1 of {ENGINE} ended with status 1', done.stderr)
 
     def test_terminal_shows_progress(self):
         master, slave = pty.openpty()

@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "programs/bench/generator.h"
-#include "programs/bench/zipfian.h"
 #include "suite.h"
 
 static struct value_pool pool;

@@ -1,7 +1,7 @@
 /* Valid options are applied. Invalid ones are rejected with an error that names the option. */
 #include <string.h>
 
-#include "programs/bench/options.h"
+#include "programs/bench/bench.h"
 #include "suite.h"
 
 #define ARGUMENTS_MAX 8
@@ -13,13 +13,13 @@ static struct varve_error error;
 static enum varve_status parse(const char *line)
 {
     static char copy[2048];
-    char *arguments[ARGUMENTS_MAX];
-    size_t count = 0;
+    char *arguments[1 + ARGUMENTS_MAX] = {"varve-bench"};
+    int count = 1;
     ck_assert_uint_lt(strlen(line), sizeof copy);
     memcpy(copy, line, strlen(line) + 1);
     char *rest = NULL;
     for (char *at = strtok_r(copy, " ", &rest); at != NULL; at = strtok_r(NULL, " ", &rest)) {
-        ck_assert_uint_lt(count, ARGUMENTS_MAX);
+        ck_assert_int_le(count, ARGUMENTS_MAX);
         arguments[count++] = at;
     }
     memset(&options, 0, sizeof options);
@@ -42,7 +42,7 @@ TEST(defaults)
     ck_assert_ptr_null(options.db);
     ck_assert(!options.sync && !options.json && !options.use_existing_db && !options.help);
     ck_assert(!options.software_crc && !options.verify && !options.watch && !options.histogram);
-    ck_assert_uint_eq(options.duration_s + options.rate + options.compared_count, 0);
+    ck_assert_uint_eq(options.duration_ms + options.rate, 0);
     ck_assert_uint_eq(options.writes, 1000000);
     ck_assert_uint_eq(options.reads, 1000000);
     ck_assert_int_eq(options.compaction, ENGINE_COMPACTION_OWN);
@@ -78,16 +78,10 @@ TEST(every_option_is_applied)
     ck_assert_uint_eq(options.reads, 7);
     ck_assert(options.verify && options.watch);
     ck_assert_int_eq(options.compression, ENGINE_COMPRESSION_ZSTD);
-    ck_assert_int_eq(parse("--duration=3 --rate=1000000000 --histogram"), VARVE_OK);
-    ck_assert_uint_eq(options.duration_s, 3);
+    ck_assert_int_eq(parse("--duration=3s --rate=1000000000 --histogram"), VARVE_OK);
+    ck_assert_uint_eq(options.duration_ms, 3000);
     ck_assert_uint_eq(options.rate, 1000000000);
     ck_assert(options.histogram);
-    ck_assert_int_eq(parse("--compare=varve --rounds=7"), VARVE_OK);
-    ck_assert_uint_eq(options.compared_count, 1);
-    ck_assert_ptr_eq(options.compared[0], &engine_varve);
-    ck_assert_uint_eq(options.rounds, 7);
-    ck_assert_int_eq(parse("--compare=varve"), VARVE_OK);
-    ck_assert_uint_eq(options.rounds, 5);
 }
 
 TEST(workloads_keep_their_order)
@@ -125,41 +119,32 @@ TEST(errors_name_the_option)
         {"--number=1", "--number"},
         {"num=1", "num=1"},
         {"-n", "-n"},
-        {"--num", "--num=N"},
-        {"--num=", "--num="},
-        {"--num=1k", "--num=1k"},
-        {"--num=-1", "--num=-1"},
-        {"--num=0", "--num=0"},
-        {"--num=10000000001", "--num=10000000001"},
-        {"--num=99999999999999999999", "--num=99999999999999999999"},
+        {"--num", "needs a value"},
+        {"--num=", "--num: "},
+        {"--num=1k", "--num: "},
+        {"--num=-1", "--num: "},
+        {"--num=0", "--num: "},
+        {"--num=10000000001", "--num: "},
+        {"--num=99999999999999999999", "--num: "},
         {"--threads=65", "1 to 64"},
         {"--key-bytes=4096", "1 to 4095"},
-        {"--value-bytes=16777217", "0 to 16777216"},
-        {"--cache-bytes=1", "--cache-bytes=1"},
-        {"--sync=1", "--sync=1"},
-        {"--db=", "--db="},
-        {"--crc=md5", "--crc=md5"},
-        {"--compaction=universal", "--compaction=universal"},
+        {"--value-bytes=16777217", "0 to 16MiB"},
+        {"--cache-bytes=1", "--cache-bytes: "},
+        {"--sync=1", "--sync: "},
+        {"--db=", "--db: "},
+        {"--crc=md5", "--crc: "},
+        {"--compaction=universal", "--compaction: "},
         {"--engine=sqlite", "sqlite"},
-        {"--writes=0", "--writes=0"},
-        {"--reads=0", "--reads=0"},
-        {"--compression=snappy", "--compression=snappy"},
+        {"--writes=0", "--writes: "},
+        {"--reads=0", "--reads: "},
+        {"--compression=snappy", "--compression: "},
         {"--verify --threads=2", "--verify"},
         {"--verify --use-existing-db --db=x --benchmarks=readseq", "--verify"},
-        {"--duration=-1", "--duration=-1"},
-        {"--rate=1000000001", "--rate=1000000001"},
-        {"--histogram=yes", "--histogram=yes"},
-        {"--compare=", "unknown engine ;"},
-        {"--compare=varve,sqlite", "sqlite"},
-        {"--compare=varve,varve", "twice"},
-        {"--rounds=3", "--compare"},
-        {"--compare=varve --rounds=0", "--rounds=0"},
-        {"--compare=varve --rounds=1001", "1 to 1000"},
-        {"--compare=varve --json", "--json"},
-        {"--compare=varve --histogram", "--histogram"},
-        {"--compare=varve --db=x", "--db"},
+        {"--duration=3", "--duration: "},
+        {"--rate=1000000001", "--rate: "},
+        {"--histogram=yes", "--histogram: "},
         {"--benchmarks=fillseq,nothing", "\"nothing\""},
-        {"--benchmarks=", "\"\""},
+        {"--benchmarks=", "empty"},
         {"--benchmarks=fillseq,", "\"\""},
         {"--num=1001 --key-bytes=3", "--key-bytes=3"},
         {"--key-bytes=15 --benchmarks=fillseq,ycsbd", "ycsbd"},

@@ -2,10 +2,9 @@
  * pass in timestamps instead of reading the clock. */
 #include <string.h>
 
-#include "programs/bench/flow.h"
 #include "programs/bench/pace.h"
 #include "programs/bench/process.h"
-#include "programs/bench/progress.h"
+#include "programs/bench/watch.h"
 #include "suite.h"
 
 #define MS 1000000u
