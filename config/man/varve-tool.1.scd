@@ -51,8 +51,8 @@ with "possibly lost" name what may be missing. They do not prevent the repair.
 	Run about _N_ operations per second, in one burst, to leave the machine to other work. The limit
 	is lifted just before each kill.
 
-*--kill-every* _SECONDS_
-	Kill the process that has the store, and check what the next one finds.
+*--kill-every* _TIME_
+	Kill the process that has the store this often, such as every *10s*, and check what the next one finds.
 
 *--seed* _N_
 	Take the keys and values of an earlier run. With one thread the operations are the same too.

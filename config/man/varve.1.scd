@@ -137,7 +137,7 @@ Copy all settings to another server:
 
 Do something only if nobody else has done it within the hour:
 
-	varve put done/report "$HOSTNAME" --if-absent --ttl 3600 && ./report
+	varve put done/report "$HOSTNAME" --if-absent --ttl 1h && ./report
 
 # SEE ALSO
 

@@ -133,3 +133,13 @@ void item_write_end(struct json_writer *writer, const struct item_end *end)
         json_member_uint(writer, "damaged", end->damaged);
     json_write_object_end(writer);
 }
+
+enum varve_status item_text_write(struct buf *line, const struct varve_client_item *item)
+{
+    struct json_writer writer;
+    buf_clear(line);
+    json_writer_init(&writer, line);
+    item_write(&writer, item, false);
+    enum varve_status status = json_writer_status(&writer);
+    return status == VARVE_OK ? buf_append_byte(line, '\n') : status;
+}

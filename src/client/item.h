@@ -45,6 +45,9 @@ bool item_read_end(json_t *object, struct item_end *ret_end);
 void item_write_key(struct json_writer *writer, struct varve_slice key);
 /* Writes the item as a JSON object. The value is in base64, or is omitted if `keys_only` is set. */
 void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only);
+/* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status item_text_write(struct buf *line,
+                                             const struct varve_client_item *item);
 void item_write_end(struct json_writer *writer, const struct item_end *end);
 
 #endif

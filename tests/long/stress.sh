@@ -14,7 +14,7 @@ prepare
 tool=$work/varve-tool # the build may change during the hour
 cp "$build/src/programs/varve-tool" "$tool" || fail "no varve-tool"
 
-set -- stress --seconds "$seconds" --rate "$rate" --kill-every 10
+set -- stress --seconds "$seconds" --rate "$rate" --kill-every 10s
 "$tool" "$@" --leveled "$work/leveled" >"$work/leveled.log" 2>&1 &
 daemon=$!
 "$tool" "$@" "$work/tiered" >"$work/tiered.log" 2>&1

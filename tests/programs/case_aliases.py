@@ -263,7 +263,7 @@ class Stress(harness.unittest.TestCase):
 
     def test_kills(self):
         with tempfile.TemporaryDirectory(prefix="varve-stress-") as folder:
-            process = self.run_stress(folder + "/data", "--seconds", "3", "--kill-every", "1",
+            process = self.run_stress(folder + "/data", "--seconds", "3", "--kill-every", "1s",
                                       "--keys", "2000")
             said = process.communicate(timeout=60)[0]
         self.assertEqual(process.returncode, 0, said)

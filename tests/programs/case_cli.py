@@ -91,7 +91,7 @@ class Client(harness.Case):
             file.flush()
             self.varve("put", key, "--file", file.name)
         self.assertEqual(self.varve("get", key), b"\0 from a file\n")
-        self.assertIn(b"-- before a key or value", run_varve(self.url(), "put", key, "-5").stderr)
+        self.assertIn(b"-- before an argument", run_varve(self.url(), "put", key, "-5").stderr)
         self.varve("put", key, "--", "-5")
         self.assertEqual(self.varve("get", key), b"-5")
 
@@ -332,7 +332,7 @@ class Outcomes(harness.Case):
             self.assertEqual(run_varve(there_is_none, "put", key, "v").returncode, 3)
         for code, args in ((0, ["put", key, "v"]), (1, ["get", key + "x"]), (2, ["get"]),
                            (2, ["get", key, "--no-such"]), (2, ["put", key, "--ttl", "x"]),
-                           (2, ["gett", key]), (4, ["put", key, "v", "--ttl", "999999999999"]),
+                           (2, ["gett", key]), (4, ["put", key, "v", "--ttl", "9999999d"]),
                            (5, ["put", key, "v", "--if-absent"])):
             done = run_varve(self.url(), *args)
             self.assertEqual(done.returncode, code, (args, done.stderr))

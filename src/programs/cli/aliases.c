@@ -7,29 +7,29 @@
  *     lsm-cli                       the shell on ./stress_storage
  *     olive-cli put, get, delete    the client
  */
-#include "programs/cli/aliases.h"
+#include "programs/cli/command.h"
 
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
 #include "programs/cli/output.h"
 #include "programs/common/line_log.h"
 
 #define LOG_PATH "database"
 #define LSM_URL "http://127.0.0.1:8080"
-#define LSM_LISTEN "--listen=127.0.0.1:8080"
 #define CLI_DIRECTORY "stress_storage"
 #define MEMTABLE_ENTRIES_MIN 1000ul
-#define TEXT_BYTES 512u
+#define TEXT_BYTES 4096u
 
 /* Runs the varve command `name` on `url`. VARVE_URL overrides `url`, and a NULL `url` selects the
  * default server. Values are printed with a line feed at the end. */
-static enum cli_exit run_on(char *url, const char *name, int count, char **arguments)
+static enum cli_exit run_on(const char *url, const char *name, int count, char **arguments)
 {
     struct cli cli = {.in_shell = true};
     if (getenv("VARVE_URL") == NULL && url != NULL)
-        cli.options[OPTION_url] = (struct cli_value){.given = true, .text = url};
+        cli.options[OPTION_url] = (struct flag_value){.given = true, .text = url};
     enum cli_exit result = output_end(cli_run(&cli, command_find(name), count, arguments));
     enum cli_exit closed = cli_close(&cli);
     return result == CLI_OK ? closed : result;
@@ -69,50 +69,29 @@ static enum cli_exit run_db(int count, char **arguments)
                                                      : log_fail(status, arguments[2]);
 }
 
-/* If the argument at *at is the option `name`, returns its value: the text after '=', or the next
- * argument. Otherwise returns NULL. */
-static const char *option_text(const char *name, int *at, int count, char **arguments)
-{
-    size_t size = strlen(name);
-    const char *argument = arguments[*at];
-    if (strncmp(argument, name, size) != 0)
-        return NULL;
-    if (argument[size] == '=')
-        return argument + size + 1;
-    return argument[size] == '\0' && *at + 1 < count ? arguments[++*at] : NULL;
-}
-
 /* Runs varved for lsm serve. --max-memtable-size becomes --memtable-entries, --sstable-prefix
  * becomes --data-dir, and --port becomes --listen. */
 static enum cli_exit run_lsm_serve(int count, char **arguments)
 {
-    char directory[TEXT_BYTES] = "--data-dir=sstable", entries[TEXT_BYTES] = "",
-         listen[TEXT_BYTES] = LSM_LISTEN, simple[] = "--simple-paths=true", serve[] = "serve";
-    unsigned long most = MEMTABLE_ENTRIES_MIN;
-    bool has_port = false;
-    for (int i = 2; i < count; i++) {
-        const char *text = NULL;
-        if ((text = option_text("--max-memtable-size", &i, count, arguments)) != NULL)
-            most = strtoul(text, NULL, 10);
-        else if ((text = option_text("--sstable-prefix", &i, count, arguments)) != NULL)
-            snprintf(directory, sizeof directory, "--data-dir=%s", text);
-        else if ((text = option_text("--port", &i, count, arguments)) != NULL)
-            has_port = snprintf(listen, sizeof listen, "--listen=127.0.0.1:%s", text) > 0;
-        else
-            return cli_fail(CLI_USAGE, "usage: lsm serve [--max-memtable-size=ENTRIES] "
-                                       "[--sstable-prefix=DIRECTORY] [--port=PORT]");
-    }
-    if (most < MEMTABLE_ENTRIES_MIN)
+    enum { ENTRIES, DIRECTORY, PORT };
+    static const struct flag flags[] = {
+        {"max_memtable_size", FLAG_COUNT}, {"sstable_prefix", FLAG_TEXT}, {"port", FLAG_TEXT}};
+    struct flag_value values[] = {
+        {.number = MEMTABLE_ENTRIES_MIN}, {.text = "sstable"}, {.text = "8080"}};
+    struct command_line line = {flags, ARRAY_COUNT(flags), values};
+    char directory[TEXT_BYTES], entries[TEXT_BYTES], listen[TEXT_BYTES];
+    if (flags_parse(&line, count - 1, arguments + 1, NULL) != VARVE_OK)
+        return cli_fail(CLI_USAGE, "usage: lsm serve [--max-memtable-size=ENTRIES] "
+                                   "[--sstable-prefix=DIRECTORY] [--port=PORT]");
+    if (values[ENTRIES].number < MEMTABLE_ENTRIES_MIN)
         fprintf(stderr, "lsm: using the minimum memtable size of %lu entries\n",
                 MEMTABLE_ENTRIES_MIN);
-    snprintf(entries, sizeof entries, "--memtable-entries=%lu",
-             most > MEMTABLE_ENTRIES_MIN ? most : MEMTABLE_ENTRIES_MIN);
-    char *own[] = {serve,
-                   simple,
-                   directory,
-                   entries,
-                   has_port || getenv("VARVE_LISTEN") == NULL ? listen : NULL,
-                   NULL};
+    snprintf(entries, sizeof entries, "--memtable-entries=%" PRIu64,
+             max_u64(values[ENTRIES].number, MEMTABLE_ENTRIES_MIN));
+    snprintf(directory, sizeof directory, "--data-dir=%s", values[DIRECTORY].text);
+    snprintf(listen, sizeof listen, "--listen=127.0.0.1:%s", values[PORT].text);
+    const bool has_port = values[PORT].given || getenv("VARVE_LISTEN") == NULL;
+    char *own[] = {"serve", "--simple-paths", directory, entries, has_port ? listen : NULL, NULL};
     return command_serve.run(NULL, 5, own);
 }
 
@@ -145,7 +124,7 @@ static enum cli_exit run_olive(int count, char **arguments)
     return cli_fail(CLI_USAGE, "usage: olive-cli put KEY VALUE, get KEY, delete KEY");
 }
 
-bool names_run(int count, char **arguments, enum cli_exit *ret_result)
+bool cli_run_alias(int count, char **arguments, enum cli_exit *ret_result)
 {
     static const struct {
         const char *name;

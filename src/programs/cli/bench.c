@@ -11,11 +11,6 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 
-#define NUM_DEFAULT 10000u
-#define CLIENTS_DEFAULT 8u
-#define CLIENTS_MAX 1000u
-#define VALUE_DEFAULT 100u
-#define VALUE_MAX ((uint64_t)16 << 20)
 #define KEY_BYTES 64u
 
 struct bench {
@@ -110,14 +105,7 @@ static enum cli_exit open_workers(struct cli *cli, struct bench *bench, struct w
 static enum cli_exit run_bench(struct cli *cli, int count, char **operands)
 {
     struct bench *bench = calloc(1, sizeof *bench);
-    uint64_t clients = GIVEN(cli, clients) ? NUMBER_OF(cli, clients) : CLIENTS_DEFAULT;
-    uint64_t value_bytes = GIVEN(cli, value_size) ? NUMBER_OF(cli, value_size) : VALUE_DEFAULT;
-    if (clients == 0 || clients > CLIENTS_MAX || value_bytes > VALUE_MAX) {
-        free(bench);
-        return cli_fail(CLI_USAGE,
-                        "--clients must be from 1 to %u, and --value-size at most %" PRIu64,
-                        CLIENTS_MAX, VALUE_MAX);
-    }
+    uint64_t clients = NUMBER_OF(cli, clients), value_bytes = NUMBER_OF(cli, value_size);
     struct worker *workers = calloc(clients, sizeof *workers);
     void *value = calloc(1, value_bytes + 1);
     enum cli_exit result = CLI_OK;
@@ -127,7 +115,7 @@ static enum cli_exit run_bench(struct cli *cli, int count, char **operands)
         result = cli_fail(CLI_OTHER, "out of memory");
         clients = 0;
     } else {
-        bench->num = GIVEN(cli, num) ? NUMBER_OF(cli, num) : NUM_DEFAULT;
+        bench->num = NUMBER_OF(cli, num);
         bench->clients = clients;
         bench->value = varve_slice_of(value, value_bytes);
         result = open_workers(cli, bench, workers);

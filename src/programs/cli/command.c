@@ -14,6 +14,9 @@
 
 #define HINT_BYTES 160u
 
+#define OPTION_ROW(name, kind, ...) {#name, FLAG_##kind, __VA_ARGS__},
+const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
+
 const struct command *const commands[] = {
     &command_get,   &command_put,    &command_del,    &command_ls,         &command_count,
     &command_batch, &command_export, &command_import, &command_health,     &command_stats,
@@ -104,7 +107,7 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
 
 /* Returns the option's value if given, else the environment variable. Returns `otherwise` if that
  * value is missing or empty. */
-static const char *setting(const struct cli_value *value, const char *variable,
+static const char *setting(const struct flag_value *value, const char *variable,
                            const char *otherwise)
 {
     const char *text = value->given ? value->text : getenv(variable);
@@ -125,8 +128,7 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     options.token_file = setting(&cli->options[OPTION_token_file], "VARVE_CLIENT_TOKEN_FILE", NULL);
     options.ca_file = setting(&cli->options[OPTION_cacert], "VARVE_CACERT", NULL);
     if (GIVEN(cli, timeout))
-        options.timeout_ms =
-            NUMBER_OF(cli, timeout) < UINT32_MAX ? (uint32_t)NUMBER_OF(cli, timeout) : UINT32_MAX;
+        options.timeout_ms = (uint32_t)NUMBER_OF(cli, timeout);
     bool is_server = strstr(options.url, "://") != NULL;
     bool may_be_host = strchr(options.url, ':') != NULL; /* never mkdir "host:port" */
     engine.create_if_missing = needs == NEEDS_WRITER && !may_be_host;
@@ -157,24 +159,43 @@ enum cli_exit cli_close(struct cli *cli)
                : cli_fail(CLI_UNKNOWN, "closing the store failed: %s", varve_status_text(status));
 }
 
+int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int count, char **arguments)
+{
+    struct command_line line = {cli_flags, OPTION_COUNT, cli->options, arguments, stops_at_operand};
+    struct varve_error error = {0};
+    char name[FLAG_TEXT_BYTES];
+    if (flags_parse(&line, count, arguments, &error) != VARVE_OK) {
+        cli_fail(CLI_USAGE, "%s", error.text);
+        return -1;
+    }
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        if (cli->options[i].text != NULL && (allowed >> i & 1) == 0) {
+            cli_fail(CLI_USAGE, "%s does not apply here; help COMMAND lists the options",
+                     flag_spell(&cli_flags[i], name));
+            return -1;
+        }
+    }
+    return line.operand_count;
+}
+
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
 {
+    char *name = arguments[0];
     if (command->takes_all)
         return command->run(cli, count, arguments);
-    int first =
-        cli_parse(cli, command->name, WITH_GLOBAL | command->options, false, count, arguments);
-    if (first < 0)
+    count = cli_parse(cli, WITH_GLOBAL | command->options, false, count, arguments);
+    if (count < 0)
         return CLI_USAGE;
     if (GIVEN(cli, help))
-        return command_help.run(cli, 1, arguments);
-    if (count - first < command->operands_min || count - first > command->operands_max)
+        return command_help.run(cli, 1, &name);
+    if (count < command->operands_min || count > command->operands_max)
         return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,
                         command->operands[0] != '\0' ? " " : "", command->operands);
     enum cli_exit result = command->needs != NEEDS_NOTHING ? cli_open(cli, command->needs) : CLI_OK;
-    return result == CLI_OK ? command->run(cli, count - first, arguments + first) : result;
+    return result == CLI_OK ? command->run(cli, count, arguments) : result;
 }
 
-enum cli_exit cli_read_key(const struct cli *cli, char *text, struct varve_slice *ret_key)
+enum cli_exit cli_read_key(const struct cli *cli, const char *text, struct varve_slice *ret_key)
 {
     struct buf bytes = {0};
     *ret_key = varve_slice_str(text);
@@ -182,8 +203,9 @@ enum cli_exit cli_read_key(const struct cli *cli, char *text, struct varve_slice
         return CLI_OK;
     enum varve_status status = base64url_decode(*ret_key, &bytes);
     if (status == VARVE_OK) {
+        char *argument = (char *)(uintptr_t)text; /* a program may change its arguments */
         for (size_t i = 0; i < bytes.size; i++)
-            text[i] = (char)bytes.data[i];
+            argument[i] = (char)bytes.data[i];
         *ret_key = varve_slice_of(text, bytes.size);
     }
     buf_deinit(&bytes);

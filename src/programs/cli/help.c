@@ -4,13 +4,22 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 
+static void print_options(uint64_t options)
+{
+    char line[FLAG_TEXT_BYTES];
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        if ((options >> i & 1) != 0)
+            puts(flag_describe(&cli_flags[i], line));
+    }
+}
+
 static void print_command(const struct command *command)
 {
     printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
            command->operands, command->summary);
     if (command->options != 0)
         printf("\n");
-    cli_print_options(stdout, command->options);
+    print_options(command->options);
 }
 
 static enum cli_exit help(struct cli *cli, int count, char **operands)
@@ -26,7 +35,7 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
     for (size_t i = 0; commands[i] != NULL; i++)
         printf("  %-11s%-22s %s\n", commands[i]->name, commands[i]->operands, commands[i]->summary);
     printf("\n");
-    cli_print_options(stdout, WITH_GLOBAL | WITH(version));
+    print_options(WITH_GLOBAL | WITH(version));
     printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
            "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
            "--cacert. Without a URL varve uses http://127.0.0.1:7070.\n"

@@ -49,8 +49,8 @@ static enum cli_exit run_command(struct shell *shell, const struct command *comm
     struct cli own = *shell->cli;
     own.says_nil = is_capital;
     for (size_t i = 0; i < OPTION_COUNT; i++)
-        if ((WITH_GLOBAL & 1u << i) == 0 || i == OPTION_json || i == OPTION_key64)
-            own.options[i] = (struct cli_value){0};
+        if ((WITH_GLOBAL >> i & 1) == 0 || i == OPTION_json || i == OPTION_key64)
+            own.options[i] = (struct flag_value){0};
     return cli_run(&own, command, count, words);
 }
 

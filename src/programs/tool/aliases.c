@@ -92,7 +92,7 @@ static int run_dump(char *kind, int count, char **arguments)
         access(path, F_OK) != 0)
         find_active(arguments[1], path);
     char *own[] = {name, kind, path, NULL};
-    return tool_dump.run_all(3, own);
+    return tool_run(&tool_dump, 3, own);
 }
 
 static int run_dump_table(int count, char **arguments)

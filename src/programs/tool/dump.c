@@ -3,7 +3,6 @@
  * reported at its position, and the dump continues after it.
  */
 #include <dirent.h>
-#include <getopt.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -499,47 +498,42 @@ static const struct {
     enum varve_status (*run)(struct dump *dump, struct varve_error *ret_error);
 } kinds[] = {{"sst", dump_table}, {"wal", dump_log}, {"manifest", dump_manifest}};
 
-static int run(int count, char **arguments)
+enum { JSON, KEYS, START, END };
+static const struct flag flags[] = {
+    [JSON] = {"json", FLAG_SWITCH, NULL, "print a line of JSON for each entry"},
+    [KEYS] = {"keys", FLAG_SWITCH, NULL, "print only keys"},
+    [START] = {"start", FLAG_TEXT, "KEY", "start of the range, inclusive"},
+    [END] = {"end", FLAG_TEXT, "KEY", "end of the range, exclusive"},
+};
+
+static int run(char **operands, const struct flag_value *values)
 {
-    static const struct option options[] = {
-        {"json", no_argument, NULL, 'j'},
-        {"keys", no_argument, NULL, 'k'},
-        {"start", required_argument, NULL, 's'},
-        {"end", required_argument, NULL, 'e'},
-        {0},
+    struct dump dump = {
+        .path = operands[1],
+        .json = values[JSON].given,
+        .keys_only = values[KEYS].given,
+        .start = varve_slice_str(values[START].given ? values[START].text : ""),
+        .end = varve_slice_str(values[END].given ? values[END].text : ""),
     };
-    struct dump dump = {0};
     struct varve_error error = {0};
-    for (int found = 0; (found = getopt_long(count, arguments, "", options, NULL)) != -1;) {
-        if (found == 'j')
-            dump.json = true;
-        else if (found == 'k')
-            dump.keys_only = true;
-        else if (found == 's')
-            dump.start = varve_slice_str(optarg);
-        else if (found == 'e')
-            dump.end = varve_slice_str(optarg);
-        else
-            count = 0; /* leads to the usage error below */
-    }
-    for (size_t i = 0; optind + 2 == count && i < ARRAY_COUNT(kinds); i++) {
-        if (strcmp(arguments[optind], kinds[i].kind) != 0)
+    for (size_t i = 0; i < ARRAY_COUNT(kinds); i++) {
+        if (strcmp(operands[0], kinds[i].kind) != 0)
             continue;
-        dump.path = arguments[optind + 1];
         enum varve_status status = kinds[i].run(&dump, &error);
         buf_deinit(&dump.line);
         if (status != VARVE_OK && ferror(stdout) == 0)
             return tool_fail("cannot continue the dump", status, &error);
         return dump.status != VARVE_OK ? TOOL_CANNOT : dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
     }
-    fprintf(stderr, "usage: varve-tool dump [--json] [--keys] [--start KEY] [--end KEY] %s\n",
-            tool_dump.arguments);
-    return TOOL_USAGE;
+    return tool_refuse(&tool_dump, "unknown kind of file");
 }
 
 const struct tool_command tool_dump = {
     .name = "dump",
     .arguments = "sst|wal|manifest FILE",
     .summary = "print the contents of a store file, skipping damaged parts",
-    .run_all = run,
+    .operand_count = 2,
+    .flags = flags,
+    .flag_count = ARRAY_COUNT(flags),
+    .run = run,
 };

@@ -1,7 +1,6 @@
 /*
  * varve-tool repair: rebuilds a consistent store from the readable parts of a damaged one.
  */
-#include <getopt.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -57,18 +56,18 @@ static int repaired_print(const char *path, const struct repair_result *result)
     return TOOL_OK;
 }
 
-static int run(int count, char **arguments)
+enum { DRY_RUN, ACCEPT_DATA_LOSS };
+static const struct flag flags[] = {
+    [DRY_RUN] = {"dry_run", FLAG_SWITCH, NULL, "print what is damaged and lost; change nothing"},
+    [ACCEPT_DATA_LOSS] = {"accept_data_loss", FLAG_SWITCH, NULL, "repair even if data is lost"},
+};
+
+static int run(char **operands, const struct flag_value *values)
 {
-    int dry = 0, accepts = 0, found = 0;
-    const struct option flags[] = {
-        {"dry-run", no_argument, &dry, 1}, {"accept-data-loss", no_argument, &accepts, 1}, {0}};
-    while (found == 0)
-        found = getopt_long(count, arguments, "", flags, NULL);
-    if (found != -1 || optind + 1 != count || (dry && accepts)) {
-        fprintf(stderr, "usage: varve-tool repair [--dry-run|--accept-data-loss] STORE\n");
-        return TOOL_USAGE;
-    }
-    const char *path = arguments[optind];
+    const bool dry = values[DRY_RUN].given, accepts = values[ACCEPT_DATA_LOSS].given;
+    if (dry && accepts)
+        return tool_refuse(&tool_repair, "use --dry-run or --accept-data-loss, but not both");
+    const char *path = operands[0];
     struct repair_options options = {.mode = REPAIR_DRY_RUN, .found = finding_print};
     struct repair_result result = {0};
     struct varve_error error = {0};
@@ -92,5 +91,8 @@ const struct tool_command tool_repair = {
     .name = "repair",
     .arguments = "[--dry-run] STORE",
     .summary = "rebuild a damaged store; needs --accept-data-loss if data would be lost",
-    .run_all = run,
+    .operand_count = 1,
+    .flags = flags,
+    .flag_count = ARRAY_COUNT(flags),
+    .run = run,
 };

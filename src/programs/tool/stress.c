@@ -4,7 +4,6 @@
  * one must find all acknowledged writes.
  */
 #include <errno.h>
-#include <getopt.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,10 +22,7 @@
 #include "programs/tool/stress_model.h"
 #include "programs/tool/tool.h"
 
-#define SECONDS_DEFAULT 10u
-#define KEYS_DEFAULT 20000u
 #define KEYS_MAX 100000000u
-#define WORKERS_DEFAULT 4u
 #define SCAN_SLOTS 200u
 #define MEMTABLE_BYTES ((size_t)256 << 10) /* small, so that all levels are used soon */
 #define TICK_US 100000u
@@ -35,7 +31,7 @@
 
 struct stress {
     const char *target;
-    uint64_t seed, seconds, operations, kill_every_s, keys, workers;
+    uint64_t seed, seconds, operations, kill_every_ms, keys, workers;
     uint64_t rate;     /* operations per second; 0: no limit */
     uint64_t begun_ms; /* monotonic */
     struct varve_options engine;
@@ -378,8 +374,8 @@ static uint64_t run_all_processes(const struct stress *stress)
     uint64_t end_ms = now_ms() + stress->seconds * 1000, kills = 0;
     bool has_ended = false;
     while (!has_ended) {
-        uint64_t until_ms = now_ms() + stress->kill_every_s * 1000;
-        bool is_last = stress->kill_every_s == 0 || until_ms >= end_ms;
+        uint64_t until_ms = now_ms() + stress->kill_every_ms;
+        bool is_last = stress->kill_every_ms == 0 || until_ms >= end_ms;
         pid_t child = start_process(stress);
         if (child < 0) {
             stress_fail(stress->model, "cannot start a process: %s", strerror(errno));
@@ -419,71 +415,39 @@ static int run_stress(struct stress *stress)
     return has_failed ? TOOL_DAMAGED : TOOL_OK;
 }
 
-static bool read_number(const char *text, uint64_t least, uint64_t most, uint64_t *ret_number)
-{
-    char *end = NULL;
-    errno = 0;
-    *ret_number = strtoull(text, &end, 10);
-    return errno == 0 && text[0] >= '0' && text[0] <= '9' && *end == '\0' && *ret_number >= least &&
-           *ret_number <= most;
-}
+enum { SECONDS, OPERATIONS, KEYS, THREADS, RATE, KILL_EVERY, SEED, LEVELED };
+static const struct flag flags[] = {
+    [SECONDS] = {"seconds", FLAG_COUNT, "N", "run this long", 1, UINT32_MAX, "10"},
+    [OPERATIONS] = {"operations", FLAG_COUNT, "N", "run this many operations instead", 1},
+    [KEYS] = {"keys", FLAG_COUNT, "N", "number of keys", STRESS_WORKERS_MAX, KEYS_MAX, "20000"},
+    [THREADS] = {"threads", FLAG_COUNT, "N", "number of threads", 1, STRESS_WORKERS_MAX, "4"},
+    [RATE] = {"rate", FLAG_COUNT, "N", "operations per second", 1, UINT32_MAX},
+    [KILL_EVERY] = {"kill_every", FLAG_DURATION, "TIME", "kill the store's process", 1, UINT32_MAX},
+    [SEED] = {"seed", FLAG_COUNT, "N", "take the keys and values of an earlier run"},
+    [LEVELED] = {"leveled", FLAG_SWITCH, NULL, "use leveled compaction"},
+};
 
-static int refuse(const char *what)
+static int run(char **operands, const struct flag_value *values)
 {
-    fprintf(stderr,
-            "varve-tool: stress: %s\n"
-            "usage: varve-tool stress [--seconds N] [--operations N] [--keys N] [--threads N]\n"
-            "           [--rate N] [--seed N] [--kill-every SECONDS] [--leveled] %s\n",
-            what, tool_stress.arguments);
-    return TOOL_USAGE;
-}
-
-static int run(int count, char **arguments)
-{
-    static const struct option names[] = {
-        {"seconds", required_argument, NULL, 's'},
-        {"operations", required_argument, NULL, 'o'},
-        {"keys", required_argument, NULL, 'k'},
-        {"threads", required_argument, NULL, 't'},
-        {"seed", required_argument, NULL, 'r'},
-        {"kill-every", required_argument, NULL, 'e'},
-        {"leveled", no_argument, NULL, 'l'},
-        {"rate", required_argument, NULL, 'a'},
-        {0},
+    const bool is_counted = values[OPERATIONS].given && !values[SECONDS].given;
+    struct stress stress = {
+        .target = operands[0],
+        .seed = values[SEED].given ? values[SEED].number
+                                   : hash_mix(env_mono_us(env_posix())) >> 32, /* short to type */
+        .seconds = is_counted ? UINT32_MAX : values[SECONDS].number,
+        .operations = values[OPERATIONS].number,
+        .kill_every_ms = values[KILL_EVERY].number,
+        .keys = values[KEYS].number,
+        .workers = values[THREADS].number,
+        .rate = values[RATE].number,
     };
-    struct stress stress = {.keys = KEYS_DEFAULT, .workers = WORKERS_DEFAULT};
-    bool is_right = env_random(env_posix(), &stress.seed, sizeof stress.seed) == VARVE_OK;
-    stress.seed >>= 32; /* short enough to type */
     varve_options_init(&stress.engine);
     stress.engine.memtable_bytes = MEMTABLE_BYTES;
-    for (int found = 0;
-         is_right && (found = getopt_long(count, arguments, "", names, NULL)) != -1;) {
-        if (found == 's')
-            is_right = read_number(optarg, 1, UINT32_MAX, &stress.seconds);
-        else if (found == 'o')
-            is_right = read_number(optarg, 1, UINT64_MAX, &stress.operations);
-        else if (found == 'k')
-            is_right = read_number(optarg, STRESS_WORKERS_MAX, KEYS_MAX, &stress.keys);
-        else if (found == 't')
-            is_right = read_number(optarg, 1, STRESS_WORKERS_MAX, &stress.workers);
-        else if (found == 'r')
-            is_right = read_number(optarg, 0, UINT64_MAX, &stress.seed);
-        else if (found == 'e')
-            is_right = read_number(optarg, 1, UINT32_MAX, &stress.kill_every_s);
-        else if (found == 'a')
-            is_right = read_number(optarg, 1, UINT32_MAX, &stress.rate);
-        else if (found == 'l')
-            stress.engine.compaction = VARVE_COMPACTION_LEVELED;
-        else
-            is_right = false;
-    }
-    if (!is_right || optind + 1 != count)
-        return refuse(is_right ? "expected exactly one directory or server" : "invalid option");
-    stress.target = arguments[optind];
-    if (stress.seconds == 0)
-        stress.seconds = stress.operations != 0 ? UINT32_MAX : SECONDS_DEFAULT;
-    if (stress.kill_every_s != 0 && strstr(stress.target, "://") != NULL)
-        return refuse(
+    if (values[LEVELED].given)
+        stress.engine.compaction = VARVE_COMPACTION_LEVELED;
+    if (stress.kill_every_ms != 0 && strstr(stress.target, "://") != NULL)
+        return tool_refuse(
+            &tool_stress,
             "--kill-every needs a directory, because it kills the process that has the store open");
     return run_stress(&stress);
 }
@@ -492,5 +456,8 @@ const struct tool_command tool_stress = {
     .name = "stress",
     .arguments = "STORE-OR-URL",
     .summary = "put load on a store and check every result",
-    .run_all = run,
+    .operand_count = 1,
+    .flags = flags,
+    .flag_count = ARRAY_COUNT(flags),
+    .run = run,
 };
