@@ -179,7 +179,7 @@ static void store_use(struct varve_db *db, bool fixed)
     model_deinit(&before);
 }
 
-static void finding_check(void *context, const struct repair_finding *finding, const char *line)
+static void finding_check(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
     must(finding->text[0] != 0 && strchr(line, '\n') == NULL);

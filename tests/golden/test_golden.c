@@ -135,7 +135,7 @@ TEST_LOOP(stores_open, 0, 2 * FORMAT_COUNT)
     tmpdir_remove(&copy.to);
 }
 
-static void no_loss_expect(void *context, const struct repair_finding *finding, const char *line)
+static void no_loss_expect(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
     ck_assert_msg(!finding->is_loss, "%s", line);

@@ -2,7 +2,6 @@
  * before anything changes, and then by recovery itself. */
 #include "engine/recovery/loss.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 
 #include "base/escape.h"
@@ -17,38 +16,80 @@ void recovery_loss_deinit(struct recovery_loss *loss)
     buf_deinit(&loss->largest);
 }
 
-static enum varve_status PRINTF_LIKE(2, 3)
-    line_add(struct recovery_loss *loss, const char *format, ...)
+/* Keys are written in full, because a shortened one would not be a correct bound. */
+static enum varve_status bound_describe(struct buf *line, const char *word, struct varve_slice key)
 {
-    char line[1200];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(line, sizeof line, format, args);
-    va_end(args);
-    log_write(&loss->core->log, VARVE_LOG_ERROR, "%s", line);
-    return buf_append_format(&loss->report, "%s\n", line);
+    char text[4 * VARVE_KEY_BYTES_MAX];
+    if (key.size == 0)
+        return VARVE_OK;
+    size_t size = escape_write(text, sizeof text, key, ESCAPE_TEXT);
+    return buf_append_format(line, " %s \"%.*s\"", word, (int)size, text);
+}
+
+static enum varve_status loss_describe(struct buf *line, const struct finding *loss)
+{
+    enum varve_status status =
+        buf_append_format(line, "; revisions from %" PRIu64, loss->first_revision);
+    if (status == VARVE_OK && loss->last_revision != UINT64_MAX)
+        status = buf_append_format(line, " to %" PRIu64, loss->last_revision);
+    if (status == VARVE_OK)
+        status = buf_append_format(line, ", %skeys",
+                                   loss->first_key.size + loss->last_key.size == 0 ? "any " : "");
+    if (status == VARVE_OK)
+        status = bound_describe(line, "from", loss->first_key);
+    return status == VARVE_OK ? bound_describe(line, "up to", loss->last_key) : status;
+}
+
+enum varve_status finding_describe(const struct finding *finding, struct buf *line)
+{
+    char path[FILENAME_BYTES_MAX];
+    const char *word = finding->is_loss ? "lost" : finding->is_doubt ? "possibly lost" : "found";
+
+    enum varve_status status = filename_path(path, "", finding->kind, finding->id);
+    if (status == VARVE_OK)
+        status = buf_append_format(line, "%s: %s", word, path + 1);
+    if (status == VARVE_OK && finding->offset < finding->end_offset)
+        status = buf_append_format(line, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
+                                   finding->end_offset);
+    /* Omit the advice that follows a semicolon in error texts. */
+    if (status == VARVE_OK)
+        status = buf_append_format(line, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);
+    if (status == VARVE_OK && (finding->is_loss || finding->is_doubt))
+        status = loss_describe(line, finding);
+    return status;
+}
+
+static enum varve_status report_add(struct recovery_loss *loss, const struct finding *finding)
+{
+    size_t begin = loss->report.size;
+    enum varve_status status = finding_describe(finding, &loss->report);
+    if (status != VARVE_OK)
+        return status;
+    log_write(&loss->core->log, VARVE_LOG_ERROR, "%s: %s", loss->core->dir,
+              (const char *)loss->report.data + begin);
+    return buf_append_byte(&loss->report, '\n');
 }
 
 static enum varve_status table_check(struct recovery_loss *loss, const struct table *table,
                                      struct manifest_edit *quarantine)
 {
     const struct core *core = loss->core;
-    const struct manifest_table *meta = &table->meta;
-    char from[ESCAPE_SHORT_BYTES], to[ESCAPE_SHORT_BYTES];
     struct sstable_reader *reader = NULL;
     struct varve_error what = {0};
-    enum varve_status status = table_open(core->env, core->dir, meta, &reader, &what);
+
+    enum varve_status status = table_open(core->env, core->dir, &table->meta, &reader, &what);
     sstable_reader_free(reader);
     if (status == VARVE_OK || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return status;
-    status = line_add(loss,
-                      "%s: %s; reads of its %" PRIu64
-                      " entries fail (keys from \"%s\" to \"%s\", revisions "
-                      "from %" PRIu64 " to %" PRIu64 ")",
-                      what.path, what.text, meta->entry_count,
-                      escape_short(entry_user_key(table_smallest(table)), from),
-                      escape_short(entry_user_key(table_largest(table)), to), meta->sequence_min,
-                      meta->sequence_max);
+    const struct finding finding = {.kind = FILE_TABLE,
+                                    .id = table->meta.file_id,
+                                    .text = what.text,
+                                    .is_doubt = true, /* the file may come back */
+                                    .first_revision = table->meta.sequence_min,
+                                    .last_revision = table->meta.sequence_max,
+                                    .first_key = entry_user_key(table_smallest(table)),
+                                    .last_key = entry_user_key(table_largest(table))};
+    status = report_add(loss, &finding);
     return status == VARVE_OK ? compaction_damage_edit(quarantine, table) : status;
 }
 
@@ -66,26 +107,21 @@ enum varve_status recovery_loss_find_tables(struct recovery_loss *loss,
 static enum varve_status log_damaged(void *context, const struct log_damage *damage)
 {
     struct recovery_loss *loss = context;
-    char revisions[80] = "it is unknown which revisions are missing";
-    uint64_t first = damage->first_sequence, next = damage->next_sequence;
-    if (first != 0 && next == first)
-        snprintf(revisions, sizeof revisions, "no revision is missing");
-    else if (first != 0 && next == first + 1)
-        snprintf(revisions, sizeof revisions, "revision %" PRIu64 " is missing", first);
-    else if (first != 0 && next > first)
-        snprintf(revisions, sizeof revisions, "revisions %" PRIu64 " to %" PRIu64 " are missing",
-                 first, next - 1);
-    else if (first != 0)
-        snprintf(revisions, sizeof revisions, "revisions from %" PRIu64 " on may be missing",
-                 first);
-    else if (next != 0)
-        snprintf(revisions, sizeof revisions, "revisions before %" PRIu64 " may be missing", next);
-    if (loss->count++ == 0)
+    struct finding finding = {
+        .kind = FILE_WAL,
+        .id = damage->segment_id,
+        .offset = damage->offset,
+        .end_offset = damage->end_offset,
+        .text = damage->what->text,
+        .first_revision = damage->first_sequence != 0 ? damage->first_sequence : 1,
+        .last_revision = damage->next_sequence != 0 ? damage->next_sequence - 1 : UINT64_MAX,
+    };
+    finding.is_loss = finding.first_revision <= finding.last_revision;
+    if (loss->count++ == 0) {
         loss->frames = loss->log.frames;
-    if (damage->offset == damage->end_offset)
-        return line_add(loss, "%s: %s; %s", damage->what->path, damage->what->text, revisions);
-    return line_add(loss, "%s, bytes %" PRIu64 " to %" PRIu64 ": %s; %s", damage->what->path,
-                    damage->offset, damage->end_offset, damage->what->text, revisions);
+        loss->rest = (struct finding){.kind = FILE_WAL, .id = finding.id, .is_loss = true};
+    }
+    return report_add(loss, &finding);
 }
 
 /* Counts the entries after the first damage, and records their key range. */
@@ -96,9 +132,11 @@ static enum varve_status batch_account(void *context, const struct wal_frame *fr
     struct batch_reader reader = {0};
     struct batch_op op = {0};
     (void)frame;
-    (void)sequence;
     if (loss->count == 0)
         return VARVE_OK;
+    if (loss->dropped == 0)
+        loss->rest.first_revision = sequence;
+    loss->rest.last_revision = sequence;
     enum varve_status status = batch_reader_init(&reader, batch);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
         bool first = loss->dropped++ == 0;
@@ -111,20 +149,33 @@ static enum varve_status batch_account(void *context, const struct wal_frame *fr
     return status == VARVE_END ? VARVE_OK : status;
 }
 
+static enum varve_status rest_report(struct recovery_loss *loss)
+{
+    struct finding rest = loss->rest;
+    char text[100];
+
+    snprintf(text, sizeof text,
+             "recovery mode point-in-time also drops the %" PRIu64 " later entries of the log",
+             loss->dropped);
+    rest.text = text;
+    rest.first_key = buf_slice(&loss->smallest);
+    rest.last_key = buf_slice(&loss->largest);
+    return report_add(loss, &rest);
+}
+
 /* Writes the report to lost/. Its name contains the manifest id, so it only overwrites the report
  * of an earlier open with the same manifest. */
 static enum varve_status report_write(struct recovery_loss *loss, uint64_t manifest_id)
 {
-    char dir[FILENAME_BYTES_MAX];
+    char dir[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
     struct env *lost = NULL;
     enum varve_status status = store_dir_hold_lost(&loss->core->home, dir, &lost);
     if (status != VARVE_OK)
         return status;
-    int size = snprintf(loss->report_path, sizeof loss->report_path, "%s/loss-%06" PRIu64 ".txt",
-                        dir, manifest_id);
-    status = (size_t)size < sizeof loss->report_path ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+    int size = snprintf(path, sizeof path, "%s/loss-%06" PRIu64 ".txt", dir, manifest_id);
+    status = (size_t)size < sizeof path ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
     if (status == VARVE_OK)
-        status = env_replace_file(lost, dir, loss->report_path, buf_slice(&loss->report));
+        status = env_replace_file(lost, dir, path, buf_slice(&loss->report));
     env_release_dir(lost);
     return status;
 }
@@ -133,7 +184,6 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
                                      const struct manifest_state *state, uint64_t manifest_id,
                                      struct varve_error *ret_error)
 {
-    char from[ESCAPE_SHORT_BYTES], to[ESCAPE_SHORT_BYTES];
     bool stops = loss->core->options.recovery_mode == VARVE_RECOVERY_POINT_IN_TIME;
     loss->log = (struct log_replay){.env = files->env,
                                     .dir = files->dir,
@@ -146,17 +196,11 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
     if (loss->count == 0 || !stops)
         loss->frames = loss->log.frames;
     if (status == VARVE_OK && loss->dropped > 0)
-        status = line_add(
-            loss,
-            "recovery mode point-in-time also drops the %" PRIu64 " later entries of the "
-            "log, with keys from \"%s\" to \"%s\" and revisions up to %" PRIu64,
-            loss->dropped, escape_short(buf_slice(&loss->smallest), from),
-            escape_short(buf_slice(&loss->largest), to), log_replay_last_sequence(&loss->log));
+        status = rest_report(loss);
     if (status != VARVE_OK || loss->report.size == 0)
         return status;
     status = report_write(loss, manifest_id);
-    if (status != VARVE_OK) { /* not fatal: line_add has logged each line of the report */
-        loss->report_path[0] = '\0';
+    if (status != VARVE_OK) { /* not fatal: report_add has logged each line of the report */
         log_write(&loss->core->log, VARVE_LOG_WARNING, "cannot write a report to lost/: %s",
                   status_reason(status));
     }

@@ -1,60 +1,19 @@
 /* A repair does not know the options of the store, so it writes tables with the default ones. */
 #include "engine/repair/job.h"
 
-#include <inttypes.h>
-
-#include "base/escape.h"
 #include "engine/table/open.h"
 
 #define COMPRESSION COMPRESSION_LZ4
 
-/* Keys are written in full, because a shortened one would not be a correct bound. */
-static enum varve_status bound_describe(struct buf *line, const char *word, struct varve_slice key)
+enum varve_status repair_report(struct repair_job *job, const struct finding *finding)
 {
-    char text[4 * VARVE_KEY_BYTES_MAX];
-    if (key.size == 0)
-        return VARVE_OK;
-    size_t size = escape_write(text, sizeof text, key, ESCAPE_TEXT);
-    return buf_append_format(line, " %s \"%.*s\"", word, (int)size, text);
-}
-
-static enum varve_status loss_describe(struct buf *line, const struct repair_finding *loss)
-{
-    enum varve_status status =
-        buf_append_format(line, "; revisions from %" PRIu64, loss->first_revision);
-    if (status == VARVE_OK && loss->last_revision != UINT64_MAX)
-        status = buf_append_format(line, " to %" PRIu64, loss->last_revision);
-    if (status == VARVE_OK)
-        status = buf_append_format(line, ", %skeys",
-                                   loss->first_key.size + loss->last_key.size == 0 ? "any " : "");
-    if (status == VARVE_OK)
-        status = bound_describe(line, "from", loss->first_key);
-    return status == VARVE_OK ? bound_describe(line, "up to", loss->last_key) : status;
-}
-
-enum varve_status repair_report(struct repair_job *job, const struct repair_finding *finding)
-{
-    char path[FILENAME_BYTES_MAX];
-    struct buf *report = &job->report;
-    const char *word = finding->is_loss ? "lost" : finding->is_doubt ? "possibly lost" : "found";
-    size_t begin = report->size;
-    enum varve_status status = filename_path(path, "", finding->kind, finding->id);
-    if (status == VARVE_OK)
-        status = buf_append_format(report, "%s: %s", word, path + 1);
-    if (status == VARVE_OK && finding->offset < finding->end_offset)
-        status = buf_append_format(report, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
-                                   finding->end_offset);
-    /* Omit the advice that follows a semicolon in error texts. */
-    if (status == VARVE_OK)
-        status =
-            buf_append_format(report, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);
-    if (status == VARVE_OK && (finding->is_loss || finding->is_doubt))
-        status = loss_describe(report, finding);
+    size_t begin = job->report.size;
+    enum varve_status status = finding_describe(finding, &job->report);
     if (status != VARVE_OK)
         return status;
     job->losses += finding->is_loss;
-    job->options->found(job->options->context, finding, (const char *)report->data + begin);
-    return buf_append_byte(report, '\n');
+    job->options->found(job->options->context, finding, (const char *)job->report.data + begin);
+    return buf_append_byte(&job->report, '\n');
 }
 
 void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms)

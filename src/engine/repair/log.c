@@ -3,7 +3,7 @@
 #include "engine/repair/job.h"
 
 #include "engine/recovery/replay_buffer.h"
-#include "format/wal_reader.h"
+#include "engine/wal/replay.h"
 
 #define BUFFER_BYTES ((size_t)64 << 20)
 /* A sequence gap this large is a deliberate skip (lineage.h): no segment holds that many
@@ -15,14 +15,14 @@ struct log_repair {
     struct replay_buffer buffer;
     uint64_t next_sequence;  /* the first sequence not yet seen in a table or frame */
     uint64_t obsolete_until; /* frames up to this sequence are left out */
-    struct buf damage;       /* array of struct repair_finding: damage since the last frame */
+    struct buf damage;       /* array of struct finding: damage since the last frame */
     uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
 };
 
 static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_t offset,
                                     uint64_t end_offset, const char *text)
 {
-    const struct repair_finding damage = {
+    const struct finding damage = {
         .kind = FILE_WAL, .id = id, .offset = offset, .end_offset = end_offset, .text = text};
     return buf_append(&log->damage, &damage, sizeof damage);
 }
@@ -37,7 +37,7 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         last - log->next_sequence < LEAP_MIN)
         status = damage_add(log, log->uncertain_id, 0, 0,
                             "writes are missing from the log, and were not flushed to a table");
-    struct repair_finding *found = (struct repair_finding *)(void *)log->damage.data;
+    struct finding *found = (struct finding *)(void *)log->damage.data;
     for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
         found[i].is_loss = is_loss;
         found[i].first_revision = log->next_sequence;
@@ -67,93 +67,75 @@ static enum varve_status buffer_flush(struct log_repair *log)
                               : status;
 }
 
-/* Adds the operations of a frame to `buffer`. If `buffer` is NULL, only checks them. */
-static enum varve_status frame_read(const struct wal_frame *frame, struct replay_buffer *buffer)
+static enum varve_status frame_found(void *context, const struct wal_frame *frame)
 {
-    struct varve_slice rest = frame->payload, batch = {0};
-    for (uint32_t i = 0; i < frame->batch_count; i++) {
-        struct batch_reader reader = {0};
-        struct batch_op op = {0};
-        if (wal_frame_next_batch(&rest, &batch) != VARVE_OK)
-            return VARVE_CORRUPT;
-        enum varve_status status = batch_reader_init(&reader, batch);
-        while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-            if (buffer != NULL)
-                status = replay_buffer_add(buffer, frame->first_sequence + i, &op,
-                                           wal_frame_offset_of(frame, op.value));
-        if (status != VARVE_END)
-            return status;
-    }
-    return rest.size == 0 && frame->first_sequence > 0 ? VARVE_OK : VARVE_CORRUPT;
-}
-
-static enum varve_status frame_keep(struct log_repair *log, uint64_t id,
-                                    const struct wal_frame *frame)
-{
-    uint64_t last = frame->first_sequence + frame->batch_count - 1;
-    if (frame_read(frame, NULL) != VARVE_OK)
-        return damage_add(log, id, frame->offset, frame->end_offset, "a malformed frame");
+    struct log_repair *log = context;
+    if (frame->first_sequence == 0)
+        return VARVE_CORRUPT;
     enum varve_status status = damage_report(log, frame->first_sequence - 1);
-    repair_saw(log->job, last, frame->commit_time_ms);
+    repair_saw(log->job, frame->first_sequence + frame->batch_count - 1, frame->commit_time_ms);
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
         log->job->merges = true; /* the frame is not newer than all earlier data */
     log->next_sequence = log->job->last_sequence + 1;
-    if (status == VARVE_OK && last > log->obsolete_until)
-        status = frame_read(frame, &log->buffer);
     return status == VARVE_OK && log->buffer.bytes >= BUFFER_BYTES ? buffer_flush(log) : status;
 }
 
-/* Moves to the next valid frame after damage at the reader's offset. VARVE_END: there is none. */
-static enum varve_status damage_skip(struct log_repair *log, struct wal_reader *reader)
+static enum varve_status batch_keep(void *context, const struct wal_frame *frame,
+                                    struct varve_slice batch, uint64_t sequence)
 {
-    uint64_t offset = reader->offset, sequence = 0;
-    struct wal_tail tail = {.end_offset = reader->limit};
-    enum varve_status status = wal_reader_skip_damage(reader, &sequence);
-    if (status == VARVE_OK)
-        return damage_add(log, reader->segment_id, offset, reader->offset, "damaged frames");
-    if (status != VARVE_END)
-        return status;
-    reader->offset = offset;
-    status = reader->sealed ? VARVE_OK : wal_reader_classify_tail(reader, &tail);
-    bool is_cut = !reader->sealed && reader->file_bytes < WAL_BYTES_LEAST &&
-                  reader->segment_id <= log->job->state.last_segment;
-    if (!reader->sealed && tail.end_offset < reader->unreadable_end)
-        tail.end_offset = reader->unreadable_end;
-    if (status == VARVE_OK && (offset < tail.end_offset || is_cut))
-        status = damage_add(log, reader->segment_id, offset, tail.end_offset,
-                            "the last frames are damaged, missing or unfinished");
-    return status == VARVE_OK ? VARVE_END : status;
+    struct log_repair *log = context;
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+
+    if (sequence <= log->obsolete_until)
+        return VARVE_OK;
+    enum varve_status status = batch_reader_init(&reader, batch);
+    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
+        status =
+            replay_buffer_add(&log->buffer, sequence, &op, wal_frame_offset_of(frame, op.value));
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+#define END_DAMAGED "the last frames are damaged, missing or unfinished"
+
+static enum varve_status damage_found(void *context, const struct log_damage *damage)
+{
+    struct log_repair *log = context;
+    const char *text = damage->next_sequence != 0 ? "damaged frames" : END_DAMAGED;
+
+    if (damage->offset < WAL_HEADER_BLOCK_BYTES) {
+        /* The header of a segment that the manifest does not name may not be written yet. */
+        if (damage->segment_id > log->job->state.last_segment && damage->next_sequence == 0)
+            return VARVE_OK;
+        text = "the header is damaged";
+    }
+    return damage_add(log, damage->segment_id, damage->offset, damage->end_offset, text);
 }
 
 static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
 {
     struct repair_job *job = log->job;
+    struct log_replay replay = {.env = job->files.env,
+                                .dir = job->files.dir,
+                                .state = &job->state,
+                                .each = batch_keep,
+                                .damaged = damage_found,
+                                .salvages = true,
+                                .found = frame_found,
+                                .context = log};
+    struct log_end end = {0};
     char path[FILENAME_BYTES_MAX];
-    struct wal_reader reader = {0};
-    struct wal_frame frame = {0};
+
     enum varve_status status = filename_path(path, job->files.dir, FILE_WAL, id);
     if (status == VARVE_OK)
-        status = wal_reader_open_damaged(&reader, job->files.env, path, id,
-                                         manifest_state_sealed_length(&job->state, id), job->error);
-    /* A bad header counts as damage only if the manifest names the segment. The header of a newer
-     * segment may not have been written yet. */
-    if (status == VARVE_CORRUPT)
-        status = id <= job->state.last_segment
-                     ? damage_add(log, id, 0, WAL_HEADER_BLOCK_BYTES, "the header is damaged")
-                     : VARVE_OK;
-    if (status == VARVE_OK)
         status = replay_buffer_log(&log->buffer, job->files.env, path);
-    while (status == VARVE_OK) {
-        status = wal_reader_next(&reader, &frame);
-        if (status == VARVE_OK)
-            status = frame_keep(log, id, &frame);
-        else if (status == VARVE_END || status == VARVE_CORRUPT)
-            status = damage_skip(log, &reader);
-    }
-    if (!reader.sealed)
+    if (status == VARVE_OK)
+        status = log_replay_segment(&replay, id, &end, job->error);
+    if (status == VARVE_OK && end.torn != NULL)
+        status = damage_add(log, id, end.offset, end.end_offset, END_DAMAGED);
+    if (manifest_state_sealed_length(&job->state, id) == 0)
         log->uncertain_id = id;
-    wal_reader_close(&reader);
-    return status == VARVE_END ? buffer_flush(log) : status;
+    return status == VARVE_OK ? buffer_flush(log) : status;
 }
 
 /* Records that the segments in [first, end) are missing. */
@@ -179,12 +161,12 @@ static enum varve_status end_examine(struct log_repair *log, uint64_t next)
         return damage_add(log, next, 0, 0, "the whole log is missing");
     if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
         return damage_add(log, next, 0, 0, "this log segment and all later ones are missing");
-    const struct repair_finding doubt = {.kind = FILE_WAL,
-                                         .id = next - 1,
-                                         .text = "the end position of the log is unknown",
-                                         .is_doubt = true,
-                                         .first_revision = log->next_sequence,
-                                         .last_revision = UINT64_MAX};
+    const struct finding doubt = {.kind = FILE_WAL,
+                                  .id = next - 1,
+                                  .text = "the end position of the log is unknown",
+                                  .is_doubt = true,
+                                  .first_revision = log->next_sequence,
+                                  .last_revision = UINT64_MAX};
     return log->damage.size == 0 ? repair_report(job, &doubt) : VARVE_OK;
 }
 

@@ -17,7 +17,7 @@
 static enum varve_status note(struct repair_job *job, enum file_kind kind, uint64_t id,
                               const char *text)
 {
-    return repair_report(job, &(struct repair_finding){.kind = kind, .id = id, .text = text});
+    return repair_report(job, &(struct finding){.kind = kind, .id = id, .text = text});
 }
 
 /* Reads the LIVE file into `content` and decodes it into job->live, which points into `content`. */

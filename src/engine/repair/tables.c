@@ -28,7 +28,7 @@ static enum varve_status loss_report(const struct salvage *salvage, struct varve
                                      const char *text)
 {
     const struct buf *last = &salvage->last_key;
-    const struct repair_finding loss = {
+    const struct finding loss = {
         .kind = FILE_TABLE,
         .id = salvage->meta.file_id,
         .offset = salvage->search.offset - salvage->search.gap_bytes,
@@ -128,8 +128,7 @@ static enum varve_status content_read(struct repair_job *job, const char *path, 
 static enum varve_status table_salvage(struct salvage *salvage, const char *path, uint64_t bytes,
                                        const char *why)
 {
-    const struct repair_finding found = {
-        .kind = FILE_TABLE, .id = salvage->meta.file_id, .text = why};
+    const struct finding found = {.kind = FILE_TABLE, .id = salvage->meta.file_id, .text = why};
     struct sstable_footer footer = {0};
     struct buf content = {0};
     enum varve_status status = content_read(salvage->job, path, bytes, &content);

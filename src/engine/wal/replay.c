@@ -8,7 +8,7 @@
 
 static bool is_behind_unsealed(const struct log_replay *replay, uint64_t id)
 {
-    return id > replay->state->last_segment;
+    return replay->found == NULL && id > replay->state->last_segment;
 }
 
 static enum varve_status batch_check(struct varve_slice batch)
@@ -45,13 +45,15 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     uint64_t next_sequence = 0;
     enum varve_status status = VARVE_OK;
 
-    if (!replay->has_gap && replay->next_sequence != 0 &&
+    if (replay->found == NULL && !replay->has_gap && replay->next_sequence != 0 &&
         !wal_sequence_follows(frame, replay->next_sequence, behind_unsealed))
         return status_raise(VARVE_CORRUPT);
     /* If the replay skips damage, validate the whole frame first, so that no frame is partly
      * applied. */
     if (replay->damaged != NULL || replay->each == NULL)
         status = batches_pass(replay, frame, NULL, &next_sequence);
+    if (status == VARVE_OK && replay->found != NULL)
+        status = replay->found(replay->context, frame);
     if (status == VARVE_OK && replay->each != NULL)
         status = batches_pass(replay, frame, replay->each, &next_sequence);
     if (status != VARVE_OK)
@@ -100,7 +102,8 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                                       struct varve_error *ret_error)
 {
     struct wal_tail tail = {0};
-    if (reader->file_bytes < WAL_BYTES_LEAST)
+    if (reader->file_bytes < WAL_BYTES_LEAST &&
+        (replay->found == NULL || reader->segment_id <= replay->state->last_segment))
         return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
                          "the segment is truncated: it is shorter than when it was created");
     enum varve_status status = wal_reader_classify_tail(reader, &tail);
@@ -121,6 +124,8 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
             ret_error, VARVE_CORRUPT, reader->path, tail.offset,
             "a frame is damaged although the log had been synced (up to offset %" PRIu64 ")",
             tail.synced_offset);
+    if (replay->found != NULL && tail.frames_dropped > 0)
+        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
     *ret_end = (struct log_end){.offset = tail.offset,
                                 .end_offset = tail.end_offset,
                                 .frames_dropped = tail.frames_dropped};

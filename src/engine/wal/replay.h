@@ -1,7 +1,7 @@
 /*
  * engine/wal/replay.h: reads the batches of a store's log, segment after segment, and says whether
- * a segment is damaged or ends in a torn tail. Recovery and verification share these rules. Changes
- * nothing on disk.
+ * a segment is damaged or ends in a torn tail. Recovery, verification and repair share these rules.
+ * Changes nothing on disk.
  */
 #ifndef ENGINE_WAL_REPLAY_H
 #define ENGINE_WAL_REPLAY_H
@@ -31,6 +31,9 @@ struct log_replay {
     log_batch_fn each;     /* NULL: batches are only checked */
     log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
     bool salvages;         /* open segments with wal_reader_open_damaged */
+    /* If not NULL, receives each intact frame before its batches. The manifest is then not relied
+     * on: a frame need not continue the one before it, and this function judges what is missing. */
+    enum varve_status (*found)(void *context, const struct wal_frame *frame);
     void *context;
     /* The replay updates the fields below, which must be zero at the start. */
     uint64_t next_sequence; /* expected sequence of the next frame; 0: unknown */

@@ -9,7 +9,7 @@
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
-static void finding_print(void *context, const struct repair_finding *finding, const char *line)
+static void finding_print(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
     (void)finding;

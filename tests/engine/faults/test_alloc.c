@@ -301,7 +301,7 @@ static void script_run_salvaged(struct script *script)
     }
 }
 
-static void finding_skip(void *context, const struct repair_finding *finding, const char *line)
+static void finding_skip(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
     (void)finding;

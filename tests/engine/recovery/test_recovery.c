@@ -294,7 +294,8 @@ TEST_LOOP(damaged_log_can_be_salvaged, 0, 2 * DAMAGES)
     must_ok(buf_append_byte(&report.content, 0));
     ck_assert_ptr_nonnull(strstr((const char *)report.content.data,
                                  damage == SEGMENT_MISSING ? "is missing" : ".wal, bytes"));
-    ck_assert_ptr_nonnull(strstr((const char *)report.content.data, "revision"));
+    ck_assert_ptr_nonnull(strstr((const char *)report.content.data,
+                                 damage == HEADER_DAMAGED ? "found: " : "revisions from 2"));
     buf_deinit(&report.content);
     ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
 

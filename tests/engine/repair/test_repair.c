@@ -99,7 +99,7 @@ static int key_number(struct varve_slice key, int unbounded)
     return key.size > 0 ? (int)strtol((const char *)key.data, NULL, 10) : unbounded;
 }
 
-static void finding_add(void *context, const struct repair_finding *found, const char *line)
+static void finding_add(void *context, const struct finding *found, const char *line)
 {
     struct trial *t = context;
     line_add(t, VARVE_LOG_ERROR, line);
