@@ -33,6 +33,13 @@ enum varve_status error_set(struct varve_error *ret_error, enum varve_status sta
                             const char *path, uint64_t offset, const char *format, ...)
     PRINTF_LIKE(5, 6);
 
+/* True if a read that failed with `status` may have met damage, as opposed to a lack of memory or
+ * file descriptors. */
+static inline bool status_is_damage(enum varve_status status)
+{
+    return status == VARVE_CORRUPT || status == VARVE_IO || status == VARVE_UNSUPPORTED;
+}
+
 /* True for a failure (negative). */
 static inline bool status_failed(enum varve_status status)
 {

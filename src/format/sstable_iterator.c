@@ -95,13 +95,18 @@ static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_
                                (int64_t)it->readahead.capacity - (int64_t)held);
 }
 
+/* A block that is damaged in the readahead buffer is fetched, because it may still be cached. */
 static enum varve_status block_take(struct sstable_iterator *it, struct block_handle handle)
 {
-    if (!block_readahead_holds(&it->readahead, handle))
-        return it->index.fetcher->fetch(it->index.fetcher, it->index.reader, handle, it->index.fill,
-                                        &it->pin);
-    it->pin.was_read = true;
-    return block_readahead_take(&it->readahead, it->index.reader, handle, &it->pin.data);
+    if (block_readahead_holds(&it->readahead, handle)) {
+        enum varve_status status =
+            block_readahead_take(&it->readahead, it->index.reader, handle, &it->pin.data);
+        it->pin.was_read = true;
+        if (status != VARVE_CORRUPT)
+            return status;
+    }
+    return it->index.fetcher->fetch(it->index.fetcher, it->index.reader, handle, it->index.fill,
+                                    &it->pin);
 }
 
 /* Pins block `at`. False when there is no such block or it is damaged; the iterator is then
@@ -167,7 +172,7 @@ static inline bool entry_show(struct sstable_iterator *it)
 static inline bool is_to_skip(struct sstable_iterator *it)
 {
     const enum varve_status status = it->base.status;
-    if (it->base.valid || it->skipped == NULL || (status != VARVE_CORRUPT && status != VARVE_IO))
+    if (it->base.valid || it->skipped == NULL || !status_is_damage(status))
         return false;
     ++*it->skipped;
     it->base.status = VARVE_OK;

@@ -198,13 +198,26 @@ static bool table_stays_unreadable(struct core *core, struct table *table,
     return now_us - since_us >= DAMAGE_UNREADABLE_US;
 }
 
-static bool table_is_damaged(struct core *core, struct table *table)
+/* Verifies the file that has the table's name now. If it is sound, reads change to it: the file
+ * that the cache has open may be a damaged one that was replaced. */
+static enum varve_status table_reverify(struct compactions *compactions, const struct table *table,
+                                        struct varve_error *ret_error)
 {
-    struct varve_error error = {0};
+    const struct core *core = compactions->core;
     uint64_t blocks = 0;
+    enum varve_status status = table_verify(core->env, core->dir, &table->meta, &blocks, ret_error);
+    if (status == VARVE_OK)
+        table_cache_drop(compactions->tables, table->meta.file_id);
+    return status;
+}
+
+static bool table_is_damaged(struct compactions *compactions, struct table *table)
+{
+    struct core *core = compactions->core;
+    struct varve_error error = {0};
     if (table_is_quarantined(table))
         return false;
-    enum varve_status status = table_verify(core->env, core->dir, &table->meta, &blocks, &error);
+    enum varve_status status = table_reverify(compactions, table, &error);
     if (status == VARVE_OK)
         atomic_store(&table->unreadable_since_us, 0);
     bool damaged = status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED ||
@@ -294,7 +307,7 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
         for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
             if (core_is_closing(core))
                 status = VARVE_CLOSED;
-            else if (table_is_damaged(core, run->tables[t]))
+            else if (table_is_damaged(compactions, run->tables[t]))
                 status = compaction_damage_edit(&edit, run->tables[t]);
         }
     }
@@ -334,11 +347,11 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
     enum varve_status status = VARVE_OK;
     for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++) {
         const struct table *table = plan->sources[s].run.tables[0];
-        uint64_t blocks = 0;
-        if (core_is_closing(core))
-            status = VARVE_CLOSED;
-        else if (table_verify(core->env, core->dir, &table->meta, &blocks, NULL) == VARVE_OK)
+        status = core_is_closing(core) ? VARVE_CLOSED : table_reverify(compactions, table, NULL);
+        if (status == VARVE_OK)
             status = edit_restore(compactions->tables, &edit, table);
+        if (status_is_damage(status))
+            status = VARVE_OK; /* it stays in quarantine */
     }
     if (status == VARVE_OK && edit.added_count == 0)
         status = status_raise(VARVE_CORRUPT);

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "engine/table/age_order.h"
 #include "format/filename.h"
 
 /* A new file is begun when the current one exceeds both this size and twice its initial size. The
@@ -57,7 +58,15 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
         *ret_version = state->version;
         return VARVE_OK;
     }
-    return version_apply(state->version, edit, owner, ret_version, ret_error);
+    struct version *version = NULL;
+    enum varve_status status = version_apply(state->version, edit, owner, &version, ret_error);
+    if (status == VARVE_OK)
+        status = age_order_check(state->version, edit, version, ret_error);
+    if (status == VARVE_OK)
+        *ret_version = version;
+    else
+        version_unref(version);
+    return status;
 }
 
 void manifest_state_apply(struct manifest_state *state, const struct manifest_edit *edit,

@@ -32,7 +32,8 @@ void manifest_state_deinit(struct manifest_state *state);
 /* An edit is applied in two steps, so that nothing can fail after the edit is durable.
  * manifest_state_prepare creates the version that results from `edit` and reserves memory for the
  * edit's sealed segments. It fails with VARVE_NO_MEMORY, or with VARVE_CORRUPT if the edit does not
- * match the state. manifest_state_apply takes ownership of the version and cannot fail. */
+ * match the state or would break the order of age (age_order.h). manifest_state_apply takes
+ * ownership of the version and cannot fail. */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,
                                                     const struct manifest_edit *edit,
                                                     struct table_owner *owner,

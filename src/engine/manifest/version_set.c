@@ -5,6 +5,7 @@
 #include "engine/manifest/version_set.h"
 
 #include <assert.h>
+#include <stdio.h>
 
 #include "engine/plan/planners.h"
 
@@ -73,6 +74,15 @@ static enum varve_status edit_failed_locked(struct version_set *versions, enum v
     if (status == VARVE_NO_SPACE && manifest_rotate_locked(&versions->manifest) == VARVE_OK)
         return status;
     return status_raise(VARVE_OUTCOME_UNKNOWN);
+}
+
+/* A refused edit is a defect of its author, who would make the same edit again. So the store stops
+ * all writes and jobs while its tables are still right. */
+static void edit_refused(struct core *core, const struct varve_error *refusal)
+{
+    char what[200];
+    snprintf(what, sizeof what, "internal error, an edit was refused (%.150s)", refusal->text);
+    core_read_only(core, VARVE_INVALID, what);
 }
 
 enum varve_status version_set_repair(struct version_set *versions)
@@ -196,6 +206,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     struct manifest *manifest = &versions->manifest;
     struct version *version = NULL;
     struct read_state *read_state = NULL, *before = NULL;
+    struct varve_error refusal = {0};
 
     version_set_stamp(versions, edit);
     mutex_lock(&manifest->mu.lock);
@@ -203,7 +214,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     edit->next_file_id = atomic_load_explicit(&manifest->next_file_id, memory_order_relaxed);
     edit->next_run_id = manifest->mu.state.next_run_id;
     enum varve_status status =
-        manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, NULL);
+        manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, &refusal);
     if (status == VARVE_OK)
         status = read_state_new(&read_state);
     if (status == VARVE_OK) {
@@ -221,6 +232,8 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
+    if (refusal.status == VARVE_CORRUPT)
+        edit_refused(versions->core, &refusal);
     /* Write LIVE while `before` still keeps the files of the removed tables on disk. */
     if (status == VARVE_OK && edit->removed_count > 0)
         version_set_write_live(versions);

@@ -41,8 +41,9 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
 
 /* Sets the next ids and the time in `edit`, makes it durable, and publishes the resulting read
  * state. `flushed`, if not NULL, is removed from the waiting memtables. The caller may hold only
- * wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_CORRUPT (the
- * edit does not match the version): nothing has changed. VARVE_OUTCOME_UNKNOWN: the edit may be on
+ * wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES: nothing has
+ * changed. VARVE_CORRUPT: manifest_state_prepare refuses the edit; the store is read-only.
+ * VARVE_OUTCOME_UNKNOWN: the edit may be on
  * disk, so the files that it names must stay until version_set_repair succeeds; the store has been
  * marked as out of space or read-only. */
 MUST_CHECK enum varve_status version_set_install(struct version_set *versions,

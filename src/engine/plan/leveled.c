@@ -27,9 +27,7 @@ static void plan_finish(const struct version *version, const struct compaction_p
     plan->output_run_id = level_newest_run(version, policy, level + 1);
     plan->output_bytes = policy->table_bytes;
     plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
-    plan->move = plan_is_disjoint(plan);
-    for (size_t s = 0; s < plan->source_count; s++)
-        plan->move = plan->move && plan->sources[s].level != plan->output_level;
+    plan->move = plan_can_move(plan);
     (void)plan_complete(policy, plan);
 }
 

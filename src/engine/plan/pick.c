@@ -170,9 +170,11 @@ enum varve_status compaction_plan_recheck(const struct version *version,
     for (size_t i = 0; status == VARVE_OK && i < quarantine.count; i++) {
         if (!policy_wants(policy, quarantine.tables[i]))
             continue;
+        if (plan.source_count == 0) {
+            plan.output_level = quarantine.tables[i]->meta.level;
+            plan.output_run_id = quarantine.tables[i]->meta.run_id;
+        }
         status = plan_add_table(&plan, quarantine.tables[i]);
-        plan.output_level = quarantine.tables[i]->meta.level;
-        plan.output_run_id = quarantine.tables[i]->meta.run_id;
     }
     free(quarantine.tables);
     if (status != VARVE_OK) {

@@ -80,10 +80,12 @@ void compaction_plan_deinit(struct compaction_plan *plan)
 
 static bool plan_has(const struct compaction_plan *plan, const struct table *table);
 
-/* True if for every key all entries of `a` are newer than those of `b`, and remain above them. */
+/* True if for every key all entries of `a` are newer than those of `b`, and remain above them. The
+ * tables of a recheck may be in any level from its output level down. */
 static bool plan_is_above(const struct compaction_plan *a, const struct compaction_plan *b)
 {
-    return a->output_level <= b->sources[0].level && a->output_level < b->output_level;
+    return !a->recheck && a->output_level <= b->sources[0].level &&
+           a->output_level < b->output_level;
 }
 
 bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b)
@@ -111,8 +113,8 @@ static bool plan_has(const struct compaction_plan *plan, const struct table *tab
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
                       const struct table *table)
 {
-    return !plan->move && source->level == plan->output_level &&
-           table->meta.level == plan->output_level && source->run.id < table->meta.run_id;
+    return source->level == plan->output_level && table->meta.level == plan->output_level &&
+           source->run.id < table->meta.run_id;
 }
 
 static bool older_may_hold(const struct version *version, const struct compaction_plan *plan,

@@ -113,8 +113,7 @@ static enum varve_status plan_level0(const struct version *version,
         plan->output_run_id = level_newest_run(version, policy, last);
         key_range_widen(&range, version, last);
         status = plan_add_level(plan, version, last, &range);
-        plan->move = join_last != 0 || version->levels[last].run_count == 0;
-        plan->move = plan->move && plan_is_disjoint(plan);
+        plan->move = plan_can_move(plan);
         (void)plan_complete(policy, plan);
         return status;
     }
@@ -165,7 +164,7 @@ static enum varve_status plan_into_last(const struct version *version,
     plan->output_level = (uint32_t)last;
     plan->output_bytes = bytes / (tables > 0 ? tables : 1) + 1;
     plan->output_run_id = level_newest_run(version, policy, last);
-    plan->move = choice.unit.lower_bytes == 0 && plan_is_disjoint(plan);
+    plan->move = plan_can_move(plan);
     (void)plan_complete(policy, plan);
     return VARVE_OK;
 }

@@ -233,10 +233,12 @@ uint64_t plan_bytes(const struct compaction_plan *plan)
     return bytes;
 }
 
-bool plan_is_disjoint(const struct compaction_plan *plan)
+bool plan_can_move(const struct compaction_plan *plan)
 {
     for (size_t a = 0; a < plan->source_count; a++) {
         struct key_range range = {0};
+        if (plan->sources[a].level == plan->output_level)
+            return false;
         for (size_t t = 0; t < plan->sources[a].run.table_count; t++) {
             if (plan->sources[a].run.tables[t]->meta.tombstone_count > 0)
                 return false;

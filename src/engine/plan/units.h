@@ -53,8 +53,10 @@ MUST_CHECK enum varve_status plan_end_at_level(struct compaction_plan *plan,
 struct key_range plan_range(const struct compaction_plan *plan);
 uint64_t plan_bytes(const struct compaction_plan *plan);
 
-/* True if the sources do not overlap each other and contain no tombstones. */
-bool plan_is_disjoint(const struct compaction_plan *plan);
+/* True if the plan can be a trivial move: its sources do not overlap each other, contain no
+ * tombstones, and are all above the output level. A source in that level would rise to a newer run,
+ * perhaps past a quarantined table; only a merge can leave that table's keys behind. */
+bool plan_can_move(const struct compaction_plan *plan);
 
 /* Sets the plan's key range and checks that the plan may run. Empties the plan and returns false if
  * it has no inputs, conflicts with a running compaction, or would move newer entries below a

@@ -249,13 +249,17 @@ static enum varve_status merged_seek(struct varve_iterator *it, struct varve_sli
     return VARVE_OK;
 }
 
-/* Moves from the first entry at or after a target to the last one before it. */
+/* Moves from the first entry at or after `target` to the last one before it. That takes several
+ * steps if the seek has skipped a damaged block that is readable on the way back. */
 static void merged_step_before(struct varve_iterator *it)
 {
     if (it->merged->valid)
         it->merged->ops->prev(it->merged);
     else if (it->merged->status == VARVE_OK)
         it->merged->ops->seek_last(it->merged);
+    while (it->skips_damage && it->merged->valid &&
+           entry_key_compare(it->merged->key, buf_slice(&it->target)) >= 0)
+        it->merged->ops->prev(it->merged);
 }
 
 /* Seeks the last entry before (user_key, tag). The caller checks the merged iterator's status. */
@@ -279,13 +283,17 @@ static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_ren
     return it->merged == NULL ? renew(it) : VARVE_OK;
 }
 
-/* Checks by a point lookup that damage does not hide the key's newest entry, because an older one
- * must not be shown. If the key cannot be read, counts it as skipped and returns
+/* Checks by a point lookup that the entry with `tag` is the key's newest, because an older one must
+ * not be shown. That the lookup succeeds is not enough: it may read a block that the scan has
+ * skipped, from the cache or at the second try. Otherwise counts the key as skipped and returns
  * VARVE_NOT_FOUND. */
-static enum varve_status newest_check(struct varve_iterator *it, struct varve_slice user_key)
+static enum varve_status newest_check(struct varve_iterator *it, struct varve_slice user_key,
+                                      uint64_t tag)
 {
-    enum varve_status status = it->entries->ops->check(it->entries, user_key, it->sequence);
-    if (status != VARVE_CORRUPT && status != VARVE_IO)
+    uint64_t revision = 0;
+    enum varve_status status =
+        it->entries->ops->check(it->entries, user_key, it->sequence, &revision);
+    if (status == VARVE_OK ? revision == entry_tag_sequence(tag) : !status_is_damage(status))
         return status;
     it->entries->skipped++;
     return VARVE_NOT_FOUND;
@@ -386,7 +394,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
         uint64_t tag = entry_key_tag(merged->key);
         status = entry_resolve(it, entry_tag_kind(tag), &value);
         if (status == VARVE_OK && it->skips_damage)
-            status = newest_check(it, user_key);
+            status = newest_check(it, user_key, tag);
         if (status == VARVE_OK)
             return show(it, user_key, value, tag);
         const uint64_t hidden = it->hidden++;
@@ -417,6 +425,10 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
             if (status != VARVE_OK)
                 return status;
             merged->ops->seek(merged, buf_slice(&it->target));
+            if (!merged_is_at_current(it) && it->skips_damage) { /* no longer readable */
+                status = merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+                return status != VARVE_OK ? status : VARVE_NOT_FOUND;
+            }
             if (!merged_is_at_current(it))
                 return merged->status != VARVE_OK ? merged->status : status_raise(VARVE_CORRUPT);
         }
@@ -455,7 +467,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status == VARVE_OK)
             status = entry_resolve(it, entry_tag_kind(tag), &value);
         if (status == VARVE_OK && it->skips_damage)
-            status = newest_check(it, buf_slice(&it->current));
+            status = newest_check(it, buf_slice(&it->current), tag);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
         it->hidden += status == VARVE_NOT_FOUND;

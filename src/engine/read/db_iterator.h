@@ -30,10 +30,10 @@ struct entry_source_ops {
     void (*pause)(struct entry_source *source);
     void (*resume)(struct entry_source *source);
     void (*free)(struct entry_source *source); /* the source must not be paused */
-    /* Does a point lookup of the key as of `sequence`, for `skips_damage`. VARVE_CORRUPT or
-     * VARVE_IO means that damage may hide an entry newer than those in `merged`. */
+    /* Does a point lookup of the key as of `sequence`, for `skips_damage`. *ret_revision is the
+     * sequence of its newest entry, or 0 if that is a tombstone or there is none. */
     enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
-                               uint64_t sequence);
+                               uint64_t sequence, uint64_t *ret_revision);
     /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
      * range from `first` to `last` inclusive. */
     void (*found_garbage)(struct entry_source *source, struct varve_slice first,

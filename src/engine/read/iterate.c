@@ -245,13 +245,15 @@ static void source_free(struct entry_source *base)
 }
 
 static enum varve_status source_check(struct entry_source *base, struct varve_slice user_key,
-                                      uint64_t sequence)
+                                      uint64_t sequence, uint64_t *ret_revision)
 {
     struct state_source *source = (struct state_source *)base;
     struct key_state state = {0};
     size_t bytes = 0;
-    return lookup_key_state(source->iterators->lookups, source->read_state, sequence, user_key,
-                            false, &state, &bytes);
+    enum varve_status status = lookup_key_state(source->iterators->lookups, source->read_state,
+                                                sequence, user_key, false, &state, &bytes);
+    *ret_revision = state.revision;
+    return status;
 }
 
 /* Records a garbage range, replacing the previous range, which later scans will report again. Wakes

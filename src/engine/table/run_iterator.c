@@ -56,7 +56,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
         table_cache_acquire(it->cache, it->run->tables[at], &it->handle, NULL);
     if (status != VARVE_OK) {
         table_cache_suspect(it->cache, it->run->tables[at], status);
-        if (it->skipped == NULL || (status != VARVE_CORRUPT && status != VARVE_IO))
+        if (it->skipped == NULL || !status_is_damage(status))
             return status;
         ++*it->skipped;
         return VARVE_OK;
@@ -195,12 +195,14 @@ static void run_seek_last(struct entry_iterator *base)
         at = at > 0 ? at - 1 : count;
     if (!run_begin(it, at))
         return;
-    if (it->child != NULL && is_within)
-        it->child->ops->seek(it->child, it->end);
-    else if (it->child != NULL)
-        it->child->ops->seek_last(it->child);
-    if (it->child != NULL && is_within && it->child->valid)
-        it->child->ops->prev(it->child);
+    struct entry_iterator *child = it->child;
+    if (child != NULL && is_within)
+        child->ops->seek(child, it->end);
+    /* The seek passes the end of the table only if it skips damage. */
+    if (child != NULL && (!is_within || run_table_is_over(it)))
+        child->ops->seek_last(child);
+    while (child != NULL && child->valid && run_is_behind(it, child->key))
+        child->ops->prev(child);
     run_skip_backward(it);
 }
 

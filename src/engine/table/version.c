@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "engine/core/key_prefix.h"
 
 /* The tables of a run, shared by versions. */
@@ -90,6 +91,7 @@ struct run run_of(uint64_t id, struct table **tables, size_t count)
         const struct manifest_table *meta = &tables[t]->meta;
         totals->file_bytes += meta->file_bytes;
         totals->entries += meta->entry_count;
+        totals->sequence_max = max_u64(totals->sequence_max, meta->sequence_max);
         totals->expiring += meta->expiring_count;
         totals->garbage += meta->tombstone_count + meta->superseded_count + meta->expiring_count;
         if (table_is_quarantined(tables[t]))

@@ -62,6 +62,7 @@ static inline bool table_is_quarantined(const struct table *table)
 /* Totals for the tables of a run, computed once so that callers need not visit every table. */
 struct run_totals {
     uint64_t file_bytes, entries;
+    uint64_t sequence_max;
     uint64_t expiring;     /* entries with an expiry */
     uint64_t garbage;      /* entries that may become droppable: tombstones, superseded, expiring */
     size_t quarantined;    /* number of tables in quarantine */

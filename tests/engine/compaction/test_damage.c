@@ -433,6 +433,37 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
     fixture_deinit(&f);
 }
 
+/* A good file replaces the damaged one by a rename, before or after the quarantine. The cache still
+ * has the damaged file open. */
+TEST_LOOP(test_file_put_back_by_rename, 0, 2)
+{
+    const bool is_quarantined = _i == 1;
+    struct fixture f;
+    struct buf good = {0};
+    char path[FILENAME_BYTES_MAX];
+    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    fill(&f);
+    ck_ok(varve_compact(f.db, true));
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, false)->meta.file_id));
+    must_ok(env_read_file(crash_env_env(f.crash), path, 1 << 20, &good));
+    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_assert_uint_gt(expect_reads(&f), 0);
+    if (is_quarantined)
+        rig_run_jobs(f.db);
+    ck_assert_uint_eq(quarantined_count(&f), is_quarantined);
+
+    must_ok(env_replace_file(crash_env_env(f.crash), RIG_STORE, path, buf_slice(&good)));
+    if (is_quarantined)
+        ck_ok(varve_compact(f.db, true));
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+    ck_assert_uint_eq(expect_reads(&f), 0);
+    flush_many_times(&f);
+    ck_ok(varve_compact(f.db, true));
+    buf_deinit(&good);
+    fixture_deinit(&f);
+}
+
 /*
  * Fails each open of an input or output table during a compaction, one at a time. The inputs are
  * kept, and the next compaction succeeds without duplicate entries.

@@ -12,6 +12,7 @@
 
 #include "engine/compaction/merge.h"
 #include "engine/plan/planners.h"
+#include "engine/table/age_order.h"
 #include "must.h"
 #include "plan_text.h"
 
@@ -49,6 +50,8 @@ static void meta_count(struct manifest_table *meta, const struct sim_entry *entr
     meta->entry_count++;
     meta->file_bytes += SIM_ENTRY_BYTES;
     meta->tombstone_count += entry->kind == ENTRY_DELETE;
+    if (meta->entry_count == 1 || meta->sequence_min > entry->sequence)
+        meta->sequence_min = entry->sequence;
     if (meta->sequence_max < entry->sequence)
         meta->sequence_max = entry->sequence;
     if (entry->kind != ENTRY_PUT_EXPIRING)
@@ -65,7 +68,7 @@ static void sim_add_table(struct sim *sim, struct manifest_edit *edit, uint32_t 
                           uint64_t run_id, const struct sim_entry *entries, unsigned first,
                           unsigned last)
 {
-    struct manifest_table meta = {.level = level, .run_id = run_id, .sequence_min = 1};
+    struct manifest_table meta = {.level = level, .run_id = run_id};
     meta.compression = level + 1 >= sim->policy.max_levels ? sim->policy.compression_bottom
                                                            : sim->policy.compression;
     struct sim_table table = {0};
@@ -93,6 +96,7 @@ static void sim_apply(struct sim *sim, const struct manifest_edit *edit,
 {
     struct version *version = NULL;
     SIM_EXPECT(sim, plan, version_apply(sim->version, edit, NULL, &version, NULL) == VARVE_OK);
+    SIM_EXPECT(sim, plan, age_order_check(sim->version, edit, version, NULL) == VARVE_OK);
     version_unref(sim->version);
     sim->version = version;
 }
@@ -103,11 +107,17 @@ void sim_add_run(struct sim *sim, uint32_t level)
     struct sim_entry entries[SIM_KEYS] = {{0}};
     struct manifest_edit edit = {0};
     unsigned percent = (unsigned)prng_between(&sim->prng, 3, 60);
-    unsigned from = (unsigned)prng_below(&sim->prng, SIM_KEYS), first = 0;
+    unsigned from = (unsigned)prng_below(&sim->prng, SIM_KEYS), first = 0, end = SIM_KEYS;
     uint64_t now_s = sim->policy.keep.time_ms / 1000;
 
     sim->run_id++;
-    for (unsigned k = prng_chance(&sim->prng, 50) ? 0 : from; k < SIM_KEYS; k++) {
+    if (prng_chance(&sim->prng, 40)) { /* a small table, which can often be moved */
+        end = from + 1 + (from + 1 < SIM_KEYS);
+        percent = 100;
+    } else if (prng_chance(&sim->prng, 50)) {
+        from = 0;
+    }
+    for (unsigned k = from; k < end; k++) {
         if (!prng_chance(&sim->prng, percent))
             continue;
         entries[k] = (struct sim_entry){.sequence = ++sim->sequence, .kind = ENTRY_PUT};

@@ -1,0 +1,465 @@
+/*
+ * Random histories of a store whose tables go bad. Whatever is read, in whatever way, is the newest
+ * state of its key or an error: never an older value, never a deleted key. Writes are never
+ * refused.
+ *
+ * A history has wide and small disjoint tables, snapshots, single jobs, idle and manual
+ * compactions, and reopenings. Blocks go bad while they are cached, files vanish and come back, and
+ * sectors read only at the second try. VARVE_HISTORIES sets the number of histories for each style,
+ * and VARVE_SEED the first.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "budget.h"
+#include "crash_env.h"
+#include "engine/backup/backup.h"
+#include "fault_env.h"
+#include "must.h"
+#include "store_rig.h"
+#include "suite.h"
+
+#define KEYS 300u
+#define STEPS 90u
+#define GOOD_FILES 4u
+
+/* The revision of each key; 0 if it is absent. */
+struct state {
+    uint64_t revisions[KEYS];
+};
+
+struct totals {
+    uint64_t quarantined, moves, idle, unreadable, skipped, backups;
+};
+
+struct history {
+    uint64_t seed;
+    unsigned step;
+    struct prng prng;
+    struct crash_env *crash;
+    struct fault_env *fault;
+    struct varve_options options;
+    struct varve_db *db;
+    struct state now, then; /* `then` is what the snapshot sees */
+    const struct varve_snapshot *snapshot;
+    struct good_file {
+        uint64_t id;
+        struct buf content;
+    } good[GOOD_FILES]; /* copies of tables from before their damage */
+    struct totals *totals;
+};
+
+#define EXPECT(h, condition)                                                                       \
+    do {                                                                                           \
+        if (!(condition))                                                                          \
+            ck_abort_msg("VARVE_SEED=%" PRIu64 ", step %u: %s", (h)->seed, (h)->step, #condition); \
+    } while (0)
+
+static struct varve_slice key_of(unsigned number, char text[8])
+{
+    snprintf(text, 8, "%04u", number % 10000);
+    return varve_slice_str(text);
+}
+
+static unsigned number_of(struct varve_slice key)
+{
+    unsigned number = 0;
+    for (size_t i = 0; i < key.size; i++)
+        number = 10 * number + (unsigned)(key.data[i] - '0');
+    return number;
+}
+
+static unsigned pick(struct history *h, unsigned count)
+{
+    return (unsigned)prng_below(&h->prng, count);
+}
+
+static const struct version *version_now(const struct history *h)
+{
+    return h->db->versions.manifest.mu.state.version;
+}
+
+static void caches_empty(struct history *h)
+{
+    for (size_t i = 0; i < version_now(h)->by_id.count; i++)
+        table_cache_drop(h->db->tables, version_now(h)->by_id.tables[i]->meta.file_id);
+}
+
+static void store_open(struct history *h)
+{
+    h->db = rig_open(fault_env_env(h->fault), &h->options);
+    /* Below the limits of the options, so that few keys make many tables and levels. */
+    h->db->core.options.table_bytes = 2048u << pick(h, 4);
+    h->db->core.options.memtable_bytes = 8192;
+}
+
+static void store_leave(struct history *h)
+{
+    const struct varve_stats stats = rig_stats(h->db);
+    EXPECT(h, stats.state == VARVE_STATE_OK);
+    h->totals->moves += stats.trivial_moves;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        h->totals->idle += stats.compactions_by_level[l][COMPACTION_IDLE].count;
+    varve_snapshot_release(h->db, h->snapshot);
+    h->snapshot = NULL;
+    db_abandon(h->db);
+}
+
+/* Writes and flushes some of the `width` keys from `first` on. */
+static void keys_write(struct history *h, unsigned first, unsigned width, unsigned deletes)
+{
+    uint8_t value[120];
+    char text[8];
+    for (unsigned i = 1 + pick(h, width); i > 0; i--) {
+        const unsigned k = first + pick(h, width);
+        const bool is_delete = prng_chance(&h->prng, deletes);
+        prng_bytes(&h->prng, value, sizeof value);
+        const enum varve_status status =
+            is_delete ? varve_delete(h->db, key_of(k, text), VARVE_SYNC_OFF, NULL)
+                      : varve_put(h->db, key_of(k, text), varve_slice_of(value, sizeof value),
+                                  VARVE_SYNC_OFF, &h->now.revisions[k]);
+        EXPECT(h, status == VARVE_OK);
+        if (is_delete)
+            h->now.revisions[k] = 0;
+    }
+    EXPECT(h, varve_flush(h->db, true) == VARVE_OK);
+}
+
+static void do_write_wide(struct history *h)
+{
+    const unsigned width = 1 + pick(h, KEYS);
+    keys_write(h, pick(h, KEYS - width + 1), width, prng_chance(&h->prng, 50) ? 40 : 0);
+}
+
+/* A small table, which often overlaps no other and can be moved. */
+static void do_write_narrow(struct history *h)
+{
+    keys_write(h, pick(h, KEYS - 2), 3, prng_chance(&h->prng, 15) ? 40 : 0);
+}
+
+/* Returns false if the key cannot be read. */
+static bool get_check(struct history *h, struct varve_db *db, const struct varve_snapshot *snapshot,
+                      unsigned k)
+{
+    struct varve_value value = {0};
+    char text[8];
+    const enum varve_status status = varve_get(db, key_of(k, text), snapshot, &value);
+    if (status_is_damage(status))
+        return false;
+    EXPECT(h, status == VARVE_OK || status == VARVE_NOT_FOUND);
+    EXPECT(h, value.revision == (snapshot != NULL ? &h->then : &h->now)->revisions[k]);
+    varve_value_release(&value);
+    return true;
+}
+
+/* A condition on any other revision than the newest must not hold. */
+static void condition_check(struct history *h, unsigned k)
+{
+    struct varve_batch *batch = NULL;
+    char text[8];
+    const struct varve_check check = {.key = key_of(k, text),
+                                      .kind = VARVE_CHECK_IS_NOT,
+                                      .revisions = &h->now.revisions[k],
+                                      .revision_count = 1};
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_check(batch, &check));
+    const enum varve_status status = varve_write(h->db, batch, VARVE_SYNC_OFF, NULL);
+    EXPECT(h, status == VARVE_CONFLICT || status_is_damage(status));
+    varve_batch_free(batch);
+}
+
+struct scan {
+    struct varve_db *db;
+    const struct varve_snapshot *snapshot;
+    bool skips;
+    bool is_steady; /* all reads of a sector give the same result */
+};
+
+/* The scan has not shown the keys from `first` to before `end`. */
+static void omission_check(struct history *h, const struct scan *scan,
+                           const struct varve_iterator *it, unsigned first, unsigned end)
+{
+    const struct state *state = scan->snapshot != NULL ? &h->then : &h->now;
+    for (unsigned k = first; k < end; k++) {
+        if (state->revisions[k] == 0)
+            continue;
+        EXPECT(h, varve_iterator_skipped(it) > 0);
+        EXPECT(h, !scan->is_steady || !get_check(h, scan->db, scan->snapshot, k));
+        h->totals->skipped++;
+    }
+}
+
+/* Scans a random range in a random direction, with pauses. */
+static void scan_check(struct history *h, const struct scan *scan)
+{
+    const struct state *state = scan->snapshot != NULL ? &h->then : &h->now;
+    const bool backward = prng_chance(&h->prng, 50), bounded = prng_chance(&h->prng, 50);
+    unsigned first = bounded ? pick(h, KEYS) : 0;
+    unsigned end = bounded ? first + 1 + pick(h, KEYS - first) : KEYS;
+    char start_text[8], end_text[8];
+    struct varve_iterator_options options = {.snapshot = scan->snapshot,
+                                             .skip_damaged = scan->skips,
+                                             .fill_cache = prng_chance(&h->prng, 30)};
+    struct varve_iterator *it = NULL;
+    if (bounded) {
+        options.start = key_of(first, start_text);
+        options.end = key_of(end, end_text);
+    }
+    must_ok(varve_iterator_new(scan->db, &options, &it));
+    enum varve_status status =
+        backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    while (status == VARVE_OK) {
+        const unsigned k = number_of(varve_iterator_key(it));
+        EXPECT(h, k >= first && k < end);
+        EXPECT(h, varve_iterator_revision(it) == state->revisions[k]);
+        omission_check(h, scan, it, backward ? k + 1 : first, backward ? end : k);
+        *(backward ? &end : &first) = backward ? k : k + 1;
+        if (prng_chance(&h->prng, scan->is_steady ? 2 : 10)) {
+            varve_iterator_pause(it);
+            iterators_reclaim(&scan->db->iterators, true);
+            if (!scan->is_steady)
+                caches_empty(h);
+            status = varve_iterator_resume(it);
+            *(backward ? &end : &first) = backward ? k + 1 : k; /* it shows the key again */
+        } else {
+            status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
+        }
+    }
+    EXPECT(h, status == VARVE_END || (!scan->skips && status_is_damage(status)));
+    if (status == VARVE_END)
+        omission_check(h, scan, it, first, end);
+    varve_iterator_free(it);
+}
+
+static void reads_check(struct history *h, bool is_steady)
+{
+    const struct varve_snapshot *snapshot = prng_chance(&h->prng, 30) ? h->snapshot : NULL;
+    struct scan scan = {.db = h->db, .snapshot = snapshot, .skips = true, .is_steady = is_steady};
+    scan_check(h, &scan);
+    scan.skips = false;
+    scan_check(h, &scan);
+    for (unsigned k = 0; k < KEYS; k++)
+        h->totals->unreadable += !get_check(h, h->db, snapshot, k);
+    for (unsigned i = 0; i < 5; i++)
+        condition_check(h, pick(h, KEYS));
+}
+
+static void do_read(struct history *h)
+{
+    reads_check(h, true);
+}
+
+/* Every n-th read from a table fails or has a changed byte, while reads and jobs run. */
+static void do_read_unsteadily(struct history *h)
+{
+    const struct fault_rule rule = {.operations = FAULT_READ,
+                                    .pattern = "*.sst",
+                                    .at = 1 + pick(h, 5),
+                                    .every = 2 + pick(h, 9),
+                                    .status = prng_chance(&h->prng, 50) ? VARVE_IO : VARVE_OK,
+                                    .read = FAULT_READ_DAMAGED};
+    caches_empty(h);
+    fault_env_set_rule(h->fault, &rule);
+    reads_check(h, false);
+    for (unsigned jobs = pick(h, 3); jobs > 0; jobs--)
+        (void)db_step(h->db);
+    fault_env_set_rule(h->fault, NULL);
+}
+
+static void table_path(uint64_t id, char path[FILENAME_BYTES_MAX])
+{
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
+}
+
+/* Damages a table, after gets have cached some of its blocks. */
+static void do_damage(struct history *h)
+{
+    const struct table_list *tables = &version_now(h)->by_id;
+    struct env *env = crash_env_env(h->crash);
+    struct good_file *good = &h->good[pick(h, GOOD_FILES)];
+    char path[FILENAME_BYTES_MAX];
+    if (tables->count == 0)
+        return;
+    const size_t at =
+        prng_chance(&h->prng, 50) ? tables->count - 1 : pick(h, (unsigned)tables->count);
+    const struct manifest_table *meta = &tables->tables[at]->meta;
+    for (unsigned gets = pick(h, 20); gets > 0; gets--)
+        (void)get_check(h, h->db, NULL, pick(h, KEYS));
+    table_path(meta->file_id, path);
+    buf_clear(&good->content);
+    good->id =
+        env_read_file(env, path, SIZE_MAX / 2, &good->content) == VARVE_OK ? meta->file_id : 0;
+    if (prng_chance(&h->prng, 10))
+        (void)!env_remove(env, path); /* it may be gone already */
+    for (unsigned places = 1 + pick(h, 3); places > 0; places--)
+        (void)crash_env_flip_byte(h->crash, path, prng_below(&h->prng, meta->file_bytes), 4);
+    if (prng_chance(&h->prng, 50))
+        table_cache_suspect(h->db->tables, tables->tables[at], VARVE_CORRUPT);
+}
+
+/* Replaces a table's file by its copy, with a rename. */
+static void do_put_back(struct history *h)
+{
+    const struct good_file *good = &h->good[pick(h, GOOD_FILES)];
+    char path[FILENAME_BYTES_MAX];
+    if (version_find(version_now(h), good->id) == NULL)
+        return;
+    table_path(good->id, path);
+    must_ok(env_replace_file(crash_env_env(h->crash), RIG_STORE, path, buf_slice(&good->content)));
+}
+
+static void do_jobs(struct history *h)
+{
+    for (unsigned jobs = 1 + pick(h, 6); jobs > 0; jobs--)
+        (void)db_step(h->db);
+}
+
+static void do_idle(struct history *h)
+{
+    atomic_store(&h->db->core.figures.last_commit_us, 0);
+    background_request_idle_compactions(&h->db->background);
+    for (unsigned jobs = 0; db_step(h->db); jobs++)
+        EXPECT(h, jobs < 2000);
+}
+
+static void do_compact(struct history *h)
+{
+    const unsigned first = pick(h, KEYS), end = first + 1 + pick(h, KEYS - first);
+    char start_text[8], end_text[8];
+    const enum varve_status status =
+        prng_chance(&h->prng, 50)
+            ? varve_compact(h->db, true)
+            : varve_compact_range(h->db, key_of(first, start_text), key_of(end, end_text), true);
+    EXPECT(h, status == VARVE_OK || status == VARVE_CORRUPT);
+}
+
+static void do_snapshot(struct history *h)
+{
+    varve_snapshot_release(h->db, h->snapshot);
+    h->snapshot = NULL;
+    h->then = h->now;
+    if (prng_chance(&h->prng, 50))
+        must_ok(varve_snapshot_acquire(h->db, &h->snapshot));
+}
+
+static void do_reopen(struct history *h)
+{
+    store_leave(h);
+    store_open(h);
+}
+
+/* A store that is restored from a salvage backup shows no older value either. */
+static void do_backup(struct history *h)
+{
+    struct env *env = crash_env_env(h->crash);
+    struct scan scan = {.skips = true, .is_steady = true};
+    char backup[32], restored[32];
+    snprintf(backup, sizeof backup, "/backup-%u", h->step);
+    snprintf(restored, sizeof restored, "/restored-%u", h->step);
+    const enum varve_status status =
+        varve_backup_create(h->db, backup, VARVE_BACKUP_SALVAGE, NULL, NULL);
+    EXPECT(h, status == VARVE_OK || status_is_damage(status)); /* damage that was not known yet */
+    if (status != VARVE_OK)
+        return;
+    EXPECT(h, backup_restore(backup, restored, env, NULL, NULL) == VARVE_OK);
+    EXPECT(h, db_open(restored, &h->options, env, true, &scan.db, NULL) == VARVE_OK);
+    (void)!varve_compact(scan.db, true);
+    scan_check(h, &scan);
+    for (unsigned k = 0; k < KEYS; k++)
+        (void)get_check(h, scan.db, NULL, k);
+    db_abandon(scan.db);
+    h->totals->backups++;
+}
+
+static const struct action {
+    void (*run)(struct history *h);
+    unsigned weight;
+} actions[] = {
+    {do_write_wide, 15}, {do_write_narrow, 30}, {do_jobs, 10},    {do_idle, 12},
+    {do_compact, 7},     {do_damage, 7},        {do_put_back, 3}, {do_read, 6},
+    {do_snapshot, 3},    {do_reopen, 2},        {do_backup, 1},   {do_read_unsteadily, 4},
+};
+
+static void action_run(struct history *h)
+{
+    unsigned weights = 0;
+    for (size_t i = 0; i < ARRAY_COUNT(actions); i++)
+        weights += actions[i].weight;
+    const struct action *action = actions;
+    for (unsigned roll = pick(h, weights); roll >= action->weight; action++)
+        roll -= action->weight;
+    action->run(h);
+}
+
+/* Begins with few tables, so that trivial moves are likely: a quarantined one above older entries
+ * of its keys, and small ones around them. */
+static void sparse_begin(struct history *h)
+{
+    const unsigned first = KEYS / 4 + pick(h, KEYS / 4), width = 1 + pick(h, KEYS / 8);
+    char path[FILENAME_BYTES_MAX];
+    keys_write(h, first, width, 0);
+    EXPECT(h, varve_compact(h->db, true) == VARVE_OK);
+    keys_write(h, first, KEYS - first, 40);
+    const struct table *newest = version_now(h)->levels[0].runs[0].tables[0];
+    table_path(newest->meta.file_id, path);
+    EXPECT(h, crash_env_flip_byte(h->crash, path, 1, 4));
+    table_cache_suspect(h->db->tables, newest, VARVE_CORRUPT);
+    keys_write(h, KEYS - 20, 3, 0);
+    (void)!varve_compact(h->db, true);
+    for (unsigned rounds = 0; rounds < 3; rounds++) {
+        for (unsigned tables = 1 + pick(h, 2); tables > 0; tables--)
+            do_write_narrow(h);
+        (prng_chance(&h->prng, 50) ? do_idle : do_compact)(h);
+    }
+    do_read(h);
+}
+
+static void history_run(uint64_t seed, enum varve_compaction style, struct totals *totals)
+{
+    struct history h = {
+        .seed = seed, .prng = prng_make(seed), .crash = crash_env_new(seed), .totals = totals};
+    h.fault = fault_env_new(crash_env_env(h.crash));
+    rig_options(&h.options);
+    h.options.compaction = style;
+    h.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    h.options.level0_trigger = 2 + pick(&h, 3);
+    h.options.level_multiplier = 2 + pick(&h, 2);
+    h.options.max_levels = 2 + pick(&h, VARVE_LEVELS_MAX - 1);
+    h.options.bloom_bits_per_key = prng_chance(&h.prng, 20) ? pick(&h, 3) : 10;
+    store_open(&h);
+    if (prng_chance(&h.prng, 50))
+        sparse_begin(&h);
+    bool had_quarantine = false;
+    for (; h.step < STEPS; h.step++) {
+        action_run(&h);
+        EXPECT(&h, core_state(&h.db->core) == VARVE_STATE_OK);
+        had_quarantine = had_quarantine || version_now(&h)->quarantined_count > 0;
+    }
+    do_read(&h);
+    store_leave(&h);
+    totals->quarantined += had_quarantine;
+    EXPECT(&h, fault_env_handles(h.fault) == 0);
+    for (size_t i = 0; i < GOOD_FILES; i++)
+        buf_deinit(&h.good[i].content);
+    fault_env_free(h.fault);
+    crash_env_free(h.crash);
+}
+
+TEST_LOOP(histories_with_damage, 0, 2)
+{
+    const enum varve_compaction style =
+        _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
+    const uint64_t seed = budget_number("VARVE_SEED", 1);
+    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(20, 100, 20000));
+    struct totals totals = {0};
+    for (uint64_t i = 0; i < count; i++)
+        history_run(seed + i, style, &totals);
+    printf("%s: %" PRIu64 " histories, %" PRIu64 " with quarantine, %" PRIu64 " moves, %" PRIu64
+           " idle compactions, %" PRIu64 " salvage backups; %" PRIu64 " gets failed, scans skipped "
+           "%" PRIu64 " keys; no older value, no deleted key\n",
+           _i == 0 ? "tiered" : "leveled", count, totals.quarantined, totals.moves, totals.idle,
+           totals.backups, totals.unreadable, totals.skipped);
+    ck_assert(count < 20 || (totals.quarantined > count / 2 && totals.moves > count &&
+                             totals.idle > count && totals.skipped > count && totals.backups > 0));
+}
