@@ -37,7 +37,7 @@ class Resp(Connection):
             if data[-2:] != b"\r\n":
                 raise ProtocolError("a bulk string ends in %r" % data[-2:])
             return data[:-2]
-        if kind == b"*":
+        if kind in b"*~":
             return [self.reply(raises=False) for _ in range(int(rest))]
         if kind == b"%":
             return {self.reply(): self.reply() for _ in range(int(rest))}

@@ -1,17 +1,13 @@
-/*
- * Commands that concern the connection, and those that client libraries send when they connect.
- * They report Redis version 7.0.0, whose behaviour varve's commands follow.
- */
-#include <varve/stats.h>
-
+/* Commands that concern the connection. Client libraries send most of them when they connect. */
 #include "service/resp/handlers.h"
 
+#include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 #include <time.h>
-#include <unistd.h>
 
-#define FOLLOWED_VERSION "7.0.0"
+#include "base/slice.h"
+
+#define NAME_BYTES_MAX 4096u
 
 enum varve_status client_ping(struct call *call)
 {
@@ -71,12 +67,9 @@ enum varve_status client_time(struct call *call)
 static bool identify(struct call *call, struct varve_slice user, struct varve_slice token)
 {
     struct event_loop *loop = call->session->loop;
-    if (loop->settings->tokens == NULL) {
-        (void)call_refuse(call, "ERR AUTH <password> called without any password configured: "
-                                "varved has no token_file");
-        return false;
-    }
-    if (session_identify(call->session, user, token))
+    /* Without tokens, any password lets the default user in, as in Redis. */
+    if (loop->settings->tokens == NULL ? slice_is(user, "default")
+                                       : session_identify(call->session, user, token))
         return true;
     meter_add(&loop->meter.denials[METER_DENIAL_INVALID_TOKEN], 1);
     if (log_limit_passes(&loop->denials[METER_DENIAL_INVALID_TOKEN], loop->now_ms))
@@ -90,6 +83,10 @@ enum varve_status client_auth(struct call *call)
 {
     if (call->count > 3)
         return call_refuse_syntax(call);
+    /* Clients recognise this error by its words, and go on. */
+    if (call->count == 2 && call->session->loop->settings->tokens == NULL)
+        return call_refuse(call, "ERR AUTH <password> called without any password configured for "
+                                 "the default user: varved has no token_file");
     struct varve_slice user =
         call->count == 3 ? call_argument(call, 1) : varve_slice_str("default");
     if (identify(call, user, call_argument(call, call->count - 1)))
@@ -100,11 +97,12 @@ enum varve_status client_auth(struct call *call)
 /* Returns false if it has replied with an error. */
 static bool check_name(struct call *call, struct varve_slice name)
 {
-    bool is_valid = name.size < sizeof call->session->name;
+    bool is_valid = name.size <= NAME_BYTES_MAX;
     for (size_t i = 0; i < name.size; i++)
         is_valid = is_valid && name.data[i] > ' ' && name.data[i] < 0x7f;
     if (!is_valid)
-        (void)call_refuse(call, "ERR a client's name can have up to 63 characters, without blanks");
+        reply_error(call->reply, "ERR a client's name can have up to %u characters, without blanks",
+                    NAME_BYTES_MAX);
     return is_valid;
 }
 
@@ -113,9 +111,10 @@ static bool set_name(struct call *call, struct varve_slice name)
 {
     if (!check_name(call, name))
         return false;
-    memcpy(call->session->name, name.data, name.size);
-    call->session->name[name.size] = '\0';
-    return true;
+    enum varve_status status = buf_assign(&call->session->name, name);
+    if (status != VARVE_OK)
+        reply_status(call->reply, status);
+    return status == VARVE_OK;
 }
 
 static void reply_hello(struct call *call)
@@ -125,7 +124,7 @@ static void reply_hello(struct call *call)
     reply_text(reply, "server");
     reply_text(reply, "varve");
     reply_text(reply, "version");
-    reply_text(reply, FOLLOWED_VERSION);
+    reply_text(reply, RESP_FOLLOWED_VERSION);
     reply_text(reply, "proto");
     reply_integer(reply, reply->form == REPLY_RESP3 ? 3 : 2);
     reply_text(reply, "id");
@@ -144,7 +143,9 @@ enum varve_status client_hello(struct call *call)
     struct varve_slice name = {0};
     bool has_name = false;
     size_t auth_at = 0;
-    if (call->count > 1 && (!call_integer(call, 1, &version) || version < 2 || version > 3))
+    if (call->count > 1 && !call_integer(call, 1, &version))
+        return call_refuse_integer(call);
+    if (version < 2 || version > 3)
         return call_refuse(call, "NOPROTO unsupported protocol version");
     for (size_t at = 2; at < call->count; at++) {
         if (at + 2 < call->count && call_is(call, at, "auth")) {
@@ -173,103 +174,50 @@ enum varve_status client_hello(struct call *call)
     return VARVE_OK;
 }
 
+static enum varve_status reply_client_info(struct call *call)
+{
+    const struct session *session = call->session;
+    const char *name = session->name.size > 0 ? (const char *)session->name.data : "";
+    struct buf text = {0};
+    enum varve_status status = buf_append_format(
+        &text, "id=%" PRIu64 " fd=%d name=%.*s flags=N db=0 sub=0 psub=0 user=%s resp=%d\n",
+        session->id, session->peer.fd, (int)session->name.size, name,
+        session->access.name[0] != '\0' ? session->access.name : "default",
+        call->reply->form == REPLY_RESP3 ? 3 : 2);
+    if (status == VARVE_OK)
+        status = call_reply_value(call, buf_slice(&text));
+    buf_deinit(&text);
+    return status;
+}
+
+/* Returns whether the subcommand has no effect here, or asks for what always holds. */
+static bool changes_nothing(const struct call *call)
+{
+    if (call->count == 4)
+        return call_is(call, 1, "setinfo");
+    return call->count == 3 && (call_is(call, 1, "no-evict") || call_is(call, 1, "no-touch") ||
+                                (call_is(call, 1, "reply") && call_is(call, 2, "on")) ||
+                                (call_is(call, 1, "tracking") && call_is(call, 2, "off")));
+}
+
 enum varve_status client_client(struct call *call)
 {
     struct session *session = call->session;
     if (call->count == 2 && call_is(call, 1, "id")) {
         reply_integer(call->reply, (int64_t)session->id);
+    } else if (call->count == 2 && call_is(call, 1, "info")) {
+        return reply_client_info(call);
     } else if (call->count == 2 && call_is(call, 1, "getname")) {
-        if (session->name[0] != '\0')
-            reply_text(call->reply, session->name);
-        else
-            reply_null(call->reply);
+        if (session->name.size > 0)
+            return call_reply_value(call, buf_slice(&session->name));
+        reply_null(call->reply);
     } else if (call->count == 3 && call_is(call, 1, "setname")) {
         if (set_name(call, call_argument(call, 2)))
             reply_ok(call->reply);
-    } else if ((call->count == 4 && call_is(call, 1, "setinfo")) ||
-               (call->count == 3 &&
-                (call_is(call, 1, "no-evict") || call_is(call, 1, "no-touch")))) {
+    } else if (changes_nothing(call)) {
         reply_ok(call->reply);
     } else {
         return call_refuse(call, "ERR unknown subcommand or wrong number of arguments for CLIENT");
     }
     return VARVE_OK;
-}
-
-/* Information about the server. */
-
-static const struct {
-    const char *name, *value;
-} settings[] = {
-    {"save", ""},
-    {"appendonly", "yes"},
-    {"maxmemory", "0"},
-    {"databases", "1"},
-};
-#define SETTINGS ARRAY_COUNT(settings)
-
-enum varve_status client_config(struct call *call)
-{
-    bool is_wanted[SETTINGS] = {0};
-    size_t count = 0;
-    if (call->count < 3 || !call_is(call, 1, "get"))
-        return call_refuse(call, "ERR only CONFIG GET is supported: varved has its own settings");
-    for (size_t i = 0; i < SETTINGS; i++) {
-        for (size_t at = 2; at < call->count; at++)
-            is_wanted[i] |=
-                command_matches(call_argument(call, at), varve_slice_str(settings[i].name));
-        count += is_wanted[i];
-    }
-    reply_map(call->reply, count);
-    for (size_t i = 0; i < SETTINGS; i++) {
-        if (is_wanted[i]) {
-            reply_text(call->reply, settings[i].name);
-            reply_text(call->reply, settings[i].value);
-        }
-    }
-    return VARVE_OK;
-}
-
-/* An upper bound of the number of keys: it includes old versions and tombstones. */
-static uint64_t count_entries(const struct varve_stats *stats)
-{
-    uint64_t entries = stats->memtable_entries;
-    for (size_t i = 0; i < VARVE_LEVELS_MAX; i++)
-        entries += stats->levels[i].entries;
-    return entries;
-}
-
-enum varve_status client_info(struct call *call)
-{
-    struct service *service = call->session->loop->service;
-    struct varve_db *db = service_db(service);
-    struct varve_stats stats = {0};
-    struct buf text = {0};
-    if (db != NULL)
-        varve_stats_read(db, &stats);
-    uint64_t accepted = 0, commands = 0;
-    for (size_t i = service->loop_count; i < service->meter_count; i++) {
-        const struct meter *meter = service->meters[i];
-        accepted += atomic_load_explicit(&meter->connections_accepted, memory_order_relaxed);
-        commands += atomic_load_explicit(&meter->commands, memory_order_relaxed);
-    }
-    enum varve_status status = buf_append_format(
-        &text,
-        "# Server\r\nredis_version:" FOLLOWED_VERSION "\r\nredis_mode:standalone\r\n"
-        "varve_version:%s\r\nprocess_id:%ld\r\nuptime_in_seconds:%lld\r\n"
-        "\r\n# Clients\r\nconnected_clients:%zu\r\nblocked_clients:0\r\n"
-        "\r\n# Memory\r\nused_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\n"
-        "\r\n# Persistence\r\nloading:%d\r\naof_enabled:1\r\n"
-        "\r\n# Stats\r\ntotal_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64
-        "\r\n"
-        "\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
-        "\r\n# Keyspace\r\ndb0:keys=%" PRIu64 ",expires=%" PRIu64 ",avg_ttl=0\r\n",
-        varve_version(), (long)getpid(), (long long)(time(NULL) - service->started_at),
-        atomic_load_explicit(&service->connections, memory_order_relaxed), stats.memory_used_bytes,
-        stats.memory_budget_bytes, db == NULL, accepted, commands, count_entries(&stats),
-        stats.expiring_entries);
-    if (status == VARVE_OK)
-        status = call_reply_value(call, buf_slice(&text));
-    buf_deinit(&text);
-    return status;
 }

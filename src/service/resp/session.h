@@ -29,8 +29,6 @@
 #include "service/resp/input.h"
 #include "service/resp/reply.h"
 
-#define SESSION_NAME_BYTES 64u
-
 /* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
  * followed by the size and data of each argument. */
 struct session_queue {
@@ -43,7 +41,7 @@ struct session_queue {
     struct buf watched;      /* owned: an array of struct session_watch */
     struct buf watched_keys; /* owned */
     /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
-    char name[SESSION_NAME_BYTES];
+    struct buf name; /* owned */
 };
 struct session_watch {
     size_t at, size; /* position of the key in watched_keys */
@@ -67,9 +65,9 @@ struct session {
     /* authentication */
     bool is_known; /* authenticated, with the rights in `access` */
     struct access access;
-    struct token token;            /* the client's token, if tokens are configured */
-    uint64_t settings_serial;      /* the loop's settings_serial when the token was last checked */
-    char name[SESSION_NAME_BYTES]; /* set by CLIENT SETNAME */
+    struct token token;       /* the client's token, if tokens are configured */
+    uint64_t settings_serial; /* the loop's settings_serial when the token was last checked */
+    struct buf name;          /* owned: set by CLIENT SETNAME */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;
@@ -183,7 +181,8 @@ void session_refuse_run(struct session *session, enum varve_status status);
  * session_queue_clear forgets the commands and the watched keys. */
 bool session_queue_reserve(struct session *session, size_t size);
 void session_queue_clear(struct session *session);
-void session_walk_end(struct session_walk *walk); /* may wait for the disk */
+void session_restore_name(struct session *session); /* to the one that it had at MULTI */
+void session_walk_end(struct session_walk *walk);   /* may wait for the disk */
 
 /* Frees memory that an idle session does not need. */
 void session_trim(struct session *session);

@@ -357,9 +357,52 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("client", "setinfo", "lib-name", "x"), "OK")
         self.assertEqual(conn.call("select", "0"), "OK")
         self.assertEqual(conn.call("reset"), "RESET")
-        self.assertEqual(len(conn.call("command")), conn.call("command", "count"))
         self.assertEqual(conn.call("quit"), "OK")
         self.assertTrue(conn.closed())
+
+    def test_handshakes_that_redis_accepts(self):
+        """Also with a password that the server does not need, and with the name of a pod."""
+        conn, name = self.resp(), b"pod-" * 100
+        self.assertEqual(conn.call("auth", "default", "secret"), "OK")
+        hello = conn.call("hello", 3, "auth", "default", "secret", "setname", name)
+        self.assertEqual(hello[b"proto"], 3)
+        self.assertRaisesRegex(ReplyError, "without any password configured for the default user",
+                               conn.call, "auth", "secret")
+        self.assertRaisesRegex(ReplyError, "WRONGPASS", conn.call, "auth", "other", "secret")
+        self.assertIn(b" name=%s " % name, conn.call("client", "info"))
+        self.assert_calls(conn, [
+            ("client reply on", "OK"), ("client reply off", ReplyError),
+            ("client tracking off", "OK"), ("client tracking on", ReplyError),
+            ("role", [b"master", 0, []]), ("config get TIMEOUT", {b"timeout": b"0"}),
+            ("config get maxmemory*", {b"maxmemory": b"0", b"maxmemory-policy": b"noeviction"}),
+        ])
+
+    def test_command_has_the_form_of_redis_7(self):
+        conn = self.resp()
+        for version in (2, 3):
+            conn.call("hello", version)
+            described = conn.call("command")
+            self.assertEqual({len(entry) for entry in described}, {10})
+            self.assertEqual(conn.call("command", "info"), described)
+            self.assertEqual(conn.call("command", "list"), [entry[0] for entry in described])
+            self.assertEqual(conn.call("command", "count"), len(described))
+        self.assertEqual(list(conn.call("command", "docs")), conn.call("command", "list"))
+        self.assertEqual(list(conn.call("command", "docs", "GET", "get", "none")), [b"get"])
+        mset, flushdb, ping, none = conn.call("command", "info", "MSET", "flushdb", "ping", "none")
+        self.assertEqual((mset[:2], mset[3:6], none), ([b"mset", -3], [1, -1, 2], None))
+        self.assertEqual(mset[8][0][b"find_keys"],
+                         {b"type": b"range", b"spec": {b"lastkey": -1, b"keystep": 2, b"limit": 0}})
+        self.assertIn("write", flushdb[2])
+        self.assertFalse({"write", "readonly"} & set(ping[2]))
+        self.assert_calls(conn, [
+            ("command getkeys mset a 1 b 2", [b"a", b"b"]), ("command getkeys get", ReplyError),
+            ("command getkeys echo a", ReplyError), ("command getkeys none a", ReplyError),
+            ("command getkeysandflags get a", [[b"a", ["RO", "access"]]]),
+            ("command list filterby pattern getr*", [b"getrange"]),
+            ("command list filterby aclcat dangerous", [b"flushdb", b"flushall"]),
+            ("command list filterby module a", []), ("command list filterby", ReplyError),
+        ])
+        self.assertEqual(conn.call("command", "list", "filterby", "pattern", ""), [])
 
 
 class Documents(CommandCase):
@@ -464,6 +507,15 @@ class Info(CommandCase):
         for line in ("db0:keys=4,expires=2,avg_ttl=0", "blocked_clients:0",
                      "total_commands_processed:3", "total_connections_received:1"):
             self.assertIn(line, lines)
+
+    def test_sections(self):
+        conn = self.resp()
+        for asked, titles in ((["MEMORY"], [b"Memory"]), (["none"], []), ([""], []),
+                              (["cluster", "server"], [b"Server", b"Cluster"])):
+            self.assertEqual(re.findall(rb"# (\w+)", conn.call("info", *asked)), titles)
+        for line in (b"maxmemory_policy:noeviction", b"maxmemory_human:0B", b"cluster_enabled:0",
+                     b"role:master", b"loading:0", b"redis_version:7.0.0"):
+            self.assertIn(line, conn.call("info", "all").split())
 
 
 @unittest.skipUnless(os.environ.get("FAULTS"), "the environment variable FAULTS names no library")
