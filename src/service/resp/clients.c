@@ -38,13 +38,10 @@ enum varve_status client_reset(struct call *call)
     return VARVE_OK;
 }
 
+/* Any other database than 0 has been refused before. */
 enum varve_status client_select(struct call *call)
 {
-    int64_t number = 0;
-    if (!call_integer(call, 1, &number))
-        return call_refuse_integer(call);
-    if (number != 0)
-        return call_refuse(call, "ERR DB index is out of range");
+    call->session->wants_other_database = false;
     reply_ok(call->reply);
     return VARVE_OK;
 }

@@ -65,9 +65,10 @@ struct session {
     /* authentication */
     bool is_known; /* authenticated, with the rights in `access` */
     struct access access;
-    struct token token;       /* the client's token, if tokens are configured */
-    uint64_t settings_serial; /* the loop's settings_serial when the token was last checked */
-    struct buf name;          /* owned: set by CLIENT SETNAME */
+    struct token token;        /* the client's token, if tokens are configured */
+    uint64_t settings_serial;  /* the loop's settings_serial when the token was last checked */
+    struct buf name;           /* owned: set by CLIENT SETNAME */
+    bool wants_other_database; /* the last SELECT was refused, and so are commands on data */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;

@@ -360,6 +360,32 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("quit"), "OK")
         self.assertTrue(conn.closed())
 
+    def test_commands_for_another_database_are_refused(self):
+        """Each command on data, whatever else the client sends, until it selects 0."""
+        conn = self.resp()
+        on_data = [[entry[0]] + (abs(entry[1]) - 1) * ["1"] for entry in conn.call("command")
+                   if {"write", "readonly"} & set(entry[2])]
+        self.assertIn([b"flushall"], on_data)
+        for refused, cure in (([("select", 1)], ("select", 0)), ([("select", "")], ("reset",)),
+                              ([("select",)], ("select", 0)),
+                              ([("multi",), ("select", 1), ("discard",)], ("select", 0))):
+            self.assertEqual(conn.pipeline([("set", "1", "kept"), *refused])[0], "OK")
+            conn.pipeline([("hello", 2), ("auth", "default", "a"), ("multi",), ("select", 0),
+                           ("discard",)])
+            for call, reply in zip(on_data, conn.pipeline(on_data)):
+                self.assertIn("SELECT 0", str(reply), call)
+            conn.call("unwatch")
+            self.assertEqual(conn.pipeline([cure, ("get", "1")])[1], b"kept")
+        replies = conn.pipeline([("multi",), ("select", 1), ("del", "1"), ("exec",)])
+        self.assertIn("EXECABORT", str(replies[-1]))
+        self.assertEqual(self.resp().call("get", "1"), b"kept")
+
+    def test_transaction_does_not_run_without_its_watch(self):
+        conn, transaction = self.resp(), [("multi",), ("set", "watched", 1), ("exec",)]
+        self.assertIn("EXECABORT", str(conn.pipeline([("watch", "a", ""), *transaction])[-1]))
+        self.assertIsNone(conn.call("get", "watched"))
+        self.assertEqual(conn.pipeline([("watch", ""), ("unwatch",), *transaction])[-1], ["OK"])
+
     def test_handshakes_that_redis_accepts(self):
         """Also with a password that the server does not need, and with the name of a pod."""
         conn, name = self.resp(), b"pod-" * 100
@@ -442,6 +468,12 @@ class Access(CommandCase):
         for call in (("get", "a"), ("set", "a", "1", "get"), ("getdel", "a")):
             self.assertRaisesRegex(ReplyError, "NOPERM", conn.call, *call)
         self.assertRegex(self.exchange(b"GET a\n"), rb"\AERROR ")
+        early = self.resp()  # a SELECT that comes before AUTH counts too
+        replies = early.pipeline([("select", 1), ("auth", TOKENS["root"][1]), ("flushdb",)])
+        self.assertIn("SELECT 0", str(replies[-1]))
+        for name in ("flushdb", "flushall"):
+            replies = self.resp().pipeline([("auth", TOKENS["ops"][1]), (name,)])
+            self.assertIn("NOPERM", str(replies[-1]))
         # A token that a reload removes is not valid any more.
         write_private(path, token_lines({"reader": TOKENS["reader"]}))
         self.daemon.signal(1)
