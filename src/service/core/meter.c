@@ -169,14 +169,3 @@ const char *meter_denial_name(enum meter_denial denial)
 {
     return denial_names[denial];
 }
-
-static const char *const cut_labels[] = {
-#define CANCEL_REASON_LABEL(name, label) [CANCEL_##name] = (label),
-    CANCEL_REASON_MAP(CANCEL_REASON_LABEL)
-#undef CANCEL_REASON_LABEL
-};
-
-const char *cancel_reason_label(enum cancel_reason cut)
-{
-    return cut_labels[cut];
-}

@@ -28,7 +28,6 @@ enum cancel_reason {
 #undef CANCEL_REASON_ENUM
         CANCEL_REASON_COUNT
 };
-const char *cancel_reason_label(enum cancel_reason reason);
 
 /* Work has a flag with an enum cancel_reason, which any thread may set. The first reason stays. */
 static inline void cancel_set(_Atomic int *flag, enum cancel_reason reason)

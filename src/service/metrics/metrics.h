@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "service/config/settings.h"
 #include "service/core/meter.h"
+#include "service/core/resources.h"
 #include "service/core/service.h"
 
 #define METRICS_CONTENT_TYPE "text/plain; version=0.0.4; charset=utf-8"
@@ -20,26 +21,34 @@ struct metrics {
     struct service *service;   /* borrowed */
     struct settings *settings; /* holds a reference */
     struct meter meter;        /* sum over all event loops */
-    bool has_store;
+    struct process_info process;
+    struct { /* copied from the service and its settings */
+        uint64_t started_at, uptime_seconds, http_threads, connections, connections_limit;
+        uint64_t body_bytes_used, response_bytes_used, response_bytes_limit, responses_refused;
+        uint64_t scans, streams, scans_limit, reloads, reloads_failed, log_lines_dropped;
+        uint64_t disk_size_bytes, disk_free_bytes;
+    } server;
+    bool has_store; /* the remaining members are valid */
     struct varve_stats stats;
     struct varve_latency_stats latency[VARVE_LATENCY_COUNT];
 };
 
-/* Describes how /stats and /metrics export a field of struct varve_stats. A new field needs only a
- * row in metrics.c. Each format has its own code for labelled or derived figures. */
+/* Describes how /stats and /metrics export a number of struct metrics. A new figure needs only a
+ * row in metrics.c. Each format has its own code for histograms, lists and texts. */
 struct metrics_figure {
-    const char *group, *member;     /* names in /stats */
-    const char *name, *type, *help; /* name, TYPE and HELP in /metrics */
-    size_t offset; /* offset of the uint64_t in struct varve_stats or struct meter */
-    double unit;   /* factor that converts the value to the unit of /metrics */
+    const char *group, *member; /* names in /stats, "a.b" for a group in a group; NULL: not there */
+    /* Name with any labels, TYPE and HELP in /metrics; NULL: not there. Rows that differ only in
+     * their labels stand together. */
+    const char *name, *type, *help;
+    size_t offset; /* of the number in struct metrics */
+    double unit;   /* converts a uint64_t to the unit of /metrics; METRICS_REAL: it is a double */
 };
+#define METRICS_REAL 0
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;
-/* The counters in struct meter for commands received on resp_listen. */
-extern const struct metrics_figure metrics_command_figures[];
-extern const size_t metrics_command_figure_count;
-/* Returns the figure's value from `counted`, which is a struct varve_stats or a struct meter. */
-uint64_t metrics_figure_value(const struct metrics_figure *figure, const void *counted);
+/* Returns the figure's uint64_t or double, or NULL for a figure of a store that is not open. */
+const void *metrics_figure_value(const struct metrics_figure *figure,
+                                 const struct metrics *metrics);
 
 /* Collects the current figures. Caller frees with metrics_free. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_collect(struct service *service, struct metrics **ret);

@@ -3,19 +3,13 @@
  * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
  * figures, and changes none.
  */
-#include <math.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
-#include <unistd.h>
 
 #include <varve/stats.h>
 
-#include "service/config/shares.h"
-#include "service/core/resources.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
 
@@ -61,36 +55,26 @@ static void add_real(struct text *text, const char *name, const char *type, cons
 
 #define COUNTER "counter"
 #define GAUGE "gauge"
-static void add_figures(struct text *text, const struct metrics_figure *figures, size_t count,
-                        const void *counted)
+static void add_figures(struct text *text, const struct metrics *metrics)
 {
-    for (const struct metrics_figure *figure = figures; figure < figures + count; figure++) {
-        uint64_t value = metrics_figure_value(figure, counted);
-        begin_metric(text, figure->name, figure->type, figure->help);
-        if (figure->unit == 1)
-            add_uint(text, figure->name, "", value);
+    char family[96] = ""; /* the name of the last figure, without its labels */
+    for (size_t i = 0; i < metrics_figure_count; i++) {
+        const struct metrics_figure *figure = &metrics_figures[i];
+        const void *value = metrics_figure_value(figure, metrics);
+        if (value == NULL || figure->name == NULL)
+            continue;
+        const size_t size = strcspn(figure->name, "{");
+        if (size != strlen(family) || strncmp(figure->name, family, size) != 0) {
+            snprintf(family, sizeof family, "%.*s", (int)size, figure->name);
+            begin_metric(text, family, figure->type, figure->help);
+        }
+        if (figure->unit == METRICS_REAL)
+            add_number(text, figure->name, "", *(const double *)value);
+        else if (figure->unit == 1)
+            add_uint(text, figure->name, "", *(const uint64_t *)value);
         else
-            add_number(text, figure->name, "", (double)value * figure->unit);
+            add_number(text, figure->name, "", (double)*(const uint64_t *)value * figure->unit);
     }
-}
-
-static void add_memory(struct text *text, const struct varve_stats *stats)
-{
-    static const char name[] = "varve_memory_bytes";
-    const struct {
-        const char *labels;
-        uint64_t bytes;
-    } kinds[] = {
-        {"{kind=\"memtables\"}", stats->memory_memtable_bytes},
-        {"{kind=\"cache\"}", stats->memory_cache_bytes},
-        {"{kind=\"tables\"}", stats->memory_table_bytes},
-        {"{kind=\"reads\"}", stats->memory_read_bytes},
-        {"{kind=\"writers\"}", stats->memory_writer_bytes},
-        {"{kind=\"queue\"}", stats->memory_queue_bytes},
-    };
-    begin_metric(text, name, GAUGE, "Memory of the store, by kind.");
-    for (size_t i = 0; i < ARRAY_COUNT(kinds); i++)
-        add_uint(text, name, kinds[i].labels, kinds[i].bytes);
 }
 
 static void add_levels(struct text *text, const struct varve_stats *stats)
@@ -176,25 +160,6 @@ static void add_compactions(struct text *text, const struct varve_stats *stats)
                     add_uint(text, fields[i].name, labels, value);
             }
     }
-}
-
-static void add_amplification(struct text *text, const struct varve_amplification *amplification)
-{
-    add_real(text, "varve_write_amplification_ratio", GAUGE,
-             "Bytes written by flushes and compactions per byte written by clients.",
-             amplification->write);
-    add_real(text, "varve_write_amplification_with_wal_ratio", GAUGE,
-             "Bytes written by the log, flushes and compactions per byte written by clients.",
-             amplification->write_with_wal);
-    add_real(text, "varve_read_amplification_runs_ratio", GAUGE, "Runs searched per get.",
-             amplification->runs_per_get);
-    add_real(text, "varve_read_amplification_blocks_ratio", GAUGE, "Data blocks searched per get.",
-             amplification->blocks_per_get);
-    add_real(text, "varve_space_amplification_ratio", GAUGE,
-             "Bytes in tables per estimated byte of live data.", amplification->space);
-    add_real(text, "varve_bloom_false_positive_ratio", GAUGE,
-             "Share of Bloom filter lookups of missing keys that were false positives.",
-             amplification->false_positives);
 }
 
 /* Histograms. */
@@ -355,42 +320,6 @@ static void add_http(struct text *text, const struct meter *meter)
     add_requests(text, times, meter, add_request_times);
 }
 
-static void add_denials(struct text *text, const struct meter *meter)
-{
-    static const char name[] = "varve_http_auth_failures_total";
-    begin_metric(text, name, COUNTER, "Requests that were denied, by reason.");
-    for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
-        char labels[64];
-        snprintf(labels, sizeof labels, "{reason=\"%s\"}",
-                 meter_denial_name((enum meter_denial)denial));
-        add_uint(text, name, labels, atomic_load(&meter->denials[denial]));
-    }
-}
-
-static void add_scans(struct text *text, const struct metrics *metrics)
-{
-    static const char cut_off[] = "varve_scans_cut_off_total";
-    const struct service *service = metrics->service;
-    add_metric(text, "varve_scans", GAUGE, "Full-range scans in progress, including streams.",
-               atomic_load(&service->scans) + atomic_load(&service->streams));
-    add_metric(text, "varve_streams", GAUGE, "Running streams.", atomic_load(&service->streams));
-    add_metric(text, "varve_scans_limit", GAUGE,
-               "The setting max_streams: the limit on streams and, separately, on other scans.",
-               metrics->settings->config.max_streams);
-    add_metric(text, "varve_streams_started_total", COUNTER, "Streams started.",
-               atomic_load(&metrics->meter.streams_started));
-    add_metric(text, "varve_stream_items_total", COUNTER,
-               "Items returned by streaming range scans.",
-               atomic_load(&metrics->meter.stream_items));
-    begin_metric(text, cut_off, COUNTER, "Full-range scans that were aborted, by reason.");
-    for (int cut = CANCEL_NONE + 1; cut < CANCEL_REASON_COUNT; cut++) {
-        char labels[48];
-        snprintf(labels, sizeof labels, "{reason=\"%s\"}",
-                 cancel_reason_label((enum cancel_reason)cut));
-        add_uint(text, cut_off, labels, atomic_load(&metrics->meter.scans_cut[cut]));
-    }
-}
-
 static void add_service(struct text *text, const struct metrics *metrics)
 {
     struct service *service = metrics->service;
@@ -411,14 +340,6 @@ static void add_service(struct text *text, const struct metrics *metrics)
         add_uint(text, "varve_state", labels, health.state == (enum health_state)state);
     }
     add_http(text, meter);
-    add_denials(text, meter);
-    begin_metric(text, "varve_config_reloads_total", COUNTER, "Reloads, by result.");
-    add_uint(text, "varve_config_reloads_total", "{result=\"ok\"}", atomic_load(&service->reloads));
-    add_uint(text, "varve_config_reloads_total", "{result=\"failed\"}",
-             atomic_load(&service->reloads_failed));
-    add_metric(text, "varve_log_lines_dropped_total", COUNTER,
-               "Log lines that were dropped because the log output was blocked.",
-               logger_dropped(service->logger));
     if (metrics->settings->tls != NULL)
         add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
                    "When the certificate expires, in unix seconds.",
@@ -428,51 +349,6 @@ static void add_service(struct text *text, const struct metrics *metrics)
                    "When the newest backup was made, in unix seconds. 0: there is none.",
                    atomic_load(&service->backups.newest_ms) / 1000);
     add_deferred(text, meter);
-    add_metric(text, "varve_http_request_body_bytes_total", COUNTER, "Bytes of bodies received.",
-               atomic_load(&meter->bytes_in));
-    add_metric(text, "varve_http_response_body_bytes_total", COUNTER, "Bytes of bodies sent.",
-               atomic_load(&meter->bytes_out));
-    add_metric(text, "varve_http_connections", GAUGE,
-               "Open connections, including those of resp_listen.",
-               atomic_load(&service->connections));
-    add_metric(
-        text, "varve_http_connections_limit", GAUGE, "Limit of connections.",
-        file_shares_served(service->connection_files, metrics->settings->config.max_connections));
-    add_metric(text, "varve_http_connections_accepted_total", COUNTER, "Connections accepted.",
-               atomic_load(&meter->connections_accepted));
-    add_metric(text, "varve_http_connections_refused_total", COUNTER,
-               "Connections refused because of the connection limit.",
-               atomic_load(&meter->connections_refused));
-    add_metric(text, "varve_http_connections_timed_out_total", COUNTER,
-               "Connections closed because they were idle or too slow.",
-               atomic_load(&meter->connections_timed_out));
-    add_metric(text, "varve_http_body_bytes_in_flight", GAUGE, "Bytes reserved for bodies.",
-               atomic_load(&service->body_bytes));
-    add_metric(text, "varve_http_response_bytes_in_flight", GAUGE,
-               "Bytes reserved for large responses.", atomic_load(&service->response_bytes));
-    add_metric(text, "varve_http_response_bytes_in_flight_limit", GAUGE,
-               "Memory limit for large responses.", atomic_load(&service->response_bytes_max));
-    add_metric(text, "varve_http_responses_refused_total", COUNTER,
-               "Responses refused because of the memory limit for large responses.",
-               atomic_load(&service->responses_refused));
-    add_scans(text, metrics);
-    add_figures(text, metrics_command_figures, metrics_command_figure_count, meter);
-}
-
-static void add_process(struct text *text, const struct metrics *metrics)
-{
-    struct process_info info = {0};
-    process_info_read(&info);
-    add_real(text, "process_cpu_seconds_total", COUNTER, "User and system time used.",
-             info.cpu_seconds);
-    add_metric(text, "process_resident_memory_bytes", GAUGE, "Resident memory.",
-               info.resident_bytes);
-    add_metric(text, "process_virtual_memory_bytes", GAUGE, "Virtual memory.", info.virtual_bytes);
-    add_metric(text, "process_open_fds", GAUGE, "Open file descriptors.", info.open_fds);
-    add_metric(text, "process_max_fds", GAUGE, "File descriptors allowed.", info.max_fds);
-    add_metric(text, "process_start_time_seconds", GAUGE,
-               "When the process started, in unix seconds.",
-               (uint64_t)metrics->service->started_at);
 }
 
 static void add_history(struct text *text, uint64_t history)
@@ -484,34 +360,21 @@ static void add_history(struct text *text, uint64_t history)
     add_uint(text, "varve_history_info", labels, 1);
 }
 
-static void add_disk(struct text *text, const struct metrics *metrics)
-{
-    struct disk_space *space = &metrics->service->disk_space;
-    add_metric(text, "varve_disk_size_bytes", GAUGE, "Size of the store's file system.",
-               atomic_load(&space->size_bytes));
-    add_metric(text, "varve_disk_free_bytes", GAUGE, "Free space that the store may use.",
-               atomic_load(&space->free_bytes));
-}
-
 enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *out)
 {
     struct text text = {.out = out};
     add_service(&text, metrics);
+    add_figures(&text, metrics);
     if (metrics->has_store) {
-        add_figures(&text, metrics_figures, metrics_figure_count, &metrics->stats);
         add_real(&text, "varve_clock_lead_seconds", GAUGE,
                  "How far the key expiry clock is ahead of the wall clock.",
                  (double)metrics->stats.clock_lead_ms / 1e3);
         add_history(&text, metrics->stats.history);
-        add_memory(&text, &metrics->stats);
         add_levels(&text, &metrics->stats);
         add_stall(&text, &metrics->stats);
         add_compactions(&text, &metrics->stats);
-        add_amplification(&text, &metrics->stats.amplification);
         add_store_latency(&text, metrics);
         add_group_sizes(&text, &metrics->stats);
     }
-    add_disk(&text, metrics);
-    add_process(&text, metrics);
     return text.status;
 }
