@@ -37,7 +37,7 @@ struct varve_snapshot;
  * VARVE_LOCKED: it is open already. VARVE_NOT_FOUND: no store, and create_if_missing is false.
  * VARVE_EXISTS: error_if_exists is set. VARVE_UNSUPPORTED: a newer format, or another engine's
  * files. VARVE_INVALID: a bad option, not a directory, or a backup (restore it, or copy it first).
- * VARVE_CORRUPT, VARVE_IO, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+ * VARVE_CORRUPT, VARVE_IO, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_NO_THREADS. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_open(const char *path,
                                                         const struct varve_options *options,
                                                         struct varve_db **ret_db,

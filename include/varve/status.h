@@ -35,7 +35,8 @@ extern "C" {
     X(OUTCOME_UNKNOWN, -9, "the write may or may not have happened")                               \
     X(CLOSED, -10, "the store is closed")                                                          \
     X(LOCKED, -11, "another process holds the store")                                              \
-    X(UNSUPPORTED, -12, "a newer or unknown format")
+    X(UNSUPPORTED, -12, "a newer or unknown format")                                               \
+    X(NO_THREADS, -15, "cannot start a thread")
 
 enum varve_status {
 #define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),

@@ -8,9 +8,9 @@
 
 #include <varve/status.h>
 
-/* The errno is kept for the two statuses that have several causes. Each has its own variable,
+/* The errno is kept for the statuses that have several causes. Each has its own variable,
  * because cleaning up after a failure may fail with another status. */
-static _Thread_local int io_errno, no_space_errno;
+static _Thread_local int io_errno, no_space_errno, no_files_errno;
 
 __attribute__((noinline)) enum varve_status status_raise(enum varve_status status)
 {
@@ -27,7 +27,26 @@ enum varve_status status_raise_errno(enum varve_status status, int error)
         io_errno = error;
     else if (status == VARVE_NO_SPACE)
         no_space_errno = error;
+    else if (status == VARVE_NO_FILES)
+        no_files_errno = error;
     return status;
+}
+
+enum varve_status status_of_errno(int error)
+{
+    switch (error) {
+    case ENOSPC:
+    case EDQUOT:
+    case EFBIG: /* the file size limit was hit; writing to a new file may still work */
+        return status_raise_errno(VARVE_NO_SPACE, error);
+    case EMFILE:
+    case ENFILE:
+        return status_raise_errno(VARVE_NO_FILES, error);
+    case ENOMEM:
+        return status_raise(VARVE_NO_MEMORY);
+    default:
+        return status_raise_errno(VARVE_IO, error);
+    }
 }
 
 const char *status_reason(enum varve_status status)
@@ -36,6 +55,15 @@ const char *status_reason(enum varve_status status)
         return "Disk quota exceeded";
     if (status == VARVE_NO_SPACE && no_space_errno == EFBIG)
         return "File too large; check ulimit -f, or under systemd LimitFSIZE=";
+    if (status == VARVE_NO_FILES && no_files_errno == ENFILE)
+        return "the system is out of file descriptors; check sysctl fs.file-max";
+    if (status == VARVE_NO_FILES && no_files_errno == EMFILE)
+        return "out of file descriptors; check ulimit -n, or under systemd LimitNOFILE=";
+    if (status == VARVE_NO_FILES && no_files_errno == ENOSPC)
+        return "too many watched file descriptors; check sysctl fs.epoll.max_user_watches";
+    if (status == VARVE_NO_THREADS)
+        return "cannot start a thread; check the limits on threads (ulimit -u, under systemd "
+               "TasksMax=, a container's pids limit) and on address space (ulimit -v)";
     if (status != VARVE_IO || io_errno == 0)
         return varve_status_text(status);
     switch (io_errno) {

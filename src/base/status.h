@@ -16,14 +16,17 @@
 /* Returns `status`. */
 enum varve_status status_raise(enum varve_status status);
 
-/* Like status_raise, for a failed system call. If `status` is VARVE_IO or VARVE_NO_SPACE, saves
- * the errno `error` for status_reason. */
+/* Like status_raise, for a failed system call. Saves the errno `error` for status_reason. */
 enum varve_status status_raise_errno(enum varve_status status, int error);
+
+/* Raises the status for the errno of a failed system call: VARVE_NO_SPACE, VARVE_NO_FILES or
+ * VARVE_NO_MEMORY for a limit, and VARVE_IO for everything else. */
+enum varve_status status_of_errno(int error);
 
 /* Returns the reason for a failure, for use in a message. If `status` is VARVE_IO and this thread's
  * last VARVE_IO came from a system call, the text describes the errno ("Permission denied"), with
- * advice for common setup mistakes. For VARVE_NO_SPACE it names a quota or a file size limit, if
- * that caused this thread's last such failure of a system call. Otherwise it is
+ * advice for common setup mistakes. For VARVE_NO_SPACE, VARVE_NO_FILES and VARVE_NO_THREADS it
+ * names the limit that caused this thread's last such failure of a system call. Otherwise it is
  * varve_status_text(status). The text is valid until this thread's next call. */
 const char *status_reason(enum varve_status status);
 

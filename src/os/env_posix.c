@@ -79,17 +79,8 @@ enum varve_status posix_status(int error)
     case EEXIST:
     case ENOTEMPTY:
         return VARVE_EXISTS;
-    case ENOSPC:
-    case EDQUOT:
-    case EFBIG: /* the file size limit was hit; writing to a new file may still work */
-        return status_raise_errno(VARVE_NO_SPACE, error);
-    case EMFILE:
-    case ENFILE:
-        return status_raise(VARVE_NO_FILES);
-    case ENOMEM:
-        return status_raise(VARVE_NO_MEMORY);
     default:
-        return status_raise_errno(VARVE_IO, error);
+        return status_of_errno(error);
     }
 }
 

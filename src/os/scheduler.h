@@ -24,7 +24,7 @@ struct scheduler_task {
 };
 
 /* `name` (up to 15 bytes) names the threads, and is borrowed until the scheduler is freed.
- * VARVE_NO_MEMORY, VARVE_IO (cannot create a thread). */
+ * VARVE_NO_MEMORY, VARVE_NO_THREADS. */
 MUST_CHECK enum varve_status scheduler_new(const char *name, size_t threads,
                                            struct scheduler **ret_scheduler);
 void scheduler_free(struct scheduler *scheduler); /* must have no tasks left; accepts NULL */

@@ -15,7 +15,7 @@
 
 static enum varve_status system_error(const char *path, struct varve_error *ret_error)
 {
-    return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : VARVE_IO, path,
+    return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno), path,
                      STATUS_NO_OFFSET, "cannot be read: %s", strerror(errno));
 }
 

@@ -188,6 +188,12 @@ void rwlock_write_unlock(struct rwlock *lock)
     must(pthread_rwlock_unlock(&lock->lock));
 }
 
+enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context), void *context)
+{
+    return pthread_create(ret_thread, NULL, run, context) == 0 ? VARVE_OK
+                                                               : status_raise(VARVE_NO_THREADS);
+}
+
 void sleep_us(uint64_t us)
 {
     struct timespec rest = {.tv_sec = (time_t)(us / 1000000),

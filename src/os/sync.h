@@ -10,6 +10,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "base/status.h"
+
 struct mutex {
     pthread_mutex_t lock;
     _Atomic uintptr_t holder; /* the owning thread; 0: unlocked */
@@ -49,6 +51,10 @@ void rwlock_write_unlock(struct rwlock *lock);
 
 /* Uses the monotonic clock. */
 void sleep_us(uint64_t us);
+
+/* Starts a joinable thread. VARVE_NO_THREADS: a limit on threads or on memory is reached. */
+MUST_CHECK enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context),
+                                          void *context);
 
 /* The number of the processor that runs this thread. Only a hint: it may change at any time, and is
  * arbitrary if the system does not report it. */

@@ -61,7 +61,7 @@ static int serve(const struct service_config *config, const struct reload_source
     logger.for_journald = journald_reads(STDERR_FILENO);
     enum varve_status status = logger_start_writer(&logger);
     if (status != VARVE_OK) {
-        fprintf(stderr, "varved: cannot start the log thread: %s\n", status_reason(status));
+        fprintf(stderr, "varved: %s\n", status_reason(status));
         return SERVER_EXIT_FAILURE;
     }
     crash_save_log(&logger);

@@ -53,7 +53,7 @@ struct stop_limit *stop_limit_begin(const struct logger *logger, const char *wha
             .logger = logger, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
         mutex_init(&limit->mu.lock);
         cond_init(&limit->mu.wake);
-        if (pthread_create(&limit->thread, NULL, wait_for_end, limit) == 0)
+        if (thread_start(&limit->thread, wait_for_end, limit) == VARVE_OK)
             return limit;
         cond_deinit(&limit->mu.wake);
         mutex_deinit(&limit->mu.lock);

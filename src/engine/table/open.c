@@ -160,7 +160,7 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
     if (it->status != VARVE_OK)
         return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
                          "the block after entry %" PRIu64 " of the table: %s", pass->entries,
-                         varve_status_text(it->status));
+                         status_reason(it->status));
     bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||

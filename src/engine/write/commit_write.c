@@ -180,7 +180,7 @@ static void sync_marker_append(struct commit_write *write)
     if (status != VARVE_OK) {
         status = frame_failed(write, status);
         log_write(&core->log, VARVE_LOG_WARNING, "cannot write the sync marker to the log: %s",
-                  varve_status_text(status));
+                  status_reason(status));
     }
     wal->marked_offset = synced_offset;
 }

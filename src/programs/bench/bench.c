@@ -162,7 +162,7 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
             watch_start(options->watch ? bench->path : NULL, is_told ? &progress : NULL, &watch);
     if (status != VARVE_OK)
         return error_set(bench->ret_error, status, NULL, STATUS_NO_OFFSET,
-                         "cannot start monitoring the run: %s", varve_status_text(status));
+                         "cannot start monitoring the run: %s", status_reason(status));
     status = runner_run(config, &bench->result, bench->ret_error);
     *ret_table_space_most_bytes = watch_stop(watch);
     return status;

@@ -51,7 +51,7 @@ static enum varve_status log_close(void *self, struct varve_error *ret_error)
     int result = close(store->fd);
     mutex_deinit(&store->lock);
     free(store);
-    return result == 0 ? VARVE_OK : fail(status_raise_errno(VARVE_IO, errno), NULL, ret_error);
+    return result == 0 ? VARVE_OK : fail(status_of_errno(errno), NULL, ret_error);
 }
 
 static enum varve_status log_destroy(const char *path, struct varve_error *ret_error)
@@ -61,7 +61,7 @@ static enum varve_status log_destroy(const char *path, struct varve_error *ret_e
     if (status == VARVE_OK &&
         ((unlink((const char *)file.data) != 0 && errno != ENOENT) ||
          (rmdir(path) != 0 && errno != ENOENT && errno != ENOTEMPTY && errno != EEXIST)))
-        status = status_raise_errno(VARVE_IO, errno);
+        status = status_of_errno(errno);
     buf_deinit(&file);
     return status == VARVE_OK ? VARVE_OK : fail(status, path, ret_error);
 }

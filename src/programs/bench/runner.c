@@ -241,7 +241,7 @@ enum varve_status runner_run(const struct run_config *config, struct run_result 
             &pool);
     if (status != VARVE_OK) {
         status = error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s: cannot start: %s",
-                           config->workload->name, varve_status_text(status));
+                           config->workload->name, status_reason(status));
         goto out;
     }
     for (size_t i = 0; i < runner.count; i++)

@@ -69,8 +69,9 @@ static enum cli_exit run_round(struct bench *bench, struct worker *workers, cons
     struct thread_pool *pool = NULL;
     struct env *env = env_posix();
     memset(&bench->latency, 0, sizeof bench->latency);
-    if (thread_pool_new(&options, &pool) != VARVE_OK)
-        return cli_fail(CLI_OTHER, "cannot start threads");
+    enum varve_status status = thread_pool_new(&options, &pool);
+    if (status != VARVE_OK)
+        return cli_fail(CLI_OTHER, "%s", status_reason(status));
     uint64_t begin_us = env_mono_us(env);
     for (size_t i = 0; i < bench->clients; i++) {
         workers[i].kind = kind;

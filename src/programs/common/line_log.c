@@ -30,11 +30,11 @@ enum varve_status line_log_open(const char *path, bool create, int *ret_fd)
 {
     int fd = open(path, O_RDWR | O_APPEND | O_CLOEXEC | (create ? O_CREAT : 0), 0666);
     if (fd < 0)
-        return status_raise_errno(errno == ENOENT ? VARVE_NOT_FOUND : VARVE_IO, errno);
+        return errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno);
     off_t size = flock(fd, LOCK_EX) == 0 ? lseek(fd, 0, SEEK_END) : -1;
     off_t whole = size >= 0 ? find_line_end(fd, size) : -1;
     if (whole < 0 || (whole < size && ftruncate(fd, whole) != 0)) {
-        enum varve_status status = status_raise_errno(VARVE_IO, errno);
+        enum varve_status status = status_of_errno(errno);
         close(fd);
         return status;
     }
@@ -84,11 +84,11 @@ enum varve_status line_log_set(int fd, struct varve_slice key, const struct varv
     for (size_t done = 0; status == VARVE_OK && done < line.size;) {
         ssize_t size = write(fd, line.data + done, line.size - done);
         if (size < 0 && errno != EINTR)
-            status = status_raise_errno(VARVE_IO, errno);
+            status = status_of_errno(errno);
         done += size > 0 ? (size_t)size : 0;
     }
     if (status == VARVE_OK && sync && fdatasync(fd) != 0)
-        status = status_raise_errno(VARVE_IO, errno);
+        status = status_of_errno(errno);
     buf_deinit(&line);
     return status;
 }
@@ -118,7 +118,7 @@ enum varve_status line_log_get(int fd, struct varve_slice key, struct buf *ret_v
         status = buf_reserve(&rest, PIECE_BYTES);
         size = status == VARVE_OK ? pread(fd, rest.data + rest.size, PIECE_BYTES, at) : 0;
         if (size < 0)
-            status = status_raise_errno(VARVE_IO, errno);
+            status = status_of_errno(errno);
         at += size > 0 ? size : 0;
         rest.size += size > 0 ? (size_t)size : 0;
         const uint8_t *line = rest.data, *end = rest.data + rest.size, *feed = NULL;

@@ -117,7 +117,7 @@ static enum varve_status content_read(const struct service *service, const char 
 {
     DIR *dir = opendir(service->config->backup_dir);
     if (dir == NULL)
-        return status_raise_errno(VARVE_IO, errno);
+        return status_of_errno(errno);
     struct buf path = {0};
     enum varve_status status = VARVE_OK;
     for (struct dirent *entry = readdir(dir); status == VARVE_OK && entry != NULL;
@@ -249,7 +249,7 @@ static void run_opening(struct thread_job *job)
     if (status == VARVE_OK)
         status = content_read(service, "", &content);
     if (status == VARVE_OK && access(dir, W_OK | X_OK) != 0)
-        status = status_raise_errno(VARVE_IO, errno);
+        status = status_of_errno(errno);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
                      status == VARVE_NOT_FOUND ? "the directory does not exist"

@@ -291,7 +291,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
                          on_log, loop, MHD_OPTION_ARRAY, options, MHD_OPTION_ARRAY,
                          tls != NULL ? tls_options : &tls_options[3], MHD_OPTION_END);
     if (http->daemon == NULL)
-        return status_raise_errno(VARVE_IO, errno);
+        return status_of_errno(errno);
     loop->library_fd = MHD_get_daemon_info(http->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;
     return VARVE_OK;
 }

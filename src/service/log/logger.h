@@ -34,7 +34,7 @@ static inline bool logger_wants(const struct logger *logger, enum varve_log_leve
 }
 
 /* Starts a thread that writes the lines, so that no other thread waits for a slow reader of the
- * log. May fail with VARVE_IO or VARVE_NO_MEMORY. */
+ * log. May fail with VARVE_NO_THREADS or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status logger_start_writer(struct logger *logger);
 /* Waits up to `timeout_ms` for queued lines to be written, then stops the writer thread. A thread
  * that hangs in a write is abandoned, so `logger` must stay valid until the process ends. */

@@ -124,16 +124,16 @@ static void *writer_main(void *context)
 
 /* Starts the thread with all signals blocked, because other threads handle them. Returns 0 or an
  * errno. */
-static int start_thread(struct log_writer *writer)
+static enum varve_status start_thread(struct log_writer *writer)
 {
     sigset_t all, before;
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
-    int error = pthread_create(&writer->thread, NULL, writer_main, writer);
+    enum varve_status status = thread_start(&writer->thread, writer_main, writer);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
-    if (error == 0)
+    if (status == VARVE_OK)
         pthread_setname_np(writer->thread, "log");
-    return error;
+    return status;
 }
 
 enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
@@ -148,12 +148,12 @@ enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
     writer->mu.filling = &writer->halves[0];
     mutex_init(&writer->mu.lock);
     cond_init(&writer->mu.filled);
-    int error = start_thread(writer);
-    if (error != 0) {
+    enum varve_status status = start_thread(writer);
+    if (status != VARVE_OK) {
         cond_deinit(&writer->mu.filled);
         mutex_deinit(&writer->mu.lock);
         free(writer);
-        return status_raise_errno(VARVE_IO, error);
+        return status;
     }
     *ret_writer = writer;
     return VARVE_OK;

@@ -23,7 +23,7 @@ struct log_writer;
 typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
 
 /* Creates a writer and starts its thread, which writes to `fd`. `fd` is borrowed. May fail with
- * VARVE_NO_MEMORY or VARVE_IO. Caller frees with log_writer_free. */
+ * VARVE_NO_MEMORY or VARVE_NO_THREADS. Caller frees with log_writer_free. */
 MUST_CHECK enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
                                             struct log_writer **ret_writer);
 /* Accepts NULL. Waits up to `timeout_ms` for the queued lines. If the reader hangs, the thread is

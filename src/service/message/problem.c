@@ -95,6 +95,7 @@ static enum problem_code code_of(enum varve_status status)
     case VARVE_BUSY:
     case VARVE_WOULD_BLOCK:
     case VARVE_LOCKED:
+    case VARVE_NO_THREADS:
         return PROBLEM_BUSY;
     case VARVE_CONFLICT:
         return PROBLEM_PRECONDITION_FAILED;

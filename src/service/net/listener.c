@@ -23,7 +23,7 @@ struct address {
 
 static enum varve_status socket_error(struct varve_error *ret_error, const char *address)
 {
-    enum varve_status status = errno == EADDRINUSE ? VARVE_LOCKED : VARVE_IO;
+    enum varve_status status = errno == EADDRINUSE ? VARVE_LOCKED : status_of_errno(errno);
     const char *advice = errno == EADDRINUSE      ? "; ss -ltnp shows which program is using it"
                          : errno == EADDRNOTAVAIL ? "; use an address of this machine"
                          : errno == EACCES        ? "; a port below 1024 needs CAP_NET_BIND_SERVICE"

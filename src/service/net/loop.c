@@ -407,6 +407,12 @@ static void *run(void *context)
     return NULL;
 }
 
+/* For epoll, ENOSPC is the limit on watched descriptors, not a full disk. */
+static enum varve_status status_of_epoll(int error)
+{
+    return error == ENOSPC ? status_raise_errno(VARVE_NO_FILES, error) : status_of_errno(error);
+}
+
 /* The mailbox is watched edge-triggered, so that its eventfd never has to be read. */
 static enum varve_status open_files(struct event_loop *loop)
 {
@@ -417,9 +423,9 @@ static enum varve_status open_files(struct event_loop *loop)
     loop->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
     if (loop->epoll_fd < 0 ||
         epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, loop->mailbox.wake_fd, &event) != 0)
-        return status_raise_errno(VARVE_NO_FILES, errno);
+        return status_of_epoll(errno);
     watch_listener(loop, true);
-    return loop->accepts ? VARVE_OK : status_raise_errno(VARVE_IO, errno);
+    return loop->accepts ? VARVE_OK : status_of_epoll(errno);
 }
 
 enum varve_status event_loop_new(const struct protocol *protocol, struct service *service,
@@ -464,9 +470,9 @@ void event_loop_free(struct event_loop *loop)
 
 enum varve_status event_loop_start(struct event_loop *loop)
 {
-    int error = pthread_create(&loop->thread, NULL, run, loop);
-    if (error != 0)
-        return status_raise_errno(VARVE_IO, error);
+    enum varve_status status = thread_start(&loop->thread, run, loop);
+    if (status != VARVE_OK)
+        return status;
     loop->has_thread = true;
     char name[16];
     snprintf(name, sizeof name, "%s-%u", loop->protocol->name, loop->index);

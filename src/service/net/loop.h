@@ -91,7 +91,8 @@ MUST_CHECK enum varve_status event_loop_new(const struct protocol *protocol,
                                             struct event_loop **ret_loop);
 void event_loop_free(struct event_loop *loop); /* accepts NULL */
 
-/* Starts the thread. VARVE_IO. To end it, call event_loop_drain and then event_loop_join. */
+/* Starts the thread. VARVE_NO_THREADS. To end it, call event_loop_drain and then event_loop_join.
+ */
 MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 
 /* Starts a graceful shutdown and returns at once. The loop closes the listener and idle

@@ -6,6 +6,7 @@
  */
 #include "service/net/mailbox.h"
 
+#include <errno.h>
 #include <stddef.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -38,7 +39,7 @@ enum varve_status mailbox_init(struct mailbox *mailbox)
     *mailbox = (struct mailbox){.receiver.deliver = receive};
     mailbox->gathered_end = &mailbox->gathered;
     mailbox->wake_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-    return mailbox->wake_fd >= 0 ? VARVE_OK : status_raise(VARVE_NO_FILES);
+    return mailbox->wake_fd >= 0 ? VARVE_OK : status_of_errno(errno);
 }
 
 void mailbox_deinit(struct mailbox *mailbox)

@@ -23,7 +23,7 @@ struct mailbox {
     struct varve_write_request *gathered, **gathered_end;
 };
 
-/* May fail with VARVE_NO_FILES. Call mailbox_deinit in any case. */
+/* VARVE_NO_FILES, VARVE_NO_MEMORY. Call mailbox_deinit in any case. */
 MUST_CHECK enum varve_status mailbox_init(struct mailbox *mailbox);
 void mailbox_deinit(struct mailbox *mailbox);
 
