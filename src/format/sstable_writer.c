@@ -62,8 +62,8 @@ enum varve_status sstable_writer_new(struct env *env, const char *path,
     };
     block_builder_init(&writer->data, options->restart_interval);
     block_builder_init(&writer->index, INDEX_RESTART_INTERVAL);
-    enum varve_status status =
-        env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &writer->file);
+    const unsigned flags = ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE;
+    enum varve_status status = path != NULL ? env_open(env, path, flags, &writer->file) : VARVE_OK;
     if (status != VARVE_OK) {
         sstable_writer_free(writer);
         return status;
@@ -94,13 +94,15 @@ static enum varve_status out_write(struct sstable_writer *writer)
 {
     if (writer->out.size == 0)
         return VARVE_OK;
-    enum varve_status status =
-        env_file_write(writer->file, writer->out_offset, buf_slice(&writer->out));
-    if (status != VARVE_OK)
-        return status;
-    /* Starts writeback now. Otherwise the final sync would flush the whole table at once and delay
-     * all other I/O. */
-    env_file_will_sync(writer->file, writer->out_offset, writer->out.size);
+    if (writer->file != NULL) {
+        enum varve_status status =
+            env_file_write(writer->file, writer->out_offset, buf_slice(&writer->out));
+        if (status != VARVE_OK)
+            return status;
+        /* Starts writeback now. Otherwise the final sync would flush the whole table at once and
+         * delay all other I/O. */
+        env_file_will_sync(writer->file, writer->out_offset, writer->out.size);
+    }
     writer->out_offset += writer->out.size;
     buf_clear(&writer->out);
     return VARVE_OK;
@@ -342,6 +344,16 @@ static enum varve_status meta_store(struct sstable_writer *writer)
     return buf_append(&writer->out, bytes, sizeof bytes);
 }
 
+static enum varve_status file_finish(struct sstable_writer *writer)
+{
+    enum varve_status status = env_file_sync(writer->file);
+    if (status != VARVE_OK)
+        return status;
+    status = env_file_close(writer->file);
+    writer->file = NULL;
+    return status;
+}
+
 enum varve_status sstable_writer_finish(struct sstable_writer *writer,
                                         struct sstable_properties *ret_properties,
                                         uint64_t *ret_file_bytes)
@@ -364,11 +376,7 @@ enum varve_status sstable_writer_finish(struct sstable_writer *writer,
     status = out_write(writer);
     if (status != VARVE_OK)
         return status;
-    status = env_file_sync(writer->file);
-    if (status != VARVE_OK)
-        return status;
-    status = env_file_close(writer->file);
-    writer->file = NULL;
+    status = writer->file != NULL ? file_finish(writer) : VARVE_OK;
     if (status != VARVE_OK)
         return status;
     *ret_file_bytes = writer->out_offset;

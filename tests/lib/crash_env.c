@@ -25,7 +25,7 @@ struct crash_env {
         struct mutex lock;
         struct crash_fs fs;
         struct prng prng;
-        uint64_t operations, cut_after;
+        uint64_t operations, cut_after, written_bytes;
         bool is_cut;
         size_t handles;
         uint64_t capacity_bytes; /* 0: no limit, SPACE_BYTES are always free */
@@ -133,6 +133,7 @@ static enum varve_status file_write(struct env_file *file, uint64_t offset, stru
     if (!has_room_locked(self->crash, self->inode, offset + data.size))
         return crash_end(self->crash, VARVE_NO_SPACE);
     crash_inode_write(self->inode, offset, data);
+    self->crash->mu.written_bytes += data.size;
     return crash_end(self->crash, crash_count_locked(self->crash));
 }
 
@@ -579,6 +580,14 @@ uint64_t crash_env_free_bytes(struct crash_env *crash)
 {
     mutex_lock(&crash->mu.lock);
     uint64_t bytes = free_bytes_locked(crash);
+    mutex_unlock(&crash->mu.lock);
+    return bytes;
+}
+
+uint64_t crash_env_written_bytes(struct crash_env *crash)
+{
+    mutex_lock(&crash->mu.lock);
+    uint64_t bytes = crash->mu.written_bytes;
     mutex_unlock(&crash->mu.lock);
     return bytes;
 }

@@ -71,6 +71,8 @@ struct crash_env *crash_env_clone(struct crash_env *crash);
  * change nothing. Directory entries need no space. 0: no limit (the default, also for images). */
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes);
 uint64_t crash_env_free_bytes(struct crash_env *crash);
+/* The size of all successful writes so far. */
+uint64_t crash_env_written_bytes(struct crash_env *crash);
 
 /* Sets the wall clock, as an administrator or a time server would: the uptime does not advance.
  * Neither of these two clocks runs by itself; the monotonic clock is the real one. */

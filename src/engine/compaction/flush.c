@@ -11,20 +11,26 @@
 #include "engine/table/merge_iterator.h"
 #include "engine/wal/reserve.h"
 
-enum varve_status flush_write_table(struct version_set *versions, struct entry_iterator *input,
-                                    struct snapshots_keep keep, struct manifest_edit *edit)
+static struct merge_job job_make(struct version_set *versions, struct entry_iterator *input,
+                                 struct snapshots_keep keep)
 {
     uint64_t now_ms = core_store_time_ms(versions->core);
-    struct merge_job job = {
+    return (struct merge_job){
         .core = versions->core,
         .versions = versions,
         .input = input,
         .keep = keep,
-        .run_id = manifest_new_run_id(&versions->manifest),
         .table_bytes = UINT64_MAX,
         .time_min_ms = now_ms,
         .time_max_ms = now_ms,
     };
+}
+
+enum varve_status flush_write_table(struct version_set *versions, struct entry_iterator *input,
+                                    struct snapshots_keep keep, struct manifest_edit *edit)
+{
+    struct merge_job job = job_make(versions, input, keep);
+    job.run_id = manifest_new_run_id(&versions->manifest);
     return merge_run(&job, edit);
 }
 
@@ -71,9 +77,7 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
     read_state_unref(read_state);
     if (status != VARVE_OK)
         return status;
-    status = wal_sync_active(wal);
-    if (status == VARVE_OK)
-        status = wal_seal(wal); /* after the sync, in case the memtable was rotated */
+    status = wal_sync_all(wal);
     if (status != VARVE_OK) {
         entry_iterator_free(newer);
         return status;
@@ -83,8 +87,21 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
     return sweep_iterator_new(all, newer, keep, input);
 }
 
+/* Makes room for the table of `input`. If it cannot fit, sets *ret_too_large and returns
+ * VARVE_NO_SPACE. */
+static enum varve_status table_room_make(const struct flush *flush, struct entry_iterator *input,
+                                         struct snapshots_keep keep, bool *ret_too_large)
+{
+    const struct merge_job job = job_make(flush->versions, input, keep);
+    struct merge_size size = {0};
+    enum varve_status status = merge_measure(&job, &size);
+    *ret_too_large = status == VARVE_OK && !reserve_make_room(flush->reserve, size.disk_bytes);
+    return *ret_too_large ? status_raise(VARVE_NO_SPACE) : status;
+}
+
+/* With `lacks_space`, writes as little as possible, and nothing if the table is too large. */
 static enum varve_status flush_memtable(const struct flush *flush, struct memtable *memtable,
-                                        bool lacks_space)
+                                        bool lacks_space, bool *ret_too_large)
 {
     struct wal_set *wal = flush->wal;
     struct version_set *versions = flush->versions;
@@ -102,6 +119,8 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         status = memtable_iterator_new(memtable, &input);
     if (status == VARVE_OK && lacks_space)
         status = hidden_leave_out(wal, memtable, keep, &input);
+    if (status == VARVE_OK && lacks_space)
+        status = table_room_make(flush, input, keep, ret_too_large);
     if (status == VARVE_OK)
         status = flush_write_table(versions, input, keep, &edit);
     if (status != VARVE_OK)
@@ -123,12 +142,21 @@ out:
     return status;
 }
 
-/* True if a flush ran out of space. Also true if it is unknown whether the manifest contains the
- * flush's edit: the next attempt resolves that first. */
-static bool lacks_space(const struct core *core, enum varve_status status)
+/* Flushes the memtable. If the disk is full, uses the reserve and sweeps tables. */
+static enum varve_status flush_finding_space(const struct flush *flush, struct memtable *memtable)
 {
-    return status == VARVE_NO_SPACE ||
-           (status == VARVE_OUTCOME_UNKNOWN && core_state(core) != VARVE_STATE_READ_ONLY);
+    bool too_large = false;
+    enum varve_status status = VARVE_NO_SPACE;
+    if (core_space(flush->core).free_bytes >= memtable_used_bytes(memtable))
+        status = flush_memtable(flush, memtable, false, &too_large);
+    for (bool again = core_lacks_space(flush->core, status); again;) {
+        too_large = false;
+        status = flush_memtable(flush, memtable, true, &too_large);
+        again =
+            core_lacks_space(flush->core, status) &&
+            ((!too_large && reserve_free_space(flush->reserve)) || sweep_free_space(flush->sweep));
+    }
+    return status;
 }
 
 enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
@@ -149,19 +177,12 @@ enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
     }
     read_state_unref(read_state);
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
-        status = flush_memtable(flush, oldest, false);
-        if (lacks_space(core, status))
-            status = flush_memtable(flush, oldest, true);
-        while (lacks_space(core, status) &&
-               (reserve_free_space_for(flush->reserve, RESERVE_FOR_FLUSH) ||
-                sweep_free_space(flush->sweep, 2 * memtable_used_bytes(oldest))))
-            status = flush_memtable(flush, oldest, true);
+        reserve_job_begin(flush->reserve);
+        status = flush_finding_space(flush, oldest);
         flushed = status == VARVE_OK;
-        if (flushed) {
+        if (flushed)
             core_space_back(core, CORE_NO_SPACE_TABLES);
-            reserve_adapt(flush->reserve);
-        }
-        reserve_check(flush->reserve);
+        reserve_job_end(flush->reserve);
         if (status == VARVE_IO)
             core_read_only(core, status, "flushing a memtable");
         else if (status == VARVE_NO_SPACE)

@@ -26,9 +26,9 @@ struct flush {
  * read-only. */
 MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed);
 
-/* Writes the entries of `input`, except obsolete ones, to a level-0 table in a new run, and adds
- * the table to `edit`. The file and its name are durable on return. On failure the file is
- * removed. */
+/* Writes the entries of `input`, except obsolete ones, to a new run of level 0, and adds its
+ * tables to `edit`: one, unless the disk is small. Files and names are durable on return. On
+ * failure the files are removed. */
 MUST_CHECK enum varve_status flush_write_table(struct version_set *versions,
                                                struct entry_iterator *input,
                                                struct snapshots_keep keep,

@@ -4,6 +4,7 @@
  * dropped if no snapshot sees it. */
 #include "engine/compaction/merge.h"
 
+#include "base/minmax.h"
 #include "engine/core/core.h"
 #include "engine/core/options.h"
 #include "engine/manifest/manifest.h"
@@ -19,10 +20,13 @@
  * and 14 bits one in 550. The upper tiers hold about a third as many keys as the last level, so the
  * average cost is one more bit per key. */
 #define FILTER_BITS_MORE 4u
+#define DISK_BLOCK_BYTES 4096u
 
 struct merge_output {
     const struct merge_job *job;
-    struct manifest_edit *edit;
+    struct manifest_edit *edit; /* NULL: the tables are only measured */
+    struct merge_size size;
+    uint64_t table_bytes;
     struct sstable_writer *writer; /* the open table, NULL between tables */
     uint64_t file_id;
     enum compression compression;
@@ -51,8 +55,12 @@ static enum varve_status output_begin(struct merge_output *output)
     char path[FILENAME_BYTES_MAX];
     struct core *core = output->job->core;
     bool last_level = output->job->level + 1 >= core->options.max_levels;
-    enum varve_status status = live_files_new_table(
-        &output->job->versions->live, &output->job->versions->manifest, &output->file_id);
+    struct version_set *versions = output->job->versions;
+    enum varve_status status = VARVE_OK;
+    if (output->edit != NULL)
+        status = live_files_new_table(&versions->live, &versions->manifest, &output->file_id);
+    else
+        output->file_id = atomic_load(&versions->manifest.next_file_id);
     output->superseded_count = output->superseded_min = output->superseded_max = 0;
     output->compression = options_compression(last_level ? core->options.compression_bottom
                                                          : core->options.compression);
@@ -66,12 +74,14 @@ static enum varve_status output_begin(struct merge_output *output)
         .time_max_ms = output->job->time_max_ms,
         .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
     };
+    if (output->edit == NULL)
+        return sstable_writer_new(core->env, NULL, &options, &output->writer);
     if (status == VARVE_OK)
         status = filename_path(path, core->dir, FILE_TABLE, output->file_id);
     if (status == VARVE_OK)
         status = sstable_writer_new(core->env, path, &options, &output->writer);
     if (status != VARVE_OK)
-        live_files_forget(&output->job->versions->live, output->file_id);
+        live_files_forget(&versions->live, output->file_id);
     return status;
 }
 
@@ -80,7 +90,10 @@ static enum varve_status output_end(struct merge_output *output)
     struct sstable_properties properties = {0};
     uint64_t file_bytes = 0;
     enum varve_status status = sstable_writer_finish(output->writer, &properties, &file_bytes);
-    if (status == VARVE_OK) {
+    output->size.entries += properties.entry_count;
+    output->size.file_bytes += file_bytes;
+    output->size.disk_bytes += (file_bytes / DISK_BLOCK_BYTES + 1) * DISK_BLOCK_BYTES;
+    if (status == VARVE_OK && output->edit != NULL) {
         struct manifest_table table = table_describe(&properties, file_bytes);
         table.level = output->job->level;
         table.run_id = output->job->run_id;
@@ -104,7 +117,8 @@ static void output_abort(struct merge_output *output)
         return;
     sstable_writer_free(output->writer);
     output->writer = NULL;
-    version_set_remove_table(output->job->versions, output->file_id);
+    if (output->edit != NULL)
+        version_set_remove_table(output->job->versions, output->file_id);
 }
 
 struct merge_key_state {
@@ -216,7 +230,8 @@ static bool output_is_full(struct merge_output *output, struct varve_slice user_
     if (output->writer == NULL)
         return false;
     uint64_t bytes = sstable_writer_bytes(output->writer);
-    return bytes >= job->table_bytes || (passed_boundary && bytes >= job->boundary_bytes) || always;
+    return bytes >= output->table_bytes || (passed_boundary && bytes >= job->boundary_bytes) ||
+           always;
 }
 
 static enum varve_status merge_step(struct merge_output *output, struct merge_key_state *state)
@@ -244,17 +259,17 @@ static bool merge_is_cancelled(const struct merge_job *job, size_t *passed, size
     return job->cancelled != NULL && job->cancelled(job->context);
 }
 
-enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit)
+static enum varve_status merge_all(struct merge_output *output)
 {
-    struct merge_output output = {.job = job, .edit = edit};
+    const struct merge_job *job = output->job;
     struct merge_key_state state = {0};
-    size_t added_before = edit->added_count;
     enum varve_status status = VARVE_OK;
     size_t passed = 0, passed_bytes = 0;
 
+    output->table_bytes = min_u64(job->table_bytes, core_space(job->core).max_table_bytes);
     job->input->ops->seek_first(job->input);
     while (status == VARVE_OK && job->input->valid) {
-        status = merge_step(&output, &state);
+        status = merge_step(output, &state);
         if (status == VARVE_OK && merge_is_cancelled(job, &passed, &passed_bytes))
             status = VARVE_CLOSED;
         if (status == VARVE_OK)
@@ -262,16 +277,31 @@ enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *e
     }
     if (status == VARVE_OK)
         status = job->input->status;
-    if (status == VARVE_OK && output.writer != NULL)
-        status = output_end(&output);
-    if (status == VARVE_OK)
-        status = env_sync_dir(job->core->env, job->core->dir);
-    if (status != VARVE_OK) {
-        output_abort(&output);
-        version_set_remove_outputs(job->versions, edit, added_before);
-    }
+    if (status == VARVE_OK && output->writer != NULL)
+        status = output_end(output);
+    output_abort(output);
     buf_deinit(&state.user_key);
     buf_deinit(&state.tombstone);
+    return status;
+}
+
+enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit)
+{
+    struct merge_output output = {.job = job, .edit = edit};
+    size_t added_before = edit->added_count;
+    enum varve_status status = merge_all(&output);
+    if (status == VARVE_OK)
+        status = env_sync_dir(job->core->env, job->core->dir);
+    if (status != VARVE_OK)
+        version_set_remove_outputs(job->versions, edit, added_before);
+    return status;
+}
+
+enum varve_status merge_measure(const struct merge_job *job, struct merge_size *ret_size)
+{
+    struct merge_output output = {.job = job};
+    enum varve_status status = merge_all(&output);
+    *ret_size = output.size;
     return status;
 }
 

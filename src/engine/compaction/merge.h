@@ -22,7 +22,7 @@ struct merge_job {
     struct snapshots_keep keep;   /* what snapshots needed when the job began */
     uint32_t level;
     uint64_t run_id;
-    uint64_t table_bytes; /* a table ends once it reaches this size; UINT64_MAX: one table */
+    uint64_t table_bytes; /* a table ends at this size, or at its share of a small disk */
     /* Output boundaries (user keys, ascending). A table also ends before the first key above a
      * boundary if the table has reached boundary_bytes, or if merge_boundary_is_shared is true for
      * that boundary. */
@@ -49,6 +49,14 @@ static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_
  * entries of a key are in one table. On failure all outputs are removed, and `edit` must not be
  * used. VARVE_CLOSED if cancelled. */
 MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit);
+
+struct merge_size {
+    uint64_t entries, file_bytes;
+    uint64_t disk_bytes; /* files take whole blocks */
+};
+/* Computes what merge_run would write, and writes nothing. */
+MUST_CHECK enum varve_status merge_measure(const struct merge_job *job,
+                                           struct merge_size *ret_size);
 
 /* Opens the tables that `edit` adds and verifies their indexes and filters. Called before the
  * inputs are removed. */

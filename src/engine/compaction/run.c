@@ -8,11 +8,15 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "engine/compaction/damage.h"
 #include "engine/compaction/merge.h"
 #include "engine/plan/planners.h"
 #include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
+
+/* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
+#define OUTPUT_GROWTH_FRACTION 16u
 
 struct compaction {
     struct compactions *all;
@@ -22,6 +26,7 @@ struct compaction {
     struct quarantine quarantine;
     bool unreadable; /* an input table could not be read */
     bool unverified; /* an output table could not be read back */
+    uint64_t max_table_bytes;
     uint64_t bytes_read;
     struct manifest_edit edit;
 };
@@ -325,12 +330,13 @@ enum varve_status compaction_execute(struct compaction *compaction)
 }
 
 /* An I/O error in a write makes the store read-only. A read error (`was_read`) is only logged,
- * because no written data is in doubt: the inputs stay, and the outputs are removed. */
+ * because no written data is in doubt: the inputs stay, and the outputs are removed. A full disk
+ * is reported by the job, which knows whether it is news. */
 static void failure_report(struct core *core, enum varve_status status, bool was_read)
 {
     if (status == VARVE_IO && !was_read)
         core_read_only(core, status, "compacting tables");
-    else if (status != VARVE_CLOSED)
+    else if (status != VARVE_CLOSED && status != VARVE_NO_SPACE)
         log_write(&core->log, VARVE_LOG_WARNING, "compacting tables: %s; the inputs are kept",
                   status_reason(status));
 }
@@ -360,6 +366,10 @@ static void policy_fill(const struct compaction *compaction, const struct compac
 {
     const struct compactions *all = compaction->all;
     compaction_policy_fill(&all->core->options, task->mode, policy);
+    /* Plan with the sizes that files have on a small disk; see "Disk space" in
+     * engine/wal/README.md. */
+    policy->table_bytes = min_u64(policy->table_bytes, compaction->max_table_bytes);
+    policy->memtable_bytes = min_u64(policy->memtable_bytes, compaction->max_table_bytes);
     policy->start = task->start;
     policy->end = task->end;
     policy->manual_sequence = task->manual_sequence;
@@ -402,9 +412,12 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     return VARVE_OK;
 }
 
-uint64_t compaction_input_bytes(const struct compaction *compaction)
+bool compaction_fits(const struct compaction *compaction)
 {
-    return plan_bytes(&compaction->plan);
+    const struct compaction_plan *plan = &compaction->plan;
+    const uint64_t bytes = plan_bytes(plan);
+    return plan->move || plan->recheck || plan->inspect ||
+           bytes + bytes / OUTPUT_GROWTH_FRACTION <= core_space(compaction->all->core).free_bytes;
 }
 
 static void compaction_free(struct compaction *compaction)
@@ -425,6 +438,7 @@ enum varve_status compaction_begin(struct compactions *compactions,
     if (compaction == NULL)
         return status_raise(VARVE_NO_MEMORY);
     compaction->all = compactions;
+    compaction->max_table_bytes = core_space(compactions->core).max_table_bytes;
     mutex_lock(&compactions->lock);
     *ret_alone = compactions->running_count == 0;
     struct read_state *read_state =

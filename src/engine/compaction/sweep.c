@@ -1,15 +1,22 @@
 /*
- * A compaction that merges tombstones with the entries they shadow needs space for the live data of
- * all its inputs. A sweep leaves the tombstones where they are and replaces a single table. So it
- * only needs space for the live data of that table, if there is any.
+ * A compaction needs space for the live data of all its inputs. A sweep replaces one table at a
+ * time, so it needs space only for the live data of that table, which the reserve can hold. For
+ * each table, the oldest first:
+ *
+ * 1. Leave out what newer tables and memtables hide, what has expired, and the tombstones whose key
+ *    no older table has.
+ * 2. Measure the rest, without writing it.
+ * 3. If it is small enough to pay and to fit, write it and replace the table.
  */
 #include "engine/compaction/sweep.h"
 
 #include <stdlib.h>
 
 #include "base/buf.h"
+#include "base/minmax.h"
 #include "engine/compaction/merge.h"
 #include "engine/compaction/running.h"
+#include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
 
 /*
@@ -17,39 +24,57 @@
  * with a seek if it is far behind.
  */
 
-#define STEPS_BEFORE_SEEK 4u
+/* A seek reads a block of every run, so it costs as much as many steps. */
+#define STEPS_BEFORE_SEEK 32u
+
+/* Looks up user keys in an iterator, which it owns. Ascending keys are cheap. */
+struct key_probe {
+    struct entry_iterator *iterator;
+    struct buf target; /* the internal key that was looked up last */
+    bool found;
+};
 
 struct sweep_iterator {
     struct entry_iterator base;
-    struct entry_iterator *table, *newer;
+    struct entry_iterator *table;
+    struct key_probe newer;
     struct snapshots_keep keep;
-    struct buf target; /* seek key for `newer`: the user key last checked, at the GC horizon */
-    bool hidden;       /* all entries of that key are hidden */
-    uint64_t hidden_bytes;
-    bool begun; /* `newer` has a position to continue from */
 };
 
-/* Checks whether `newer` has an entry of the key at or below the GC horizon. */
-static enum varve_status check_if_hidden(struct sweep_iterator *it, struct varve_slice user_key)
+/* Sets `found` if the key has an entry at or below `sequence`, which is the same in all calls. */
+static enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice user_key,
+                                        uint64_t sequence)
 {
-    struct entry_iterator *newer = it->newer;
-    enum varve_status status = buf_assign(&it->target, user_key);
+    struct entry_iterator *it = probe->iterator;
+    const bool begun = probe->target.size > 0;
+    const int order =
+        begun ? user_key_compare(entry_user_key(buf_slice(&probe->target)), user_key) : -1;
+    if (order == 0)
+        return it->status;
+    enum varve_status status = buf_assign(&probe->target, user_key);
     if (status == VARVE_OK)
-        status = buf_append_fixed64(&it->target, entry_tag(it->keep.sequence, ENTRY_KIND_SEEK));
-    if (status != VARVE_OK)
+        status = buf_append_fixed64(&probe->target, entry_tag(sequence, ENTRY_KIND_SEEK));
+    if (status != VARVE_OK) {
+        buf_clear(&probe->target);
         return status;
-    struct varve_slice target = buf_slice(&it->target);
-    if (!it->begun)
-        newer->ops->seek(newer, target);
-    it->begun = true;
-    for (unsigned i = 0; newer->valid && entry_key_compare(newer->key, target) < 0; i++) {
-        if (i < STEPS_BEFORE_SEEK)
-            newer->ops->next(newer);
-        else
-            newer->ops->seek(newer, target);
     }
-    it->hidden = newer->valid && varve_slice_compare(entry_user_key(newer->key), user_key) == 0;
-    return newer->status;
+    const struct varve_slice target = buf_slice(&probe->target);
+    if (!begun || order > 0)
+        it->ops->seek(it, target);
+    for (unsigned i = 0; it->valid && entry_key_compare(it->key, target) < 0; i++) {
+        if (i < STEPS_BEFORE_SEEK)
+            it->ops->next(it);
+        else
+            it->ops->seek(it, target);
+    }
+    probe->found = it->valid && user_key_compare(entry_user_key(it->key), user_key) == 0;
+    return it->status;
+}
+
+static void key_probe_deinit(struct key_probe *probe)
+{
+    entry_iterator_free(probe->iterator);
+    buf_deinit(&probe->target);
 }
 
 /* Advances `table` past hidden entries, if any, and makes its entry the current one. */
@@ -58,14 +83,9 @@ static void skip_hidden(struct sweep_iterator *it)
     struct entry_iterator *table = it->table;
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && table->valid) {
-        struct varve_slice user_key = entry_user_key(table->key);
-        bool same = it->target.size > ENTRY_TAG_BYTES &&
-                    varve_slice_compare(entry_user_key(buf_slice(&it->target)), user_key) == 0;
-        if (!same)
-            status = check_if_hidden(it, user_key);
-        if (status != VARVE_OK || !it->hidden)
+        status = key_probe_find(&it->newer, entry_user_key(table->key), it->keep.sequence);
+        if (status != VARVE_OK || !it->newer.found)
             break;
-        it->hidden_bytes += table->key.size + table->value.size;
         table->ops->next(table);
     }
     it->base.valid = status == VARVE_OK && table->valid;
@@ -77,9 +97,6 @@ static void skip_hidden(struct sweep_iterator *it)
 static void seek_first(struct entry_iterator *base)
 {
     struct sweep_iterator *it = (struct sweep_iterator *)base;
-    buf_clear(&it->target);
-    it->begun = false;
-    it->hidden_bytes = 0;
     it->table->ops->seek_first(it->table);
     skip_hidden(it);
 }
@@ -96,19 +113,12 @@ static void iterator_free(struct entry_iterator *base)
 {
     struct sweep_iterator *it = (struct sweep_iterator *)base;
     entry_iterator_free(it->table);
-    entry_iterator_free(it->newer);
-    buf_deinit(&it->target);
+    key_probe_deinit(&it->newer);
     free(it);
 }
 
 static const struct entry_iterator_ops sweep_ops = {
     .seek_first = seek_first, .next = next, .free = iterator_free};
-
-/* The size of the keys and values left out since seek_first. */
-static uint64_t sweep_iterator_hidden_bytes(const struct entry_iterator *iterator)
-{
-    return ((const struct sweep_iterator *)iterator)->hidden_bytes;
-}
 
 enum varve_status sweep_iterator_new(struct entry_iterator *table, struct entry_iterator *newer,
                                      struct snapshots_keep keep,
@@ -122,7 +132,7 @@ enum varve_status sweep_iterator_new(struct entry_iterator *table, struct entry_
     }
     it->base.ops = &sweep_ops;
     it->table = table;
-    it->newer = newer;
+    it->newer.iterator = newer;
     it->keep = keep;
     *ret_iterator = &it->base;
     return VARVE_OK;
@@ -132,28 +142,31 @@ enum varve_status sweep_iterator_new(struct entry_iterator *table, struct entry_
  * The sweep.
  */
 
-/* A table is rewritten if that drops at least an eighth of its entries' bytes. */
+/* A table is rewritten if that frees an eighth of it. In a thorough pass any gain is enough. */
 #define SWEEP_GAIN_FRACTION 8u
 
-/* After a sweep that freed nothing, the next one is due when the number of new deletes exceeds 1/64
- * of all entries or reaches SWEEP_DELETES_MOST, or at the latest after SWEEP_RETRY_US. */
-#define SWEEP_DELETES_FRACTION 64u
-#define SWEEP_DELETES_MOST ((uint64_t)1000)
-#define SWEEP_RETRY_US ((uint64_t)10000000)
+/* A sweep ends when it has freed the space of this many tables, so that other jobs can run. */
+#define SWEEP_GOAL_TABLES 8u
+#define SWEEP_GOAL_BYTES_MAX ((uint64_t)512 << 20)
+
+/* After a pass in vain, sweeps pause for as long as it took, and at least for one of these times.
+ * The pause ends early when the GC horizon has passed as many writes as 1/64 of all entries. */
+#define SWEEP_PAUSE_US ((uint64_t)1000000)
+#define SWEEP_PAUSE_AFTER_FAILURE_US ((uint64_t)16000000)
+#define SWEEP_WRITES_FRACTION 64u
 
 struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
     struct snapshots_keep keep;
-    /* The waiting memtables are durable (wal_seal), so the entries they hide may be dropped. */
-    bool memtables;
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
+    struct key_probe older; /* its iterator is NULL if no older run has keys in the table's range */
 };
 
 /* Finds the table in the current version; false if it no longer exists or is quarantined. */
-static bool table_find(struct sweep_job *job, uint64_t file_id, size_t *ret_run)
+static bool table_find(struct sweep_job *job, uint64_t file_id)
 {
     const struct version *version = job->read_state->version;
     job->table = version_find(version, file_id);
@@ -162,8 +175,6 @@ static bool table_find(struct sweep_job *job, uint64_t file_id, size_t *ret_run)
     const struct manifest_table *meta = &job->table->meta;
     job->source = (struct compaction_source){.level = meta->level,
                                              .run = run_of(meta->run_id, &job->table, 1)};
-    for (*ret_run = 0; version->levels[meta->level].runs[*ret_run].id != meta->run_id;)
-        ++*ret_run;
     return true;
 }
 
@@ -182,7 +193,7 @@ static void plan_fill(struct sweep_job *job)
 
 /* Adds `it` to the children if it has keys in the table's range, and frees it otherwise. `begin` is
  * the internal key at which that range starts. */
-static void newer_add(struct sweep_job *job, struct varve_slice begin, struct entry_iterator *it,
+static void child_add(struct sweep_job *job, struct varve_slice begin, struct entry_iterator *it,
                       struct entry_iterator **children, size_t *count)
 {
     it->ops->seek(it, begin);
@@ -195,16 +206,16 @@ static void newer_add(struct sweep_job *job, struct varve_slice begin, struct en
         children[(*count)++] = it;
 }
 
-/* Creates an iterator over everything that is newer than run `run_at` of the table's level and
- * overlaps the table; NULL if there is nothing. */
-static enum varve_status newer_open(struct sweep_job *job, size_t run_at,
-                                    struct entry_iterator **ret_newer)
+/* Creates an iterator over the first `memtables` memtables and over the runs that are `older` than
+ * the table, or else newer. It is NULL if none of them has keys in the table's range. */
+static enum varve_status others_open(struct sweep_job *job, size_t memtables, bool older,
+                                     struct entry_iterator **ret_others)
 {
-    const struct version *version = job->read_state->version;
-    size_t most = job->read_state->waiting_count + run_at, count = 0;
-    for (size_t l = 0; l < job->source.level; l++)
-        most += version->levels[l].run_count;
-    struct entry_iterator **children = calloc(most + 1, sizeof(struct entry_iterator *));
+    const struct read_state *read_state = job->read_state;
+    size_t most = memtables, count = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        most += read_state->version->levels[l].run_count;
+    struct entry_iterator **children = calloc(most, sizeof(struct entry_iterator *));
     struct entry_iterator *it = NULL;
     struct buf begin = {0};
     if (children == NULL)
@@ -212,23 +223,27 @@ static enum varve_status newer_open(struct sweep_job *job, size_t run_at,
     enum varve_status status = buf_assign(&begin, job->plan.range.smallest);
     if (status == VARVE_OK)
         status = buf_append_fixed64(&begin, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
-    for (size_t i = 0; status == VARVE_OK && job->memtables && i < job->read_state->waiting_count;
-         i++) {
-        status = memtable_iterator_new(job->read_state->waiting[i], &it);
+    for (size_t i = 0; status == VARVE_OK && i < memtables; i++) {
+        status =
+            memtable_iterator_new(i == 0 ? read_state->active : read_state->waiting[i - 1], &it);
         if (status == VARVE_OK)
-            newer_add(job, buf_slice(&begin), it, children, &count);
+            child_add(job, buf_slice(&begin), it, children, &count);
     }
-    for (size_t l = 0; l <= job->source.level; l++) {
-        size_t runs = l == job->source.level ? run_at : version->levels[l].run_count;
-        for (size_t r = 0; status == VARVE_OK && r < runs; r++) {
-            status = run_iterator_new(job->sweep->compactions->tables, &version->levels[l].runs[r],
-                                      false, &it);
+    for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
+        const struct level *level = &read_state->version->levels[l];
+        for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
+            const struct run *run = &level->runs[r];
+            if ((l == job->source.level && run->id == job->source.run.id) ||
+                run_is_older(l, run->id, job->table) != older ||
+                key_range_tables(&job->plan.range, run).count == 0)
+                continue;
+            status = run_iterator_new(job->sweep->compactions->tables, run, false, &it);
             if (status == VARVE_OK)
-                newer_add(job, buf_slice(&begin), it, children, &count);
+                child_add(job, buf_slice(&begin), it, children, &count);
         }
     }
     if (status == VARVE_OK && count > 0) {
-        status = merge_iterator_new(children, count, ret_newer);
+        status = merge_iterator_new(children, count, ret_others);
         count = 0;
     }
     while (count > 0)
@@ -238,49 +253,90 @@ static enum varve_status newer_open(struct sweep_job *job, size_t run_at,
     return status;
 }
 
+/* Creates an iterator over the entries of the table that nothing newer hides. It is NULL if the
+ * table cannot have garbage. */
+static enum varve_status input_open(struct sweep_job *job, struct entry_iterator **ret_input)
+{
+    const struct manifest_table *meta = &job->table->meta;
+    struct entry_iterator *newer = NULL, *table = NULL;
+    const bool has_dead =
+        meta->tombstone_count > 0 ||
+        (meta->expiring_count > 0 && meta->expiry_min_s <= job->keep.time_ms / 1000);
+    /* Only what is durable may hide an entry. */
+    const bool durable = wal_sync_all(job->sweep->wal) == VARVE_OK;
+    job->sweep->last.incomplete |= !durable;
+    enum varve_status status =
+        others_open(job, durable ? 1 + job->read_state->waiting_count : 0, false, &newer);
+    if (status != VARVE_OK || (newer == NULL && !has_dead && meta->superseded_count == 0))
+        return status;
+    if (has_dead)
+        status = others_open(job, 0, true, &job->older.iterator);
+    if (status == VARVE_OK)
+        status = run_iterator_new(job->sweep->compactions->tables, &job->source.run, false, &table);
+    if (status == VARVE_OK && newer != NULL)
+        return sweep_iterator_new(table, newer, job->keep, ret_input);
+    entry_iterator_free(newer);
+    *ret_input = table;
+    return status;
+}
+
 static bool cancelled(void *context)
 {
     const struct sweep_job *job = context;
     return core_is_closing(job->sweep->core);
 }
 
+/* Looks the key up, because scattered tombstones lie in the range of older tables for good. A
+ * damaged table may have any key of its range. */
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
-    const struct sweep_job *job = context;
-    return compaction_older_may_hold(job->read_state->version, &job->plan, user_key);
+    struct sweep_job *job = context;
+    if (job->read_state->version->quarantined_count > 0)
+        return compaction_older_may_hold(job->read_state->version, &job->plan, user_key);
+    return job->older.iterator != NULL &&
+           (key_probe_find(&job->older, user_key, ENTRY_SEQUENCE_MAX) != VARVE_OK ||
+            job->older.found);
 }
 
-/* Decides whether rewriting the table frees enough space, and whether the remaining entries fit on
- * disk. Considers the size of the entries, not of the file, because a small file consists mostly of
- * metadata. */
-static enum varve_status table_pays(struct sweep_job *job, struct entry_iterator *input,
-                                    bool *ret_pays)
-{
-    uint64_t left = 0, free_bytes = 0, total_bytes = 0;
-    enum varve_status status =
-        env_space(job->sweep->core->env, job->sweep->core->dir, &free_bytes, &total_bytes);
-    if (status != VARVE_OK)
-        return status;
-    input->ops->seek_first(input);
-    while (input->valid && left <= free_bytes && !cancelled(job)) {
-        left += input->key.size + input->value.size;
-        input->ops->next(input);
-    }
-    uint64_t hidden = sweep_iterator_hidden_bytes(input);
-    *ret_pays = !input->valid && left <= free_bytes && hidden > 0 &&
-                hidden >= (left + hidden) / SWEEP_GAIN_FRACTION;
-    return input->status;
-}
-
-static enum varve_status table_rewrite(struct sweep_job *job, struct entry_iterator *input)
+static enum varve_status table_replace(struct sweep_job *job, const struct merge_job *merge)
 {
     struct core *core = job->sweep->core;
     struct version_set *versions = job->sweep->compactions->versions;
     struct manifest_edit edit = {0};
     const struct manifest_table *meta = &job->table->meta;
+    enum varve_status status = version_set_repair(versions);
+    if (status == VARVE_OK)
+        status = merge_run(merge, &edit);
+    if (status != VARVE_OK)
+        goto out;
+    status = merge_outputs_verify(core, &edit);
+    if (status == VARVE_OK)
+        status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
+    if (status == VARVE_OK)
+        status = version_set_install(versions, &edit, NULL);
+    if (status != VARVE_OK)
+        version_set_drop_outputs(versions, &edit, status);
+out:
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+static bool rewrite_pays(const struct manifest_table *meta, const struct merge_size *size,
+                         bool thorough)
+{
+    return size->file_bytes <= meta->file_bytes - meta->file_bytes / SWEEP_GAIN_FRACTION ||
+           (thorough && size->entries < meta->entry_count);
+}
+
+/* Replaces the table by what is left of `input`, if that pays and fits. */
+static enum varve_status table_rewrite(struct sweep_job *job, struct entry_iterator *input)
+{
+    struct sweep *sweep = job->sweep;
+    struct sweep_pass *pass = &sweep->last;
+    const struct manifest_table *meta = &job->table->meta;
     const struct merge_job merge = {
-        .core = core,
-        .versions = versions,
+        .core = sweep->core,
+        .versions = sweep->compactions->versions,
         .input = input,
         .keep = job->keep,
         .level = job->source.level,
@@ -292,152 +348,182 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         .cancelled = cancelled,
         .context = job,
     };
-    enum varve_status status = merge_run(&merge, &edit);
-    if (status != VARVE_OK)
-        goto out;
-    status = merge_outputs_verify(core, &edit);
-    if (status == VARVE_OK)
-        status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
-    if (status == VARVE_OK)
-        status = version_set_install(versions, &edit, NULL);
-    if (status != VARVE_OK) {
-        version_set_drop_outputs(versions, &edit, status);
-        goto out;
+    struct merge_size size = {0};
+    enum varve_status status = merge_measure(&merge, &size);
+    if (status != VARVE_OK || !rewrite_pays(meta, &size, pass->thorough) ||
+        size.disk_bytes > pass->failed_bytes / 2)
+        return status;
+    if (!reserve_make_room(sweep->reserve, size.disk_bytes)) {
+        pass->needed_bytes = min_u64(pass->needed_bytes, size.disk_bytes);
+        return VARVE_OK;
     }
-    uint64_t bytes = edit.added_count > 0 ? edit.added[0].file_bytes : 0;
-    log_write(&core->log, VARVE_LOG_INFO,
-              "the disk is full: removed deleted data from table %" PRIu64
-              ", which went from %" PRIu64 " to "
-              "%" PRIu64 " bytes",
-              meta->file_id, meta->file_bytes, bytes);
-out:
-    manifest_edit_deinit(&edit);
-    return status;
+    do
+        status = table_replace(job, &merge);
+    while (core_lacks_space(sweep->core, status) && reserve_free_space(sweep->reserve));
+    if (status != VARVE_OK) {
+        pass->failed_bytes = size.disk_bytes;
+        return status;
+    }
+    pass->in_vain = false;
+    pass->freed_bytes += meta->file_bytes - min_u64(meta->file_bytes, size.file_bytes);
+    log_write(&sweep->core->log, VARVE_LOG_INFO,
+              "disk space is short: removed garbage from table %" PRIu64
+              ", which went from %" PRIu64 " to %" PRIu64 " bytes",
+              meta->file_id, meta->file_bytes, size.file_bytes);
+    return VARVE_OK;
 }
 
 /* Plans the sweep on the current version and registers it, unless a running compaction conflicts
  * with it. */
-static bool sweep_register(struct sweep_job *job, uint64_t file_id, size_t *ret_run)
+static bool sweep_register(struct sweep_job *job, uint64_t file_id)
 {
     struct compactions *all = job->sweep->compactions;
     uint64_t sequence = 0;
     mutex_lock(&all->lock);
     job->read_state = read_state_slot_acquire(&all->versions->read_state, &sequence);
     job->keep = version_set_keep(all->versions);
-    bool enters = table_find(job, file_id, ret_run);
-    if (enters)
+    const bool found = table_find(job, file_id);
+    bool enters = found;
+    if (found)
         plan_fill(job);
     for (size_t i = 0; enters && i < all->running_count; i++)
         enters = compaction_plans_agree(&job->plan, all->running[i]);
     if (enters)
         all->running[all->running_count++] = &job->plan;
     mutex_unlock(&all->lock);
+    job->sweep->last.incomplete |= found && !enters;
     return enters;
 }
 
-/* Sweeps one table. Returns true if it shrank or was removed. */
-static bool table_sweep(struct sweep *sweep, uint64_t file_id)
+static void table_sweep(struct sweep *sweep, uint64_t file_id)
 {
     struct sweep_job job = {.sweep = sweep};
-    struct entry_iterator *newer = NULL, *table = NULL, *input = NULL;
-    size_t run_at = 0;
-    bool pays = false, entered = sweep_register(&job, file_id, &run_at);
-    enum varve_status status = VARVE_NOT_FOUND;
-    if (entered) {
-        job.memtables = wal_seal(sweep->wal) == VARVE_OK;
-        status = newer_open(&job, run_at, &newer);
-    }
-    if (status == VARVE_OK && newer != NULL) {
-        status = run_iterator_new(sweep->compactions->tables, &job.source.run, false, &table);
-        if (status == VARVE_OK)
-            status = sweep_iterator_new(table, newer, job.keep, &input);
-        else
-            entry_iterator_free(newer);
-        if (status == VARVE_OK)
-            status = table_pays(&job, input, &pays);
-        if (status == VARVE_OK && pays)
+    struct entry_iterator *input = NULL;
+    if (sweep_register(&job, file_id)) {
+        enum varve_status status = input_open(&job, &input);
+        if (status == VARVE_OK && input != NULL)
             status = table_rewrite(&job, input);
+        if (status != VARVE_OK && status != VARVE_CLOSED)
+            log_write(&sweep->core->log, VARVE_LOG_WARNING,
+                      "cannot remove garbage from table %" PRIu64 ": %s", file_id,
+                      status_reason(status));
+        sweep->last.incomplete |= status != VARVE_OK && status != VARVE_CORRUPT;
         entry_iterator_free(input);
-    }
-    if (entered)
+        key_probe_deinit(&job.older);
         compactions_remove(sweep->compactions, &job.plan);
+    }
     read_state_unref(job.read_state); /* usually the last reference to the old table */
-    return status == VARVE_OK && pays;
+    removal_finish(sweep->removal);
 }
 
-/* Lists the ids of all tables. The deepest level comes first, because it has most of the garbage.
- */
-static enum varve_status tables_list(struct sweep *sweep, struct buf *ids, uint64_t *ret_entries)
+/* Lists the ids of all tables, the oldest run first. It has most of the garbage, and tombstones can
+ * go only after the entries that they hide. */
+static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
 {
     uint64_t sequence = 0;
-    *ret_entries = 0;
     enum varve_status status = VARVE_OK;
     struct read_state *read_state =
         read_state_slot_acquire(&sweep->compactions->versions->read_state, &sequence);
     for (size_t l = VARVE_LEVELS_MAX; l-- > 0;)
         for (size_t r = read_state->version->levels[l].run_count; r-- > 0;) {
             const struct run *run = &read_state->version->levels[l].runs[r];
-            for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
+            for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++)
                 status = buf_append_fixed64(ids, run->tables[t]->meta.file_id);
-                *ret_entries += run->tables[t]->meta.entry_count;
-            }
         }
     read_state_unref(read_state);
     return status;
 }
 
-static bool enough_is_free(struct sweep *sweep, uint64_t wanted_bytes)
+/* Sweeps each table once, or until `goal_bytes` are freed, and describes that in `sweep->last`. */
+static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
 {
-    uint64_t free_bytes = 0, total_bytes = 0;
-    return env_space(sweep->core->env, sweep->core->dir, &free_bytes, &total_bytes) == VARVE_OK &&
-           free_bytes >= wanted_bytes;
-}
-
-/* Sweeps each table once, stopping early when `wanted_bytes` are free. Returns true if it freed
- * space. A table too large to rewrite now may fit in a later pass. */
-static bool sweep_pass(struct sweep *sweep, const struct buf *ids, uint64_t wanted_bytes)
-{
-    bool made = false;
-    for (size_t at = 0; at < ids->size && !core_is_closing(sweep->core); at += sizeof(uint64_t)) {
-        if (!table_sweep(sweep, fixed64_decode(ids->data + at)))
-            continue;
-        made = true;
-        removal_finish(sweep->removal);
-        if (enough_is_free(sweep, wanted_bytes))
-            break;
-    }
-    return made;
-}
-
-bool sweep_free_space(struct sweep *sweep, uint64_t wanted_bytes)
-{
+    struct core *core = sweep->core;
+    struct sweep_pass *pass = &sweep->last;
     struct buf ids = {0};
-    bool made = false, more = true;
+    const struct snapshots_keep keep = version_set_keep(sweep->compactions->versions);
+    const uint64_t began_us = env_mono_us(core->env);
+    *pass = (struct sweep_pass){.in_vain = true,
+                                .thorough = thorough,
+                                .sequence = keep.sequence,
+                                .time_ms = keep.time_ms,
+                                .needed_bytes = UINT64_MAX,
+                                .failed_bytes = UINT64_MAX};
+    pass->incomplete = tables_list(sweep, &ids) != VARVE_OK;
+    for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t))
+        if (!core_is_closing(core) && core_state(core) != VARVE_STATE_READ_ONLY)
+            table_sweep(sweep, fixed64_decode(ids.data + at));
+    log_write(&core->log, VARVE_LOG_DEBUG, "%s sweep of %zu tables freed %" PRIu64 " bytes",
+              thorough ? "a thorough" : "a", ids.size / sizeof(uint64_t), pass->freed_bytes);
+    buf_deinit(&ids);
+    const uint64_t now_us = env_mono_us(core->env);
+    const bool failed = pass->failed_bytes != UINT64_MAX;
+    pass->pause_until_us =
+        now_us + max_u64(now_us - began_us, failed ? SWEEP_PAUSE_AFTER_FAILURE_US : SWEEP_PAUSE_US);
+}
+
+/* A pass reads all tables, so it is repeated only if its result may differ. */
+static bool pass_is_due(struct sweep *sweep, bool thorough)
+{
+    const struct sweep_pass *last = &sweep->last;
+    struct version_set *versions = sweep->compactions->versions;
+    if (!last->in_vain || (thorough && !last->thorough))
+        return true;
+    const struct snapshots_keep keep = version_set_keep(versions);
+    uint64_t sequence = 0, entries = 0;
+    bool expired = false;
+    struct read_state *read_state = read_state_slot_acquire(&versions->read_state, &sequence);
+    for (size_t i = 0; i < read_state->version->by_id.count; i++) {
+        const struct manifest_table *meta = &read_state->version->by_id.tables[i]->meta;
+        entries += meta->entry_count;
+        expired |=
+            meta->expiry_min_s <= keep.time_ms / 1000 && meta->expiry_max_s > last->time_ms / 1000;
+    }
+    read_state_unref(read_state);
+    if (keep.sequence > last->sequence + (thorough ? 0 : entries / SWEEP_WRITES_FRACTION))
+        return true;
+    return env_mono_us(sweep->core->env) >= last->pause_until_us &&
+           (expired || last->incomplete || keep.sequence > last->sequence ||
+            reserve_available_bytes(sweep->reserve) >= last->needed_bytes);
+}
+
+/* Repeats passes, because a table that is too large at first may fit once others have shrunk. When
+ * deletes are about to be refused and ordinary passes do not help, a thorough one follows. Returns
+ * true if a table was replaced. */
+static bool passes_run(struct sweep *sweep)
+{
+    const struct sweep_pass *last = &sweep->last;
+    uint64_t goal_bytes =
+        min_u64(SWEEP_GOAL_TABLES * core_space(sweep->core).max_table_bytes, SWEEP_GOAL_BYTES_MAX);
+    bool replaced = false, thorough = false;
+    for (;;) {
+        pass_run(sweep, thorough, goal_bytes);
+        replaced |= !last->in_vain;
+        if (last->freed_bytes >= goal_bytes)
+            return true;
+        goal_bytes -= last->freed_bytes;
+        if (last->in_vain && (thorough || !reserve_is_low(sweep->reserve)))
+            return replaced;
+        thorough = last->in_vain;
+    }
+}
+
+bool sweep_free_space(struct sweep *sweep)
+{
+    bool replaced = false;
     if (atomic_exchange(&sweep->busy, true))
         return false;
-    uint64_t deletes = atomic_load_explicit(&sweep->core->counters.deletes, memory_order_relaxed);
-    uint64_t now_us = env_mono_us(sweep->core->env), entries = 0;
-    bool due = sweep->found_nothing_us == 0 ||
-               deletes >= sweep->deletes_seen + sweep->deletes_wanted ||
-               now_us >= sweep->found_nothing_us + SWEEP_RETRY_US;
-    while (due && more) {
-        buf_clear(&ids);
-        more =
-            tables_list(sweep, &ids, &entries) == VARVE_OK && sweep_pass(sweep, &ids, wanted_bytes);
-        made = made || more;
-        more = more && !enough_is_free(sweep, wanted_bytes);
-    }
+    const bool due = pass_is_due(sweep, reserve_is_low(sweep->reserve));
     if (due) {
-        sweep->deletes_seen = deletes;
-        sweep->deletes_wanted = 1 + entries / SWEEP_DELETES_FRACTION;
-        if (sweep->deletes_wanted > SWEEP_DELETES_MOST)
-            sweep->deletes_wanted = SWEEP_DELETES_MOST;
-        sweep->found_nothing_us = made ? 0 : now_us;
+        reserve_job_begin(sweep->reserve);
+        replaced = passes_run(sweep);
+        reserve_job_end(sweep->reserve);
     }
-    buf_deinit(&ids);
     atomic_store(&sweep->busy, false);
-    if (due)
-        background_schedule_compaction(
-            sweep->background); /* a compaction may have waited for the sweep */
-    return made;
+    if (due) /* a compaction may have waited for the sweep */
+        background_schedule_compaction(sweep->background);
+    if (replaced) {
+        atomic_store(&sweep->core->figures.garbage_changed, true);
+        background_schedule_flush(sweep->background);
+    }
+    return replaced;
 }

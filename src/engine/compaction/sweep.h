@@ -1,7 +1,6 @@
 /*
- * engine/compaction/sweep.h: frees space on a full disk by removing deleted and overwritten entries
- * from tables when there is too little space for a compaction. See "Disk space" in
- * engine/wal/README.md.
+ * engine/compaction/sweep.h: frees space on a disk that is too full for compactions, by rewriting
+ * single tables without their garbage. See "Disk space" in engine/wal/README.md.
  */
 #ifndef ENGINE_COMPACTION_SWEEP_H
 #define ENGINE_COMPACTION_SWEEP_H
@@ -10,6 +9,7 @@
 #include "engine/core/background.h"
 #include "engine/core/snapshot.h"
 #include "engine/manifest/removal.h"
+#include "engine/wal/reserve.h"
 #include "engine/wal/wal.h"
 #include "format/entry.h"
 
@@ -35,16 +35,26 @@ struct sweep {
     struct compactions *compactions;
     struct removal *removal;
     struct wal_set *wal;
+    struct reserve *reserve;
     struct background *background;
-    atomic_bool busy; /* a sweep is running; only that sweep uses the fields below */
-    /* The last sweep that freed nothing: when it began, the delete count at that time, and how many
-     * more deletes make another sweep worthwhile. */
-    uint64_t found_nothing_us, deletes_seen, deletes_wanted;
+    atomic_bool busy; /* a sweep is running; only that sweep uses `last` */
+    /* The last pass over all tables. If it freed nothing, the next waits until these change. */
+    struct sweep_pass {
+        bool in_vain;
+        bool thorough;              /* any gain was enough */
+        bool incomplete;            /* a table was busy or could not be rewritten */
+        uint64_t sequence, time_ms; /* the GC horizon when it began */
+        uint64_t needed_bytes;      /* the least space in which one more table can be rewritten */
+        uint64_t failed_bytes;      /* the least size that was not written, although it was free */
+        uint64_t freed_bytes;
+        uint64_t pause_until_us;
+    } last;
 };
 
-/* Rewrites tables to drop the entries that newer ones hide, until `wanted_bytes` are free. Returns
- * true if it freed any space. The calling thread must hold no locks and have no running
- * compaction. */
-bool sweep_free_space(struct sweep *sweep, uint64_t wanted_bytes);
+/* Rewrites tables without the entries that no reader can see, until an eighth of a small disk is
+ * freed or no table is worth it. Returns true if it freed any space. Returns at once if another
+ * sweep is running, or if too little has changed since the last one. The calling thread must hold
+ * no locks and have no running compaction. */
+bool sweep_free_space(struct sweep *sweep);
 
 #endif

@@ -16,10 +16,6 @@
 
 #include "engine/core/core.h"
 
-#define RETRY_US ((uint64_t)500000)
-/* The retry delay after damage was found. It is long because damage rarely goes away. */
-#define DAMAGE_RETRY_US ((uint64_t)5000000)
-
 /* At this nice value, compactions get a quarter of a processor when they compete with callers; see
  * "Priority" in engine/jobs/README.md. */
 #define COMPACTION_NICE 5
@@ -68,6 +64,11 @@ void background_schedule_flush(struct background *background)
 void background_schedule_log(struct background *background)
 {
     job_schedule(background, &background->mu.log, &background->log_job);
+}
+
+void background_schedule_sweep(struct background *background)
+{
+    job_schedule(background, &background->mu.sweep, &background->sweep_job);
 }
 
 bool background_has_manual(struct background *background)
@@ -170,9 +171,9 @@ void background_assert_progress(struct background *background)
     mutex_unlock(&background->mu.lock);
 }
 
-void background_retry_later_locked(struct background *background, bool soon)
+void background_retry_later_locked(struct background *background, uint64_t delay_us)
 {
-    uint64_t at_us = env_mono_us(background->core->env) + (soon ? RETRY_US : DAMAGE_RETRY_US);
+    uint64_t at_us = env_mono_us(background->core->env) + delay_us;
     if (background->mu.retry_at_us == 0 || at_us < background->mu.retry_at_us)
         background->mu.retry_at_us = at_us;
 }
@@ -234,6 +235,14 @@ bool background_is_flushing(struct background *background)
 {
     mutex_lock(&background->mu.lock);
     bool queued = background->mu.flush.queued;
+    mutex_unlock(&background->mu.lock);
+    return queued;
+}
+
+bool background_is_sweeping(struct background *background)
+{
+    mutex_lock(&background->mu.lock);
+    bool queued = background->mu.sweep.queued;
     mutex_unlock(&background->mu.lock);
     return queued;
 }

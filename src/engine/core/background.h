@@ -1,7 +1,7 @@
 /*
  * engine/core/background.h: schedules jobs on the worker pool: one flush at a time, one WAL
- * maintenance job after a rotation, and one compaction per compaction worker. A job that fails for
- * lack of space, memory or file descriptors is retried after a delay. "Write stalls" in
+ * maintenance job after a rotation, one sweep, and one compaction per compaction worker. A job that
+ * fails for lack of space, memory or file descriptors is retried after a delay. "Write stalls" in
  * engine/write/README.md says what stalled writers rely on. For the jobs themselves, see
  * jobs/jobs.h.
  */
@@ -54,7 +54,7 @@ struct background {
         struct mutex lock;
         struct cond progress; /* broadcast when a job has ended or the store's state has changed */
         uint64_t progress_count;
-        struct background_job_state flush, log;
+        struct background_job_state flush, log, sweep;
         struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
         size_t compactions_running;
         /* True while a search for due (automatic) or manual compactions, respectively, is
@@ -66,13 +66,14 @@ struct background {
         /* The error of the last automatic compaction that failed. Reset to VARVE_OK when a
          * compaction of level 0 succeeds, or when a search finds that no work is due. */
         enum varve_status compaction_failure;
-        uint64_t retry_at_us; /* monotonic time to retry failed jobs; 0: no retry pending */
+        uint64_t retry_at_us;       /* monotonic time to retry failed jobs; 0: no retry pending */
+        uint64_t no_space_since_us; /* since when jobs have failed for lack of space, or 0 */
         struct manual_compaction *manual; /* a queue, oldest first */
         bool manual_passed;    /* the last search gave due work priority over the manual queue */
         unsigned waiters;      /* threads in manual_compact */
         bool idle_compactions; /* searches for due work include idle compactions */
     } mu;
-    struct thread_job flush_job, log_job;
+    struct thread_job flush_job, log_job, sweep_job;
     size_t slot_count; /* number of slots in mu.compactions */
 };
 void background_deinit(struct background *background);
@@ -84,6 +85,7 @@ struct thread_pool_options background_workers(size_t flushes, size_t compactions
 /* Any thread may call these, even with wal.lock held. */
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */
+void background_schedule_sweep(struct background *background);
 void background_schedule_compaction(struct background *background);
 /* Like background_schedule_compaction, but also enables idle compactions until none are left or the
  * store is busy again. */
@@ -112,9 +114,10 @@ enum varve_status background_failure(struct background *background, bool level0)
 /* True if a manual compaction is running or queued. */
 bool background_has_manual(struct background *background);
 
-/* True if a compaction or a flush, respectively, is running or queued. */
+/* True if a compaction, a flush or a sweep, respectively, is running or queued. */
 bool background_is_compacting(struct background *background);
 bool background_is_flushing(struct background *background);
+bool background_is_sweeping(struct background *background);
 
 /* Wakes all threads in background_wait. */
 void background_signal(struct background *background);
@@ -136,7 +139,7 @@ bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
 /* Asserts that a flush, compaction or retry is pending whenever level 0 stalls writes. */
 void background_assert_level0_locked(const struct background *background);
-/* Schedules a retry of failed jobs, after a short or a long delay. */
-void background_retry_later_locked(struct background *background, bool soon);
+/* Schedules a retry of failed jobs, unless an earlier one is pending. */
+void background_retry_later_locked(struct background *background, uint64_t delay_us);
 
 #endif

@@ -4,7 +4,14 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
+
 #define DISK_SPACE_BYTES ((uint64_t)64 << 20)
+#define PLENTY_BYTES ((uint64_t)1 << 60)
+
+/* A table ends at 1/64 of the usable space, which is a quarter of the reserve. */
+#define TABLE_DISK_FRACTION 64u
+#define TABLE_BYTES_MIN ((uint64_t)64 << 10)
 
 enum varve_status core_init(struct core *core, const char *path,
                             const struct varve_options *options, struct env *env, bool stepped,
@@ -92,6 +99,21 @@ bool core_is_quiet(const struct core *core)
     uint64_t written = atomic_load(&core->counters.user_write_bytes);
     uint64_t until = atomic_load(&core->figures.trickle_until_bytes);
     return written < until || core_is_idle(core);
+}
+
+struct core_space core_space(const struct core *core)
+{
+    const struct figures *figures = &core->figures;
+    struct core_space space = {0};
+    if (env_space(core->env, core->dir, &space.free_bytes, &space.total_bytes) != VARVE_OK)
+        space.free_bytes = space.total_bytes = PLENTY_BYTES;
+    space.store_bytes = atomic_load(&figures->tables_bytes) + atomic_load(&figures->sealed_bytes) +
+                        atomic_load(&figures->full_bytes) +
+                        atomic_load(&figures->active_allocated_bytes);
+    space.usable_bytes = min_u64(space.free_bytes, PLENTY_BYTES) + space.store_bytes;
+    space.max_table_bytes = max_u64(space.usable_bytes / TABLE_DISK_FRACTION, TABLE_BYTES_MIN);
+    space.is_crowded = space.free_bytes < space.store_bytes + space.store_bytes / 4;
+    return space;
 }
 
 bool core_disk_has_space(const struct core *core)

@@ -579,13 +579,14 @@ static void expired_collect(struct housekeeping *own)
     background_schedule_compaction(own->background);
 }
 
-/* Ends CORE_NO_SPACE_LOG when the file system has space again, so that an idle store recovers by
- * itself. True if the store is still short of space. */
+/* Has a full disk swept, and ends CORE_NO_SPACE_LOG when there is space again, so that an idle
+ * store recovers by itself. True if the store is still short of space. */
 static bool space_check(struct housekeeping *own)
 {
     uint64_t free_bytes = 0, total_bytes = 0;
     if (core_state(own->core) != VARVE_STATE_NO_SPACE)
         return false;
+    background_schedule_sweep(own->background);
     if (!reserve_restore(own->reserve))
         return true;
     enum varve_status status = env_space(own->core->env, own->core->dir, &free_bytes, &total_bytes);

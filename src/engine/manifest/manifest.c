@@ -13,11 +13,13 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "engine/table/age_order.h"
 #include "format/filename.h"
 
-/* A new file is begun when the current one exceeds both this size and twice its initial size. The
- * second bound keeps a large state from being rewritten for every edit. */
+/* A new file is begun when the current one exceeds both this size (or its share of a small disk)
+ * and twice its initial size. The second bound keeps a large state from being rewritten for every
+ * edit. */
 #define MANIFEST_FILE_BYTES_LEAST ((uint64_t)8 << 20)
 
 enum varve_status manifest_state_init(struct manifest_state *state)
@@ -105,6 +107,7 @@ void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
                    struct table_owner *owner)
 {
     *manifest = (struct manifest){.env = env, .dir = dir, .owner = owner};
+    manifest->mu.share_bytes = UINT64_MAX;
     atomic_init(&manifest->next_file_id, 1);
     mutex_init(&manifest->mu.lock);
 }
@@ -283,8 +286,7 @@ enum varve_status manifest_log_locked(struct manifest *manifest, const struct ma
     enum varve_status status = VARVE_OK;
 
     uint64_t bytes_max = 2 * manifest->mu.begun_bytes;
-    if (bytes_max < MANIFEST_FILE_BYTES_LEAST)
-        bytes_max = MANIFEST_FILE_BYTES_LEAST;
+    bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_LEAST, manifest->mu.share_bytes));
     *ret_begun = false;
     if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max)
         status = manifest_rotate_locked(manifest);

@@ -12,15 +12,23 @@
 #include "engine/core/core.h"
 #include "engine/wal/wal.h"
 
-/* The reserve's size is (table bytes + memtable_bytes) / 32, within the limits below. */
+/* While the disk has room for a copy of the store, the reserve's size is (table bytes +
+ * memtable_bytes) / 32, within the limits below. */
 #define RESERVE_STORE_FRACTION 32u
 #define RESERVE_DISK_FRACTION 16u
 #define RESERVE_MEMTABLE_FRACTION 2u
 #define RESERVE_BYTES_MAX ((uint64_t)32 << 20)
 #define RESERVE_BYTES_MIN ((uint64_t)64 << 10)
 
-/* The reserve only grows if the free space is at least this multiple of its new size. */
-#define RESERVE_GROW_FREE_FACTOR 4u
+/* On a crowded disk it takes 1/16 of the usable space, but no more than four large tables. */
+#define RESERVE_TABLES 4u
+#define LARGE_TABLE_BYTES_MIN ((uint64_t)64 << 20)
+
+/* The reserve grows when an eighth of it is missing. */
+#define RESERVE_GROW_FRACTION 8u
+
+/* Deletes leave half of the reserve to sweeps. */
+#define RESERVE_FLOOR_FRACTION 2u
 
 /* While the reserve is released, the memtable is flushed when its WAL reaches a quarter of the
  * reserve. The rest of the space is for the flush. */
@@ -28,8 +36,6 @@
 
 #define CHUNK_BYTES ((size_t)64 << 10)
 #define RESTORE_RETRY_US ((uint64_t)500000)
-/* If a job failed even with the reserve, jobs of its kind must wait this long to use it again. */
-#define JOB_RETRY_US ((uint64_t)10000000)
 
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares)
 {
@@ -42,20 +48,22 @@ void reserve_deinit(struct reserve *reserve)
     mutex_deinit(&reserve->mu.lock);
 }
 
-static uint64_t reserve_wanted(struct reserve *reserve, uint64_t total_bytes)
+static uint64_t reserve_wanted(const struct reserve *reserve, const struct core_space *space)
 {
-    const struct figures *figures = &reserve->core->figures;
-    uint64_t tables_bytes = atomic_load(&figures->tables_bytes);
-    uint64_t log_bytes = atomic_load(&figures->sealed_bytes) + atomic_load(&figures->full_bytes) +
-                         atomic_load(&figures->active_allocated_bytes);
-    uint64_t bytes =
-        (tables_bytes + reserve->core->options.memtable_bytes) / RESERVE_STORE_FRACTION;
-    bytes = min_u64(bytes, tables_bytes + log_bytes);
-    if (bytes < RESERVE_BYTES_MIN)
-        bytes = RESERVE_BYTES_MIN;
-    bytes = min_u64(bytes, reserve->core->options.memtable_bytes / RESERVE_MEMTABLE_FRACTION);
-    bytes = min_u64(bytes, total_bytes / RESERVE_DISK_FRACTION);
-    return min_u64(bytes, RESERVE_BYTES_MAX) / 4096 * 4096;
+    const struct varve_options *options = &reserve->core->options;
+    const uint64_t tables_bytes = atomic_load(&reserve->core->figures.tables_bytes);
+    uint64_t bytes = (tables_bytes + options->memtable_bytes) / RESERVE_STORE_FRACTION;
+    bytes = max_u64(min_u64(bytes, space->store_bytes), RESERVE_BYTES_MIN);
+    bytes = min_u64(bytes, options->memtable_bytes / RESERVE_MEMTABLE_FRACTION);
+    bytes = min_u64(bytes, space->total_bytes / RESERVE_DISK_FRACTION);
+    bytes = min_u64(bytes, RESERVE_BYTES_MAX);
+    if (space->is_crowded) {
+        const uint64_t table_bytes =
+            max_u64(max_u64(options->memtable_bytes, options->table_bytes), LARGE_TABLE_BYTES_MIN);
+        bytes = max_u64(bytes, min_u64(space->usable_bytes / RESERVE_DISK_FRACTION,
+                                       RESERVE_TABLES * table_bytes));
+    }
+    return bytes / 4096 * 4096;
 }
 
 /* Fills the range [from, until) of `file` with random bytes. */
@@ -117,33 +125,73 @@ static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t 
     return status;
 }
 
-/* Removes the reserve so that its space can be used by `job`, or by writes if `job` is
- * RESERVE_JOBS. */
-static bool reserve_release(struct reserve *reserve, enum reserve_job job)
+/* Divides `bytes` between deletes, their flushes and sweeps. */
+static void shares_set(struct reserve *reserve, uint64_t bytes)
 {
-    uint64_t now_us = env_mono_us(reserve->core->env);
+    atomic_store(&reserve->log_bytes, bytes / RESERVE_LOG_FRACTION);
+    atomic_store(&reserve->floor_bytes, bytes / RESERVE_FLOOR_FRACTION);
+}
+
+static bool reserve_release(struct reserve *reserve)
+{
     mutex_lock(&reserve->mu.lock);
     uint64_t bytes = atomic_load(&reserve->bytes);
-    bool release = (job == RESERVE_JOBS || now_us >= reserve->mu.job_at_us[job]) &&
-                   reserve_remove_locked(reserve);
-    if (release) {
-        atomic_store(&reserve->log_bytes, bytes / RESERVE_LOG_FRACTION);
-        atomic_store(&reserve->released, true);
-    }
-    if (release && job != RESERVE_JOBS)
-        reserve->mu.job_at_us[job] = now_us + JOB_RETRY_US;
+    bool release = reserve_remove_locked(reserve);
+    if (release && !atomic_exchange(&reserve->released, true))
+        shares_set(reserve, bytes);
     mutex_unlock(&reserve->mu.lock);
     return release;
 }
 
 bool reserve_free_space(struct reserve *reserve)
 {
-    return wal_spares_drop(reserve->spares) || reserve_release(reserve, RESERVE_JOBS);
+    return wal_spares_drop(reserve->spares) || reserve_release(reserve);
 }
 
-bool reserve_free_space_for(struct reserve *reserve, enum reserve_job job)
+uint64_t reserve_available_bytes(struct reserve *reserve)
 {
-    return wal_spares_drop(reserve->spares) || reserve_release(reserve, job);
+    return core_space(reserve->core).free_bytes + atomic_load(&reserve->bytes) +
+           atomic_load(&reserve->spares->bytes);
+}
+
+bool reserve_make_room(struct reserve *reserve, uint64_t bytes)
+{
+    if (reserve_available_bytes(reserve) < bytes)
+        return false;
+    while (core_space(reserve->core).free_bytes < bytes)
+        if (!reserve_free_space(reserve))
+            return false;
+    return true;
+}
+
+void reserve_job_begin(struct reserve *reserve)
+{
+    atomic_fetch_add(&reserve->jobs, 1);
+}
+
+void reserve_job_end(struct reserve *reserve)
+{
+    atomic_fetch_sub(&reserve->jobs, 1);
+    reserve_check(reserve);
+    reserve_grow(reserve);
+}
+
+bool reserve_is_low(struct reserve *reserve)
+{
+    if (!atomic_load(&reserve->released))
+        return false;
+    const struct core_space space = core_space(reserve->core);
+    const uint64_t available = reserve_available_bytes(reserve);
+    /* If space has come back, a floor that was lowered rises again. */
+    const uint64_t bytes = min_u64(available, reserve_wanted(reserve, &space));
+    if (bytes / RESERVE_FLOOR_FRACTION > atomic_load(&reserve->floor_bytes))
+        shares_set(reserve, bytes);
+    return available < atomic_load(&reserve->floor_bytes);
+}
+
+void reserve_lower_floor(struct reserve *reserve)
+{
+    atomic_store(&reserve->floor_bytes, reserve_available_bytes(reserve) / 2);
 }
 
 void reserve_check(struct reserve *reserve)
@@ -155,15 +203,13 @@ void reserve_check(struct reserve *reserve)
 
 static enum varve_status reserve_restore_locked(struct reserve *reserve)
 {
-    uint64_t free_bytes = 0, total_bytes = 0;
-    enum varve_status status =
-        env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes);
-    if (status != VARVE_OK)
-        return status;
-    uint64_t bytes = reserve_wanted(reserve, total_bytes);
-    if (free_bytes < bytes)
+    const struct core_space space = core_space(reserve->core);
+    const uint64_t had = atomic_load(&reserve->bytes);
+    const uint64_t bytes = max_u64(reserve_wanted(reserve, &space), had);
+    /* A running job keeps as much space as the reserve has. */
+    if (space.free_bytes + had < (atomic_load(&reserve->jobs) > 0 ? 2 * bytes : bytes))
         return VARVE_NO_SPACE;
-    status = reserve_write_locked(reserve, bytes);
+    enum varve_status status = reserve_write_locked(reserve, bytes);
     /* The write can fail despite the check above, because the reported free space ignores quotas.
      * Delay the next attempt. */
     if (status == VARVE_NO_SPACE)
@@ -191,26 +237,19 @@ bool reserve_restore(struct reserve *reserve)
     return !missing;
 }
 
-void reserve_adapt(struct reserve *reserve)
+static bool reserve_is_short(const struct reserve *reserve, uint64_t wanted)
 {
-    (void)reserve_restore(reserve);
-    mutex_lock(&reserve->mu.lock);
-    reserve->mu.job_at_us[RESERVE_FOR_FLUSH] = reserve->mu.job_at_us[RESERVE_FOR_COMPACTION] = 0;
-    mutex_unlock(&reserve->mu.lock);
-    reserve_grow(reserve);
+    return atomic_load(&reserve->bytes) < wanted - wanted / RESERVE_GROW_FRACTION;
 }
 
 void reserve_grow(struct reserve *reserve)
 {
-    uint64_t free_bytes = 0, total_bytes = 0;
-    if (env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes) != VARVE_OK)
-        return;
-    uint64_t wanted = reserve_wanted(reserve, total_bytes);
-    if (wanted == 0 || wanted < 2 * atomic_load(&reserve->bytes) ||
-        free_bytes < RESERVE_GROW_FREE_FACTOR * wanted)
+    const struct core_space space = core_space(reserve->core);
+    const uint64_t wanted = reserve_wanted(reserve, &space);
+    if (!reserve_is_short(reserve, wanted) || space.free_bytes < wanted)
         return;
     mutex_lock(&reserve->mu.lock);
-    if (!atomic_load(&reserve->released)) {
+    if (!atomic_load(&reserve->released) && reserve_is_short(reserve, wanted)) {
         enum varve_status status = reserve_write_locked(reserve, wanted);
         if (status != VARVE_OK)
             log_write(&reserve->core->log, VARVE_LOG_WARNING,
@@ -223,7 +262,6 @@ void reserve_open(struct reserve *reserve)
 {
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
-    uint64_t free_bytes = 0, total_bytes = 0;
     if (core_state(reserve->core) == VARVE_STATE_READ_ONLY)
         return; /* recovery opened the store read-only because its WAL is damaged */
     enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
@@ -232,14 +270,14 @@ void reserve_open(struct reserve *reserve)
     /* Count only allocated bytes: in a copied store, the reserve file may be sparse. */
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
-    if (env_space(reserve->core->env, reserve->core->dir, &free_bytes, &total_bytes) != VARVE_OK)
-        return;
     /* A new store needs the reserve before its first write, because the WAL alone can fill the
-     * disk. The reserve may also be missing after a crash. Until it can be created, deletes use the
-     * remaining free space. */
-    uint64_t wanted = reserve_wanted(reserve, total_bytes);
-    if (atomic_load(&reserve->bytes) == 0 && wanted > 0) {
-        atomic_store(&reserve->log_bytes, min_u64(wanted, free_bytes) / RESERVE_LOG_FRACTION);
+     * disk. After a crash the reserve may be missing or short. Until it is complete, deletes use
+     * the remaining free space. */
+    const struct core_space space = core_space(reserve->core);
+    const uint64_t wanted = reserve_wanted(reserve, &space);
+    if (reserve_is_short(reserve, wanted) &&
+        (space.is_crowded || atomic_load(&reserve->bytes) == 0)) {
+        shares_set(reserve, min_u64(wanted, reserve_available_bytes(reserve)));
         atomic_store(&reserve->released, true);
     }
     reserve_check(reserve);

@@ -15,20 +15,18 @@
 struct core;
 struct wal_spares;
 
-enum reserve_job { RESERVE_FOR_FLUSH, RESERVE_FOR_COMPACTION, RESERVE_JOBS };
-
 struct reserve {
     struct core *core;
     struct wal_spares *spares;
     struct {
         struct mutex lock;    /* held while the reserve is written or removed */
         uint64_t retry_at_us; /* earliest retry after a failed write (monotonic time) */
-        /* The monotonic time at which each kind of job may use the reserve again. */
-        uint64_t job_at_us[RESERVE_JOBS];
     } mu;
-    _Atomic uint64_t bytes;     /* current size of the reserve file */
-    _Atomic bool released;      /* the reserve was released, or is missing on a full disk */
-    _Atomic uint64_t log_bytes; /* WAL size that triggers a flush while `released` is set */
+    _Atomic uint64_t bytes;       /* current size of the reserve file */
+    _Atomic bool released;        /* the reserve was released, or is missing on a full disk */
+    _Atomic uint64_t log_bytes;   /* WAL size that triggers a flush while `released` is set */
+    _Atomic uint64_t floor_bytes; /* the part of the released space that is left to sweeps */
+    atomic_uint jobs;             /* between reserve_job_begin and reserve_job_end */
 };
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares);
 void reserve_deinit(struct reserve *reserve);
@@ -37,13 +35,25 @@ void reserve_deinit(struct reserve *reserve);
  * state is set. */
 void reserve_open(struct reserve *reserve);
 
-/* Frees space for deletes and log maintenance that failed on a full disk: removes the spare WAL
+/* Frees space for deletes and jobs that failed on a full disk: removes the spare WAL
  * segments or, if that frees nothing, the reserve. True if another attempt is worthwhile. The
  * caller may hold wal.next.lock and the locks before it in the lock order, but no others. */
 bool reserve_free_space(struct reserve *reserve);
-/* Like reserve_free_space, for a flush or a compaction. If the job fails even with the reserve,
- * jobs of its kind get the reserve again only after some time. */
-bool reserve_free_space_for(struct reserve *reserve, enum reserve_job job);
+
+/* The free space, with the reserve and the spare segments. */
+uint64_t reserve_available_bytes(struct reserve *reserve);
+/* Frees space until `bytes` are free. If that is impossible, frees nothing and returns false. */
+bool reserve_make_room(struct reserve *reserve, uint64_t bytes);
+
+/* These enclose a job that may release the reserve, so that puts do not restore it while the job
+ * needs the space. reserve_job_end restores and enlarges it as far as possible. */
+void reserve_job_begin(struct reserve *reserve);
+void reserve_job_end(struct reserve *reserve);
+
+/* True if the reserve is released, and what is left of it is needed for sweeps. */
+bool reserve_is_low(struct reserve *reserve);
+/* Leaves half of that rest to deletes. For when a sweep finds nothing to free. */
+void reserve_lower_floor(struct reserve *reserve);
 
 /* Restores the reserve, or else sets the store's state to NO_SPACE. Call it after an operation that
  * may have used the reserve. */
@@ -53,10 +63,7 @@ void reserve_check(struct reserve *reserve);
  * puts must then be refused. */
 bool reserve_restore(struct reserve *reserve);
 
-/* Both functions enlarge the reserve as the store grows, if there is plenty of space. reserve_adapt
- * also tries to restore it, and lets all jobs use it again. Call reserve_adapt after a successful
- * flush or compaction, and reserve_grow when only the WAL has grown. */
-void reserve_adapt(struct reserve *reserve);
+/* Enlarges the reserve as the store grows, if there is space. */
 void reserve_grow(struct reserve *reserve);
 
 #endif

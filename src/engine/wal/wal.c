@@ -236,6 +236,7 @@ void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *ve
                   struct background *background)
 {
     *wal = (struct wal_set){.core = core, .versions = versions, .background = background};
+    wal->max_bytes = UINT64_MAX;
     mutex_init(&wal->lock);
     mutex_init(&wal->full.lock);
     mutex_init(&wal->next.lock);
@@ -275,6 +276,12 @@ static uint64_t zero_step_bytes(struct wal_set *wal)
     return wal_zero_step_bytes(wal, status == VARVE_OK ? free_bytes : UINT64_MAX);
 }
 
+bool wal_cannot_grow(const struct wal_set *wal, uint64_t bytes)
+{
+    return core_state(wal->core) == VARVE_STATE_NO_SPACE &&
+           core_space(wal->core).free_bytes < bytes;
+}
+
 /* Renames a spare segment to `path`. False if there is none, or if that failed. */
 static bool spare_rename(struct wal_set *wal, const char *path)
 {
@@ -300,6 +307,8 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
         return status;
     if (spare_rename(wal, path))
         COUNT(wal->core->counters.wal_segments_recycled, 1);
+    else if (wal_cannot_grow(wal, WAL_BYTES_LEAST))
+        return status_raise(VARVE_NO_SPACE);
     status = wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
                              zero_step_bytes(wal));
     if (status == VARVE_OK)
@@ -407,6 +416,12 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
     if (status == VARVE_OK)
         wal->must_seal = false;
     return status;
+}
+
+enum varve_status wal_sync_all(struct wal_set *wal)
+{
+    enum varve_status status = wal_sync_active(wal);
+    return status == VARVE_OK ? wal_seal(wal) : status; /* last, in case of a rotation meanwhile */
 }
 
 enum varve_status wal_sync_active(struct wal_set *wal)

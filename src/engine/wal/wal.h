@@ -93,6 +93,7 @@ struct wal_set {
     _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */
     uint64_t last_sequence;    /* of the last frame */
     uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
+    uint64_t max_bytes;        /* a segment's share of the disk */
     bool must_rotate;          /* the active segment is damaged, or cannot grow */
     bool must_flush;           /* flush now, while the table still fits on the disk */
     bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
@@ -126,6 +127,10 @@ MUST_CHECK enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id
 /* The number of bytes by which a segment is preallocated at a time, given the free space. */
 uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
 
+/* True if the disk is known to be full and lacks `bytes`. An attempt would only fill it for a
+ * moment, again for each refused write. */
+bool wal_cannot_grow(const struct wal_set *wal, uint64_t bytes);
+
 /* True if the active segment is large and old enough to justify a flush before the memtable is
  * full. False while another memtable awaits its flush, because rotating could stall writes. */
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
@@ -153,6 +158,9 @@ MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writ
  * afterwards. Do not hold wal.lock. Fails with VARVE_READ_ONLY, or with the sync's error, which
  * makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
+
+/* Makes all visible entries survive a power failure: wal_sync_active, then wal_seal. */
+MUST_CHECK enum varve_status wal_sync_all(struct wal_set *wal);
 
 /* Syncs and seals the whole log, and marks the store as cleanly shut down. If `must_rotate` is
  * still set (for example, there was no space for the next segment), the active segment is only

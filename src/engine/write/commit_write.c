@@ -197,7 +197,7 @@ static void do_idle_work(struct commit_env *env)
     struct commit_write *write = write_of(env);
     if (sync_marker_is_due(write->wal))
         sync_marker_append(write);
-    write_room_rotate_deletes_locked(write->room);
+    write_room_rotate_if_disk_full_locked(write->room);
 }
 
 void commit_write_init(struct commit_write *write)

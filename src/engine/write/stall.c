@@ -28,9 +28,19 @@ void stall_deinit(struct stall *stall)
  * applies to refusals that neither the store's state nor a stall explains. */
 #define REFUSAL_US ((uint64_t)10000000)
 
+/* The limit on level 0 does not apply while the disk is too full for the compaction that would
+ * reduce it. Reads get slower then, but the free space can be used, and sweeps remove the garbage.
+ */
+static bool level0_stops_writes(struct stall *stall)
+{
+    return atomic_load(&stall->core->figures.level0_runs) >= stall->core->options.level0_stop &&
+           !(stall_failure(stall, VARVE_STALL_BY_LEVEL0) == VARVE_NO_SPACE &&
+             core_space(stall->core).is_crowded);
+}
+
 enum varve_stall_cause stall_cause_now(struct stall *stall, bool must_rotate)
 {
-    if (atomic_load(&stall->core->figures.level0_runs) >= stall->core->options.level0_stop)
+    if (level0_stops_writes(stall))
         return VARVE_STALL_BY_LEVEL0;
     return stall_cause_of_rotation(stall, must_rotate);
 }

@@ -10,6 +10,10 @@
 
 static const enum varve_compaction policies[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
 
+/* Long enough for a sweep of a tiny table to pay. */
+#define TEN(text) text text text text text text text text text text
+#define LONG_VALUE TEN(TEN("v."))
+
 /* A sweep keeps the entries that a snapshot sees. Within one table it drops older versions by the
  * same rules as a compaction. */
 TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
@@ -22,8 +26,8 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     f.options.compaction = policies[_i];
     die(&f);
     reopen(&f);
-    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
-    rig_put(f.db, "b", "1", VARVE_SYNC_OFF);
+    rig_put(f.db, "a", LONG_VALUE, VARVE_SYNC_OFF);
+    rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
     must_ok(varve_flush(f.db, true));
     rig_put(f.db, "a", "2", VARVE_SYNC_OFF);
     must_ok(varve_snapshot_acquire(f.db, &snapshot));
@@ -31,12 +35,12 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
     rig_put(f.db, "a", "3", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes only the first "a" */
+    ck_assert(sweep_free_space(&f.db->sweep)); /* removes only the first "a" */
     rig_expect_model(f.db, snapshot, &before, true);
     varve_snapshot_release(f.db, snapshot);
     must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* no snapshot sees "b" now */
+    ck_assert(sweep_free_space(&f.db->sweep)); /* no snapshot sees "b" now */
     must_ok(rig_try_read(f.db, NULL, &after));
     ck_assert_uint_eq(after.count, 1);
     rig_expect(f.db, "a", "3");
@@ -62,28 +66,28 @@ TEST_LOOP(sweep_ends, 0, 2)
         char key[32];
         snprintf(key, sizeof key, "key-%06u", i);
         rig_put(f.db, key, "v", VARVE_SYNC_OFF);
-        rig_put(f.db, "shared", "v", VARVE_SYNC_OFF);
+        rig_put(f.db, "shared", LONG_VALUE, VARVE_SYNC_OFF);
         must_ok(varve_flush(f.db, true));
     }
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     varve_stats_read(f.db, &before);
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* removes old versions of "shared" */
+    ck_assert(sweep_free_space(&f.db->sweep)); /* removes old versions of "shared" */
     varve_stats_read(f.db, &after);
     ck_assert_uint_eq(after.levels[0].entries, before.levels[0].entries - 19);
-    ck_assert(!sweep_free_space(&f.db->sweep, UINT64_MAX));
+    ck_assert(!sweep_free_space(&f.db->sweep));
 
     must_ok(varve_delete(f.db, varve_slice_str("key-000007"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX)); /* the unflushed delete frees a table */
+    ck_assert(sweep_free_space(&f.db->sweep)); /* the unflushed delete frees a table */
     varve_stats_read(f.db, &before);
     ck_assert_uint_eq(before.levels[0].tables, after.levels[0].tables - 1);
     die(&f);
     reopen(&f);
     rig_expect(f.db, "key-000006", "v");
     rig_expect(f.db, "key-000007", NULL);
-    rig_expect(f.db, "shared", "v");
+    rig_expect(f.db, "shared", LONG_VALUE);
     fixture_deinit(&f);
 }
 
@@ -102,7 +106,7 @@ TEST_LOOP(sweep_waits_for_the_log, 0, 2)
     rig_put(f.db, "b", "new", VARVE_SYNC_OFF);
     must_ok(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
-    ck_assert(sweep_free_space(&f.db->sweep, UINT64_MAX));
+    ck_assert(sweep_free_space(&f.db->sweep));
     struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
     struct varve_db *db = rig_open(crash_env_env(image), &f.options);
     rig_expect(db, "a", NULL);

@@ -184,6 +184,7 @@ TEST(puts_do_not_use_the_reserve)
                      VARVE_NO_SPACE);
     ck_assert_uint_eq(crash_env_free_bytes(crash), free_bytes);
 
+    rig_put(db, "small", "value", VARVE_SYNC_OFF); /* ends the state NO_SPACE */
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.wal",
                                     .at = 1,

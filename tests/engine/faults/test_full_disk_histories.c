@@ -1,0 +1,474 @@
+/*
+ * One property under random histories. If live data is below half of a disk of 16 MiB or more,
+ * writes are accepted again within 30 seconds without help. A store that cannot make progress
+ * writes next to nothing.
+ *
+ * A history fills the disk, lets most keys expire or deletes them, and goes on writing. Meanwhile
+ * the process restarts or crashes, readers and checkpoints pin old data, and another program takes
+ * the free space. The disk and the clocks are simulated and the jobs are stepped, so a seed replays
+ * its history: VARVE_SEED=n VARVE_HISTORIES=1, and VARVE_LOG=1 for the store's log.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "budget.h"
+#include "fake_clock.h"
+#include "must.h"
+#include "recovery_rig.h"
+#include "suite.h"
+
+#define MIB ((uint64_t)1 << 20)
+#define TICK_MS 250u
+#define PATIENCE_MS 30000u
+#define KEYS_MAX (1u << 21)
+#define KEY_BYTES 12u
+/* What an entry counts as live data beside its value: key, sequence, lengths, filter and expiry. */
+#define ENTRY_BYTES (KEY_BYTES + 24u)
+#define NOISE_BYTES ((size_t)2 << 20)
+#define LIFETIME_S 100000u
+#define NEXT_TO_NOTHING_BYTES ((uint64_t)64 << 10)
+#define CHECKPOINT "/checkpoint"
+
+/* What stays the same throughout a history. */
+struct habits {
+    uint64_t disk_bytes;
+    uint32_t value_min, value_max;
+    unsigned put_batch, delete_batch, overwrite_percent;
+    bool compressible, random_keys, scattered, expires;
+};
+
+struct key {
+    uint32_t size; /* of the value; 0: absent */
+    uint32_t noise_at;
+    bool expires;
+};
+
+struct history {
+    uint64_t seed;
+    struct prng prng;
+    struct habits habits;
+    struct fixture f;
+    struct varve_batch *batch;
+    uint8_t *noise; /* values are slices of it */
+    struct key *keys;
+    uint32_t key_count;
+    uint64_t live_bytes;
+    unsigned survivor_percent; /* of the keys; the others are deleted or expire */
+    /* What keeps the store from freeing space until helpers_leave. */
+    uint64_t others_bytes;
+    const struct varve_snapshot *snapshot;
+    struct varve_iterator *iterator;
+    bool has_checkpoint;
+};
+
+#define EXPECT(h, condition, what)                                                                 \
+    do {                                                                                           \
+        if (!(condition))                                                                          \
+            history_fail(h, what);                                                                 \
+    } while (0)
+
+static void history_fail(struct history *h, const char *what)
+{
+    const struct varve_stats stats = rig_stats(h->f.db);
+    ck_abort_msg("seed %" PRIu64 ": %s; of %" PRIu64 " KiB, %" PRIu64 " are live, %" PRIu64
+                 " free, %" PRIu64 " in the reserve and %" PRIu64 " in %" PRIu64 " tables (%s)",
+                 h->seed, what, h->habits.disk_bytes >> 10, h->live_bytes >> 10,
+                 crash_env_free_bytes(h->f.crash) >> 10, stats.reserve_bytes >> 10,
+                 stats.table_bytes >> 10, stats.tables, stats.state_reason);
+}
+
+#define PICK(h, ...)                                                                               \
+    ((const uint32_t[]){                                                                           \
+        __VA_ARGS__}[prng_below(&(h)->prng, ARRAY_COUNT(((const uint32_t[]){__VA_ARGS__})))])
+
+static void habits_choose(struct history *h)
+{
+    struct habits *habits = &h->habits;
+    habits->value_max = PICK(h, 16, 100, 1000, 1000, 10000, 10000, 100000, 1000000);
+    habits->value_min = prng_chance(&h->prng, 50) ? 1 : habits->value_max;
+    habits->disk_bytes = MIB * (habits->value_max < 1000 ? 16 : PICK(h, 16, 16, 20, 32, 48));
+    habits->put_batch = habits->value_max <= 100 ? 200 : 1;
+    if (habits->value_max == 10000)
+        habits->put_batch = PICK(h, 1, 200);
+    habits->delete_batch = PICK(h, 1, 1, 50, 2000);
+    habits->overwrite_percent = PICK(h, 0, 0, 30);
+    habits->compressible = prng_chance(&h->prng, 25);
+    habits->random_keys = prng_chance(&h->prng, 60);
+    habits->scattered = prng_chance(&h->prng, 60);
+    habits->expires = prng_chance(&h->prng, 30);
+    h->survivor_percent = PICK(h, 2, 10, 30, 45);
+}
+
+static void log_print(void *context, enum varve_log_level level, const char *text)
+{
+    const struct history *h = context;
+    (void)level;
+    printf("%8.2f s, %6" PRIu64 " KiB free, %6" PRIu64 " KiB live: %s\n", (double)clock_us / 1e6,
+           crash_env_free_bytes(h->f.crash) >> 10, h->live_bytes >> 10, text);
+}
+
+static void options_choose(struct history *h)
+{
+    struct varve_options *options = &h->f.options;
+    varve_options_init(options);
+    if (prng_chance(&h->prng, 40)) {
+        options->memtable_bytes = options->table_bytes = (size_t)PICK(h, 128, 256, 1024) << 10;
+        options->level0_trigger = 3;
+        options->level0_stop = 8;
+    }
+    options->block_cache_bytes = MIB;
+    options->log = budget_number("VARVE_LOG", 0) ? log_print : NULL;
+    options->log_context = h;
+    options->compaction =
+        prng_chance(&h->prng, 50) ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
+    if (h->habits.compressible && prng_chance(&h->prng, 50))
+        options->compression = VARVE_COMPRESSION_LZ4;
+}
+
+static void disk_attach(struct history *h)
+{
+    h->f.env = crash_env_env(h->f.crash);
+    fake_clock_install(h->f.env, 1);
+    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes - h->others_bytes);
+}
+
+static void history_init(struct history *h, uint64_t seed)
+{
+    *h = (struct history){.seed = seed, .prng = prng_make(seed)};
+    habits_choose(h);
+    options_choose(h);
+    h->keys = must_calloc(KEYS_MAX, sizeof *h->keys);
+    h->noise = must_calloc(1, NOISE_BYTES);
+    prng_bytes(&h->prng, h->noise, NOISE_BYTES);
+    for (size_t at = 0; h->habits.compressible && at < NOISE_BYTES; at += 64)
+        memset(h->noise + at, 0, 32);
+    must_ok(varve_batch_new(&h->batch));
+    h->f.crash = crash_env_new(seed);
+    disk_attach(h);
+    reopen(&h->f);
+}
+
+static void history_deinit(struct history *h)
+{
+    fixture_deinit(&h->f);
+    varve_batch_free(h->batch);
+    free(h->noise);
+    free(h->keys);
+}
+
+static struct varve_slice key_of(const struct history *h, uint32_t number)
+{
+    static char key[KEY_BYTES + 1];
+    snprintf(key, sizeof key, "key-%08" PRIx32,
+             h->habits.random_keys ? number * 2654435761u : number);
+    return varve_slice_of(key, KEY_BYTES);
+}
+
+static void key_set(struct history *h, uint32_t number, struct key key)
+{
+    if (h->keys[number].size > 0)
+        h->live_bytes -= ENTRY_BYTES + h->keys[number].size;
+    if (key.size > 0)
+        h->live_bytes += ENTRY_BYTES + key.size;
+    h->keys[number] = key;
+    if (number >= h->key_count)
+        h->key_count = number + 1;
+}
+
+/* Lets time pass, and runs what the commit thread and the workers would. */
+static void time_pass(struct history *h, unsigned ms)
+{
+    for (unsigned passed = 0; passed < ms; passed += TICK_MS) {
+        clock_us += TICK_MS * 1000;
+        crash_env_pass_ms(h->f.crash, TICK_MS);
+        db_idle(h->f.db);
+        rig_run_jobs(h->f.db);
+    }
+}
+
+/* Writes the batch. The workers often lag behind the writer. */
+static bool batch_write(struct history *h)
+{
+    enum varve_status status = varve_write(h->f.db, h->batch, VARVE_SYNC_OFF, NULL);
+    EXPECT(h, status == VARVE_OK || status == VARVE_NO_SPACE || status == VARVE_BUSY,
+           varve_status_name(status));
+    if (prng_chance(&h->prng, 10))
+        rig_run_jobs(h->f.db);
+    return status == VARVE_OK;
+}
+
+/* Tries to put one batch of consecutive keys, new ones or old ones. Returns the bytes accepted. */
+static uint64_t puts_try(struct history *h, bool overwrites)
+{
+    const struct habits *habits = &h->habits;
+    struct key keys[200];
+    uint64_t bytes = 0;
+    const uint32_t first = overwrites && h->key_count > 0
+                               ? (uint32_t)prng_below(&h->prng, h->key_count)
+                               : h->key_count;
+    must(first + habits->put_batch <= KEYS_MAX && habits->put_batch <= ARRAY_COUNT(keys));
+    varve_batch_clear(h->batch);
+    for (uint32_t i = 0; i < habits->put_batch; i++) {
+        struct key *key = &keys[i];
+        key->size = (uint32_t)prng_between(&h->prng, habits->value_min, habits->value_max);
+        key->noise_at = (uint32_t)prng_below(&h->prng, NOISE_BYTES - key->size);
+        key->expires = habits->expires && !prng_chance(&h->prng, h->survivor_percent);
+        const struct varve_slice value = varve_slice_of(h->noise + key->noise_at, key->size);
+        must_ok(key->expires ? varve_batch_put_expiring(h->batch, key_of(h, first + i), value,
+                                                        varve_expiry_after(h->f.db, LIFETIME_S))
+                             : varve_batch_put(h->batch, key_of(h, first + i), value));
+        bytes += ENTRY_BYTES + key->size;
+    }
+    if (!batch_write(h))
+        return 0;
+    for (uint32_t i = 0; i < habits->put_batch; i++)
+        key_set(h, first + i, keys[i]);
+    return bytes;
+}
+
+static void readers_leave(struct history *h)
+{
+    varve_snapshot_release(h->f.db, h->snapshot);
+    varve_iterator_free(h->iterator);
+    h->snapshot = NULL;
+    h->iterator = NULL;
+}
+
+static enum varve_status checkpoint_file_remove(void *context, const char *name)
+{
+    char path[FILENAME_BYTES_MAX];
+    snprintf(path, sizeof path, CHECKPOINT "/%s", name);
+    return env_remove(context, path);
+}
+
+/* Ends all that keeps the store from freeing space. False if there was nothing. */
+static bool obstacles_leave(struct history *h)
+{
+    const bool any =
+        h->others_bytes > 0 || h->snapshot != NULL || h->iterator != NULL || h->has_checkpoint;
+    readers_leave(h);
+    if (h->has_checkpoint) {
+        must_ok(env_list(h->f.env, CHECKPOINT, checkpoint_file_remove, h->f.env));
+        must_ok(env_remove_dir(h->f.env, CHECKPOINT));
+    }
+    h->has_checkpoint = false;
+    h->others_bytes = 0;
+    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes);
+    return any;
+}
+
+static void other_program_leaves_free(struct history *h, uint64_t bytes)
+{
+    const uint64_t free_bytes = crash_env_free_bytes(h->f.crash);
+    h->others_bytes += free_bytes - min_u64(bytes, free_bytes);
+    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes - h->others_bytes);
+}
+
+/* Closes the store, kills the process, or cuts the power during background work. */
+static void restart(struct history *h)
+{
+    readers_leave(h);
+    switch (prng_below(&h->prng, 3)) {
+    case 0:
+        (void)varve_close(h->f.db); /* may lack the space to record a clean shutdown */
+        break;
+    case 1:
+        die(&h->f);
+        break;
+    default:
+        must_ok(wal_sync_active(&h->f.db->wal));
+        must(wal_seal(&h->f.db->wal) != VARVE_READ_ONLY); /* syncs, even without space to seal */
+        crash_env_set_cut_after(h->f.crash,
+                                crash_env_operations(h->f.crash) + prng_below(&h->prng, 60));
+        time_pass(h, 2000);
+        die(&h->f);
+        power_cut(&h->f, CRASH_CUT_RANDOM);
+        disk_attach(h);
+    }
+    reopen(&h->f);
+}
+
+/* With the given chance, something gets in the store's way. */
+static void mishap(struct history *h, unsigned percent)
+{
+    if (!prng_chance(&h->prng, percent))
+        return;
+    switch (prng_below(&h->prng, 6)) {
+    case 0:
+        if (h->snapshot == NULL)
+            must_ok(varve_snapshot_acquire(h->f.db, &h->snapshot));
+        break;
+    case 1:
+        if (h->iterator == NULL) {
+            must_ok(varve_iterator_new(h->f.db, NULL, &h->iterator));
+            must(varve_iterator_seek_first(h->iterator) != VARVE_CORRUPT);
+        }
+        break;
+    case 2:
+        other_program_leaves_free(h, PICK(h, 0, 100000, 2000000));
+        break;
+    case 3:
+        if (!h->has_checkpoint)
+            h->has_checkpoint = varve_checkpoint(h->f.db, CHECKPOINT, NULL) == VARVE_OK;
+        break;
+    default:
+        restart(h);
+    }
+}
+
+/* Puts until the store has refused for some seconds. */
+static void disk_fill(struct history *h)
+{
+    uint64_t written = 0, mishap_at = prng_below(&h->prng, h->habits.disk_bytes);
+    for (unsigned refused_ms = 0; refused_ms < 3000;) {
+        const uint64_t bytes = puts_try(h, prng_chance(&h->prng, h->habits.overwrite_percent));
+        written += bytes;
+        if (written > mishap_at) {
+            mishap_at = UINT64_MAX;
+            mishap(h, 60);
+        }
+        if (bytes == 0) {
+            time_pass(h, TICK_MS);
+            refused_ms += TICK_MS;
+        }
+    }
+}
+
+/* Once it has done what it can, the store stops writing, whether or not a client keeps trying. */
+static void expect_rest(struct history *h)
+{
+    const bool client_tries = prng_chance(&h->prng, 50);
+    uint64_t written = UINT64_MAX;
+    for (unsigned period = 0; period < 5 && written > NEXT_TO_NOTHING_BYTES; period++) {
+        const uint64_t before = crash_env_written_bytes(h->f.crash);
+        for (unsigned ms = 0; ms < PATIENCE_MS; ms += 1000) {
+            while (client_tries && puts_try(h, false) > 0)
+                period = 0;
+            time_pass(h, 1000);
+        }
+        written = crash_env_written_bytes(h->f.crash) - before;
+    }
+    EXPECT(h, written <= NEXT_TO_NOTHING_BYTES, "the store keeps writing without progress");
+}
+
+/* Deletes are refused only while something is in the way, and at most 30 seconds longer. */
+static void deletes_write(struct history *h, const uint32_t *numbers, size_t count)
+{
+    varve_batch_clear(h->batch);
+    for (size_t i = 0; i < count; i++)
+        must_ok(varve_batch_delete(h->batch, key_of(h, numbers[i])));
+    for (unsigned ms = 0; !batch_write(h); ms += TICK_MS) {
+        if (ms == 2000 && obstacles_leave(h))
+            ms = 0;
+        EXPECT(h, ms < PATIENCE_MS, "deletes stay refused");
+        time_pass(h, TICK_MS);
+    }
+    for (size_t i = 0; i < count; i++)
+        key_set(h, numbers[i], (struct key){0});
+}
+
+static void keys_delete(struct history *h, uint64_t live_bytes)
+{
+    uint32_t *numbers = must_calloc(h->key_count + 1, sizeof *numbers);
+    size_t count = 0;
+    for (uint32_t number = 0; number < h->key_count; number++) {
+        if (h->keys[number].size == 0)
+            continue;
+        const size_t at = h->habits.scattered ? prng_below(&h->prng, count + 1) : count;
+        numbers[count++] = numbers[at];
+        numbers[at] = number;
+    }
+    size_t mishap_at = prng_below(&h->prng, count / 4 + 1);
+    for (size_t at = 0; h->live_bytes > live_bytes; at += h->habits.delete_batch) {
+        deletes_write(h, numbers + at, min_u64(h->habits.delete_batch, count - at));
+        if (at >= mishap_at) {
+            mishap_at += 1 + count / 4;
+            mishap(h, 30);
+        }
+    }
+    free(numbers);
+}
+
+static void keys_expire(struct history *h)
+{
+    crash_env_pass_ms(h->f.crash, (LIFETIME_S + 1) * (uint64_t)1000);
+    for (uint32_t number = 0; number < h->key_count; number++)
+        if (h->keys[number].expires)
+            key_set(h, number, (struct key){0});
+}
+
+/* Writes `bytes`, and deletes what would lift the live data above half of the disk. All refusals
+ * together last less than 30 seconds. */
+static void expect_writes(struct history *h, uint64_t bytes)
+{
+    const uint64_t batch_bytes =
+        (uint64_t)h->habits.put_batch * (h->habits.value_max + ENTRY_BYTES);
+    const uint64_t live_max = h->habits.disk_bytes / 2 - batch_bytes;
+    unsigned refused_ms = 0;
+    for (uint64_t written = 0; written < bytes;) {
+        if (h->live_bytes > live_max)
+            keys_delete(h, live_max / 8 * 7);
+        (void)obstacles_leave(h);
+        const uint64_t accepted = puts_try(h, prng_chance(&h->prng, 70));
+        written += accepted;
+        if (accepted == 0) {
+            EXPECT(h, refused_ms < PATIENCE_MS, "puts stay refused");
+            time_pass(h, TICK_MS);
+            refused_ms += TICK_MS;
+        }
+    }
+}
+
+/* Freeing space has lost no key, and has brought none back. */
+static void expect_content(struct history *h)
+{
+    struct varve_iterator *it = NULL;
+    uint64_t bytes = 0;
+    must_ok(varve_iterator_new(h->f.db, NULL, &it));
+    enum varve_status status = varve_iterator_seek_first(it);
+    for (; status == VARVE_OK; status = varve_iterator_next(it)) {
+        char digits[9] = {0};
+        memcpy(digits, varve_iterator_key(it).data + KEY_BYTES - 8, 8);
+        uint32_t number = (uint32_t)strtoul(digits, NULL, 16);
+        number *= h->habits.random_keys ? 244002641u : 1; /* the inverse of key_of's factor */
+        EXPECT(h, number < h->key_count && h->keys[number].size > 0, "a dead key is back");
+        const struct key *key = &h->keys[number];
+        const struct varve_slice value = varve_slice_of(h->noise + key->noise_at, key->size);
+        EXPECT(h, varve_slice_compare(varve_iterator_value(it), value) == 0, "a value is wrong");
+        bytes += ENTRY_BYTES + key->size;
+    }
+    varve_iterator_free(it);
+    EXPECT(h, status == VARVE_END && bytes == h->live_bytes, "a key is lost");
+}
+
+static void history_run(uint64_t seed)
+{
+    struct history h;
+    history_init(&h, seed);
+    disk_fill(&h);
+    mishap(&h, 50);
+    expect_rest(&h);
+    if (h.habits.expires)
+        keys_expire(&h);
+    keys_delete(&h, h.habits.disk_bytes / 100 * (h.habits.expires ? 45 : h.survivor_percent));
+    mishap(&h, 30);
+    time_pass(&h, PICK(&h, 0, 5000));
+    if (prng_chance(&h.prng, 30)) { /* not even the state needs a write to recover */
+        (void)obstacles_leave(&h);
+        time_pass(&h, PATIENCE_MS);
+        EXPECT(&h, rig_stats(h.f.db).state == VARVE_STATE_OK, "the store reports a full disk");
+    }
+    expect_writes(&h, h.habits.disk_bytes / (h.habits.value_max < 1000 ? 4 : 1));
+    expect_content(&h);
+    history_deinit(&h);
+}
+
+TEST(writes_come_back)
+{
+    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(2, 16, 2000));
+    const uint64_t seed = budget_number("VARVE_SEED", 1);
+    for (uint64_t i = 0; i < count; i++)
+        history_run(seed + i);
+}
