@@ -12,9 +12,7 @@ pages = {'varved.conf.5': files('varved.conf')}
 if meson.can_run_host_binaries()
   pages += {'varved.8': varved_exe, 'varve-tool.1': varve_tool_exe, 'varve-bench.1': varve_bench_exe}
 endif
-if get_option('client')
-  pages += {'varve.1': files('man/varve.1.scd')}
-endif
+pages += {'varve.1': files('man/varve.1.scd')}
 foreach page, origin : scdoc.found() ? pages : {}
   source = custom_target(page + '.scd', output: page + '.scd', capture: true,
     input: ['man/page.py', 'man' / page + '.scd', origin], command: ['python3', '@INPUT@'])
@@ -32,7 +30,7 @@ foreach program : ['varved', 'varve-tool', 'varve-bench']
 endforeach
 install_data('completion/completion.zsh', rename: '_varve-programs',
   install_dir: data_dir / 'zsh/site-functions')
-if get_option('client') and meson.can_run_host_binaries()
+if meson.can_run_host_binaries()
   foreach place : [['bash', 'bash-completion/completions', 'varve'],
       ['zsh', 'zsh/site-functions', '_varve'], ['fish', 'fish/vendor_completions.d', 'varve.fish']]
     custom_target('completion-' + place[0], output: place[2], capture: true,

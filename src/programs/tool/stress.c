@@ -239,17 +239,12 @@ static enum varve_status open_store(const struct stress *stress, struct store **
 {
     if (strstr(stress->target, "://") == NULL)
         return store_open_directory(stress->target, &stress->engine, ret_store, ret_error);
-#ifdef VARVE_WITH_CLIENT
     struct varve_client_options options;
     varve_client_options_init(&options);
     options.url = stress->target;
     options.token_file = getenv("VARVE_CLIENT_TOKEN_FILE");
     options.ca_file = getenv("VARVE_CACERT");
     return store_open_server(&options, ret_store, ret_error);
-#else
-    return error_set(ret_error, VARVE_UNSUPPORTED, stress->target, STATUS_NO_OFFSET,
-                     "this varve-tool was built without the client");
-#endif
 }
 
 /* Runs all workers until model->stops is set. */
