@@ -276,3 +276,14 @@ const char *token_scopes_text(unsigned scopes)
     const char *text = texts[scopes & TOKEN_SCOPES_ALL];
     return text != NULL ? text : "";
 }
+
+struct access token_access(const struct token *token)
+{
+    struct access access = {.scopes = TOKEN_SCOPES_ALL};
+    if (token == NULL)
+        return access;
+    access.scopes = token->scopes;
+    access.account = (token->digest[0] * 256u + token->digest[1]) % TOKEN_ACCOUNTS;
+    memcpy(access.name, token->name, sizeof access.name);
+    return access;
+}

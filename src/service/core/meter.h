@@ -19,6 +19,7 @@
     X(STUCK, "idle")                                                                               \
     X(SLOW, "slow")                                                                                \
     X(DRAINED, "drain")                                                                            \
+    X(REVOKED, "revoked")                                                                          \
     X(FAILED, "error")
 
 enum cancel_reason {

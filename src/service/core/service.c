@@ -17,6 +17,8 @@ void service_set_settings(struct service *service, struct settings *settings)
     mutex_unlock(&service->mu.lock);
     atomic_store(&service->max_body_bytes, config->max_body_bytes);
     atomic_store(&service->request_timeout_ms, config->request_timeout_ms);
+    atomic_store(&service->has_several_tokens,
+                 settings->tokens != NULL && token_list_count(settings->tokens) > 1);
     const uint64_t limit = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
     atomic_store_explicit(
         &service->body_bytes_max,
@@ -47,44 +49,71 @@ void service_follow_settings(struct service *service, struct settings **settings
     settings_unref(old);
 }
 
-bool service_has_body_room(struct service *service, size_t size)
+/* Adds `size` to a counter that has `own` bytes of the caller, unless the sum would exceed `limit`.
+ * The limit does not apply if the counter has nothing else and `allows_one` is set. */
+static bool add_within(_Atomic size_t *counter, size_t own, size_t size, size_t limit,
+                       bool allows_one)
 {
-    size_t limit = atomic_load_explicit(&service->body_bytes_max, memory_order_relaxed);
-    size_t taken = atomic_load_explicit(&service->body_bytes, memory_order_relaxed);
-    return size <= limit && taken <= limit - size;
-}
-
-bool service_reserve_body(struct service *service, size_t size)
-{
-    size_t limit = atomic_load_explicit(&service->body_bytes_max, memory_order_relaxed);
-    if (size > limit)
-        return false;
-    size_t before = atomic_fetch_add_explicit(&service->body_bytes, size, memory_order_relaxed);
-    if (before <= limit - size)
+    const size_t before = atomic_fetch_add_explicit(counter, size, memory_order_relaxed);
+    if ((allows_one && before == own) || (size <= limit && before <= limit - size))
         return true;
-    atomic_fetch_sub_explicit(&service->body_bytes, size, memory_order_relaxed);
+    atomic_fetch_sub_explicit(counter, size, memory_order_relaxed);
     return false;
 }
 
-void service_release_body(struct service *service, size_t size)
+static bool share_grow(struct service *service, bool is_response, const struct access *access,
+                       struct share *share, size_t size)
 {
-    atomic_fetch_sub_explicit(&service->body_bytes, size, memory_order_relaxed);
+    const size_t limit =
+        atomic_load(is_response ? &service->response_bytes_max : &service->body_bytes_max);
+    if (share->bytes == 0)
+        share->account = access->account;
+    _Atomic size_t *total = is_response ? &service->response_bytes : &service->body_bytes;
+    _Atomic size_t *account = is_response ? &service->account_response_bytes[share->account]
+                                          : &service->account_body_bytes[share->account];
+    if (!add_within(account, share->bytes, size,
+                    atomic_load(&service->has_several_tokens) ? limit / 2 : SIZE_MAX, true))
+        return false;
+    if (!add_within(total, share->bytes, size, limit, is_response)) {
+        atomic_fetch_sub_explicit(account, size, memory_order_relaxed);
+        return false;
+    }
+    share->bytes += size;
+    return true;
 }
 
-bool service_reserve_response(struct service *service, size_t held, size_t size)
+static void share_empty(_Atomic size_t *total, _Atomic size_t *accounts, struct share *share)
 {
-    size_t limit = atomic_load_explicit(&service->response_bytes_max, memory_order_relaxed);
-    size_t before = atomic_fetch_add_explicit(&service->response_bytes, size, memory_order_relaxed);
-    if (before == held || (size <= limit && before <= limit - size))
+    if (share->bytes == 0)
+        return;
+    atomic_fetch_sub_explicit(total, share->bytes, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&accounts[share->account], share->bytes, memory_order_relaxed);
+    share->bytes = 0;
+}
+
+bool service_reserve_body(struct service *service, const struct access *access, struct share *share,
+                          size_t size)
+{
+    return share_grow(service, false, access, share, size);
+}
+
+void service_release_body(struct service *service, struct share *share)
+{
+    share_empty(&service->body_bytes, service->account_body_bytes, share);
+}
+
+bool service_reserve_response(struct service *service, const struct access *access,
+                              struct share *share, size_t size)
+{
+    if (share_grow(service, true, access, share, size))
         return true;
-    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
     atomic_fetch_add_explicit(&service->responses_refused, 1, memory_order_relaxed);
     return false;
 }
 
-void service_release_response(struct service *service, size_t size)
+void service_release_response(struct service *service, struct share *share)
 {
-    atomic_fetch_sub_explicit(&service->response_bytes, size, memory_order_relaxed);
+    share_empty(&service->response_bytes, service->account_response_bytes, share);
 }
 
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit)

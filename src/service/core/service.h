@@ -15,6 +15,7 @@
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
+#include "service/config/tokens.h"
 #include "service/core/resources.h"
 #include "service/log/logger.h"
 
@@ -72,6 +73,7 @@ struct service {
     uint64_t memory_limit;
 
     _Atomic size_t connections;         /* open connections of all event loops */
+    _Atomic size_t clients;             /* those of them that count towards max_connections */
     _Atomic size_t scans;               /* running long scans: counts and multi-step pages */
     _Atomic size_t streams;             /* running streams */
     _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
@@ -79,6 +81,9 @@ struct service {
     _Atomic size_t response_bytes;      /* bytes reserved for large responses */
     _Atomic size_t response_bytes_max;  /* limit for response_bytes, from the settings */
     _Atomic uint64_t responses_refused; /* refused because the response budget was used up */
+    _Atomic bool has_several_tokens;
+    /* The parts of body_bytes and response_bytes that each token's account holds. */
+    _Atomic size_t account_body_bytes[TOKEN_ACCOUNTS], account_response_bytes[TOKEN_ACCOUNTS];
 };
 
 /* Replaces the current settings. Takes ownership of the reference. */
@@ -104,17 +109,25 @@ static inline struct varve_db *service_db(struct service *service)
     return atomic_load_explicit(&service->db, memory_order_acquire);
 }
 
-/* The memory budget for request bodies. Reserving fails (false) if less than `size` bytes are
- * left. */
-bool service_has_body_room(struct service *service, size_t size); /* checks without reserving */
-bool service_reserve_body(struct service *service, size_t size);
-void service_release_body(struct service *service, size_t size);
+/* What one request or session holds of a memory budget. A zeroed one holds nothing. */
+struct share {
+    size_t bytes;
+    unsigned account; /* of the token to which they are charged */
+};
 
-/* The memory budget for responses. Reserves `size` bytes on top of the `held` bytes that the
- * response has already reserved. Always succeeds if no other response uses the budget. Thread
- * safe. */
-bool service_reserve_response(struct service *service, size_t held, size_t size);
-void service_release_response(struct service *service, size_t size);
+/*
+ * The memory budgets for request bodies and for responses. Reserving adds `size` bytes to the
+ * share, and fails (false) if the budget has less left. It also fails if the server has several
+ * tokens and that of `access` would hold more than half of the budget, unless this is its only
+ * share. A response of any size is allowed while there is no other. Releasing empties the share.
+ * Thread safe.
+ */
+bool service_reserve_body(struct service *service, const struct access *access, struct share *share,
+                          size_t size);
+void service_release_body(struct service *service, struct share *share);
+bool service_reserve_response(struct service *service, const struct access *access,
+                              struct share *share, size_t size);
+void service_release_response(struct service *service, struct share *share);
 
 /* Registers another scan or stream. Returns false if `limit` of them are running already. */
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit);

@@ -169,7 +169,9 @@ static struct http_connection *begin_connection(struct http_loop *http,
         return NULL;
     }
     connection->handle = handle;
-    event_loop_add(&http->loop, &connection->peer, fd);
+    (void)event_loop_add(
+        &http->loop, &connection->peer, fd,
+        MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CLIENT_ADDRESS)->client_addr);
     if (http->loop.settings->tls != NULL && !connection->peer.shut)
         begin_tls(http, connection);
     return connection;

@@ -76,20 +76,18 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
 
 enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size)
 {
-    size_t held = exchange->response_reserved;
-    if (size <= LIMIT_FREE_RESPONSE_BYTES || size <= held)
-        return VARVE_OK;
-    if (!service_reserve_response(exchange->loop->service, held, size - held))
+    struct share *share = &exchange->response_share;
+    if (size > LIMIT_FREE_RESPONSE_BYTES && size > share->bytes &&
+        !service_reserve_response(exchange->loop->service, &exchange->access, share,
+                                  size - share->bytes))
         return problem_set(&exchange->problem, PROBLEM_BUSY,
                            "the memory limit for responses is reached (responses_in_flight_bytes)");
-    exchange->response_reserved = size;
     return VARVE_OK;
 }
 
 void exchange_release_body(struct exchange *exchange)
 {
-    service_release_body(exchange->loop->service, exchange->body_reserved);
-    exchange->body_reserved = 0;
+    service_release_body(exchange->loop->service, &exchange->body_share);
 }
 
 enum varve_status exchange_read_sync(struct exchange *exchange)
@@ -180,7 +178,7 @@ enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct t
                                  exchange_then_fn *then)
 {
     wait(exchange, then);
-    exchange->peer->cancel = &exchange->work.cancel;
+    exchange->peer->is_scan = true;
     request_wait_suspend(&exchange->wait);
     hand_to_scanner(exchange, run);
     return EXCHANGE_WAITS;
@@ -312,11 +310,9 @@ void exchange_put_back(struct exchange *exchange)
     struct event_loop *loop = exchange->loop;
     struct http_loop *http = http_loop_of(loop);
     http->exchanges--;
-    if (exchange->body_reserved > 0)
-        exchange_release_body(exchange);
+    exchange_release_body(exchange);
     varve_value_release(&exchange->response.pinned);
-    if (exchange->response_reserved > 0)
-        service_release_response(loop->service, exchange->response_reserved);
+    service_release_response(loop->service, &exchange->response_share);
     end_scan(exchange);
     end_request(exchange);
     if (http->spare_exchange_count >= SPARE_EXCHANGES_MAX) {

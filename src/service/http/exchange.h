@@ -118,9 +118,9 @@ struct exchange {
     struct varve_db *db;       /* set if the route needs the store */
 
     /* the request's body: service/http/request.h */
-    size_t body_limit;    /* maximum size in bytes */
-    size_t body_reserved; /* bytes charged to the service's memory budget so far */
-    uint64_t body_seen;   /* bytes received so far */
+    size_t body_limit;       /* maximum size in bytes */
+    struct share body_share; /* of the service's memory budget, so far */
+    uint64_t body_seen;      /* bytes received so far */
     bool drops_body;
     struct body_digest *digest; /* owned; NULL: the client sent none */
 
@@ -151,7 +151,7 @@ struct exchange {
     bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
-    size_t response_reserved; /* bytes charged to the service's memory budget */
+    struct share response_share; /* of the service's memory budget */
 };
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)

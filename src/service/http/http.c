@@ -150,6 +150,19 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     return MHD_YES;
 }
 
+/* Continues a request whose wait is over. If its work has ended because its token was revoked, the
+ * response says that, whatever the handler makes of it. */
+static enum exchange_step go_on(struct exchange *exchange)
+{
+    const bool is_revoked = exchange->wait.write.status == VARVE_CLOSED &&
+                            cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
+    const enum exchange_step step = exchange_go_on(exchange);
+    if (!is_revoked || step == EXCHANGE_WAITS)
+        return step;
+    (void)access_refuse_token(&exchange->problem);
+    return exchange_refuse(exchange);
+}
+
 static enum MHD_Result on_request(void *context, struct MHD_Connection *connection, const char *url,
                                   const char *method, const char *version, const char *data,
                                   size_t *size, void **context_of_request)
@@ -178,7 +191,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         return take_step(exchange,
                          exchange->has_problem ? EXCHANGE_DONE : exchange->route->handle(exchange));
     case EXCHANGE_WAITING:
-        return take_step(exchange, exchange_go_on(exchange));
+        return take_step(exchange, go_on(exchange));
     case EXCHANGE_ANSWERED:
         break;
     }

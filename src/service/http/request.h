@@ -18,7 +18,8 @@ MUST_CHECK enum varve_status request_admit(struct exchange *exchange);
 /* Buffers the next part of the body. Discards it if the request has already been refused or the
  * route takes no body. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
-/* Checks the digest when the body is complete. On failure the problem is set. */
+/* Checks the digest when the body is complete, and that the token is still valid. On failure the
+ * problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);
 
 #endif

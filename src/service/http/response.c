@@ -1,9 +1,6 @@
 /* The body is sent without a copy; only the header fields are copied. */
 #include "service/http/response.h"
 
-#include <netdb.h>
-#include <netinet/in.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
 
@@ -76,6 +73,7 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
 {
     const struct response *response = &exchange->response;
     bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
+                  connection_is_out_of_tries(exchange->peer) ||
                   service_state(exchange->loop->service) == SERVICE_DRAINING;
     return add_header(out, "X-Request-Id", exchange->id.text) &&
            (response->content_type == NULL ||
@@ -144,33 +142,7 @@ static struct MHD_Response *response_make(struct exchange *exchange)
     return NULL;
 }
 
-/*
- * Auditing. The text of a refused token is untrusted and may be a mistyped password, so the log
- * line has the client's address but no part of the token. Any client can cause refusals, so the
- * rate of their log lines is limited separately for each reason. Accepted /admin requests are
- * always logged.
- */
-
-#define PEER_BYTES 96u
-
-static void describe_peer(const struct exchange *exchange, char ret_text[PEER_BYTES])
-{
-    const union MHD_ConnectionInfo *info =
-        MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS);
-    const struct sockaddr *address = info != NULL ? info->client_addr : NULL;
-    char host[PEER_BYTES - 16] = "";
-    char port[8] = "";
-    socklen_t size = address == NULL                  ? 0
-                     : address->sa_family == AF_INET  ? sizeof(struct sockaddr_in)
-                     : address->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6)
-                                                      : 0;
-    if (size == 0 || getnameinfo(address, size, host, sizeof host, port, sizeof port,
-                                 NI_NUMERICHOST | NI_NUMERICSERV) != 0)
-        snprintf(ret_text, PEER_BYTES, "local");
-    else
-        snprintf(ret_text, PEER_BYTES, address->sa_family == AF_INET6 ? "[%s]:%s" : "%s:%s", host,
-                 port);
-}
+/* Auditing. */
 
 /* Returns why access was denied, or METER_DENIAL_COUNT if it was not. */
 static enum meter_denial find_denial(const struct exchange *exchange)
@@ -193,33 +165,33 @@ static enum meter_denial find_denial(const struct exchange *exchange)
     }
 }
 
-/* Writes a log line if the request was for a path under /admin, whatever its result, or if its
- * token, origin or host was refused. Also counts refused requests. */
 static void audit(struct exchange *exchange)
 {
-    struct event_loop *loop = exchange->loop;
-    enum meter_denial denial = find_denial(exchange);
-    if (denial != METER_DENIAL_COUNT)
-        meter_add(&loop->meter.denials[denial], 1);
-    bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
-    bool is_stranger = denial != METER_DENIAL_COUNT && denial != METER_DENIAL_MISSING_TOKEN;
-    if (!is_admin && !is_stranger)
+    const bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
+    if (!is_admin && !exchange->has_problem)
         return;
-    if (denial != METER_DENIAL_COUNT && !log_limit_passes(&loop->denials[denial], loop->now_ms))
-        return;
-    char peer[PEER_BYTES];
-    describe_peer(exchange, peer);
-    struct logger_audit line = {
+    const struct logger_audit line = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
         .target = buf_slice(&exchange->raw_target),
         .method = exchange->method_text,
-        .token = exchange->access.name[0] != '\0' ? exchange->access.name : "-",
-        .peer = peer,
+        .token = exchange->access.name,
         .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
         .status = exchange->response.status,
-        .is_refusal = denial != METER_DENIAL_COUNT,
     };
-    logger_audit(loop->service->logger, &line);
+    event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
+}
+
+/* A refusal costs a stranger a try, and so does a wrong token anybody. A stranger who only uses
+ * what needs no token, such as a load balancer that checks /health, may keep its connection. */
+static void count_try(struct exchange *exchange)
+{
+    const struct service_config *config = &exchange->loop->settings->config;
+    struct connection *peer = exchange->peer;
+    if (exchange->has_problem)
+        peer->tries += peer->is_stranger || exchange->problem.code == PROBLEM_INVALID_TOKEN;
+    else if (peer->is_stranger && exchange->route->is_open)
+        event_loop_forget_token(exchange->loop, peer,
+                                config->idle_timeout_ms + config->header_timeout_ms);
 }
 
 /* Sending. */
@@ -283,7 +255,7 @@ static void enter_response(struct exchange *exchange)
         peer->cancel = NULL;
     if (exchange->response.streams)
         connection_enter(peer, CONNECTION_STREAM, now_ms);
-    else if (exchange->response_reserved > 0)
+    else if (exchange->response_share.bytes > 0)
         connection_enter_charged_response(peer, now_ms);
     else
         connection_enter(peer, CONNECTION_RESPONSE, now_ms);
@@ -317,6 +289,7 @@ static enum MHD_Result queue_response(struct exchange *exchange)
 
 enum MHD_Result response_send(struct exchange *exchange)
 {
+    count_try(exchange);
     enum MHD_Result result = queue_response(exchange);
     audit(exchange);
     return result;

@@ -50,24 +50,24 @@ static bool find_token(struct varve_slice value, struct varve_slice *ret_token)
 }
 
 enum varve_status access_identify(const struct token_list *tokens, const struct fields *fields,
-                                  struct access *ret_access, struct problem *ret_problem)
+                                  const struct token **ret_token, struct problem *ret_problem)
 {
-    if (tokens == NULL) {
-        *ret_access = (struct access){.scopes = TOKEN_SCOPES_ALL};
+    *ret_token = NULL;
+    if (tokens == NULL)
         return VARVE_OK;
-    }
     const struct header *field = fields_find(fields, FIELD_AUTHORIZATION);
     struct varve_slice text = {0};
     if (field == NULL || !find_token(field->value, &text))
         return refuse(ret_problem, PROBLEM_UNAUTHORIZED, CHALLENGE,
                       "send Authorization: Bearer with a token");
-    const struct token *token = token_list_find(tokens, text);
-    if (token == NULL)
-        return refuse(ret_problem, PROBLEM_INVALID_TOKEN, CHALLENGE ", error=\"invalid_token\"",
-                      "the token is unknown");
-    ret_access->scopes = token->scopes;
-    memcpy(ret_access->name, token->name, sizeof ret_access->name);
-    return VARVE_OK;
+    *ret_token = token_list_find(tokens, text);
+    return *ret_token != NULL ? VARVE_OK : access_refuse_token(ret_problem);
+}
+
+enum varve_status access_refuse_token(struct problem *ret_problem)
+{
+    return refuse(ret_problem, PROBLEM_INVALID_TOKEN, CHALLENGE ", error=\"invalid_token\"",
+                  "the token is unknown");
 }
 
 enum varve_status access_require(const struct access *access, unsigned scopes,

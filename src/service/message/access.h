@@ -15,13 +15,15 @@
 #include "service/message/problem.h"
 
 /*
- * Looks up the request's token in `tokens` and sets `ret_access`. If `tokens` is NULL, every client
- * has all scopes. Fails with 401 unauthorized if the request has no token, and with 401
- * invalid_token if its token is not in the list.
+ * Looks up the request's token in `tokens`. If `tokens` is NULL, so is `*ret_token`. Fails with 401
+ * unauthorized if the request has no token, and with 401 invalid_token if it is not in the list.
  */
 MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
-                                             const struct fields *fields, struct access *ret_access,
+                                             const struct fields *fields,
+                                             const struct token **ret_token,
                                              struct problem *ret_problem);
+/* Fails with 401 invalid_token. */
+enum varve_status access_refuse_token(struct problem *ret_problem);
 
 /* Fails with 403 insufficient_scope unless the client has at least one of `scopes`. */
 MUST_CHECK enum varve_status access_require(const struct access *access, unsigned scopes,

@@ -11,8 +11,9 @@
 #include "service/net/connection.h"
 
 #include <linux/tcp.h>
-#include <netinet/in.h>
+#include <netdb.h>
 #include <poll.h>
+#include <stdio.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
@@ -38,6 +39,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->since_ms = now_ms;
     connection->body_bytes = 0;
     connection->response_bytes = 0;
+    connection->is_scan = false;
     connection->is_extended = false;
     connection->is_charged = false;
     connection->acked_ms = 0;
@@ -56,6 +58,7 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
         return;
     const uint64_t pause_ms = now_ms - checked_ms - CONNECTION_CHECK_MS;
     for (struct connection *c = list->oldest; c != NULL; c = c->next) {
+        c->stranger_until_ms += pause_ms;
         if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
             c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
     }
@@ -68,7 +71,7 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 /* A new connection without a request counts as idle after this time. */
 #define FIRST_REQUEST_MS 1000u
 
-/* A session that has closed its sending side may still read, or may have gone. Its work runs for
+/* A client that has closed its sending side may still read, or may have gone. Its work runs for
  * this long. */
 #define HALF_CLOSED_WORK_MS 1000u
 
@@ -113,6 +116,19 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
     if (ioctl(connection->fd, TIOCOUTQ, &unsent) != 0 || unsent < 0)
         unsent = 0;
     connection->acked_before = read_tcp_state(connection, 0).acked_bytes + (uint64_t)unsent;
+}
+
+void connection_describe(const struct connection *connection,
+                         char ret_text[CONNECTION_ADDRESS_BYTES])
+{
+    const union connection_address *address = &connection->address;
+    char host[CONNECTION_ADDRESS_BYTES - 16] = "", port[8] = "";
+    if (getnameinfo(&address->any, sizeof *address, host, sizeof host, port, sizeof port,
+                    NI_NUMERICHOST | NI_NUMERICSERV) != 0)
+        snprintf(ret_text, CONNECTION_ADDRESS_BYTES, "local");
+    else
+        snprintf(ret_text, CONNECTION_ADDRESS_BYTES,
+                 address->any.sa_family == AF_INET6 ? "[%s]:%s" : "%s:%s", host, port);
 }
 
 bool connection_has_unread(const struct connection *connection)
@@ -219,12 +235,21 @@ static uint64_t phase_age_ms(const struct connection *connection, uint64_t now_m
     return now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
 }
 
+static bool stranger_is_overdue(const struct connection *connection, uint64_t now_ms,
+                                const struct shortage *shortage)
+{
+    return now_ms > connection->stranger_until_ms ||
+           (shortage->of_connections && now_ms > connection->stranger_since_ms + FIRST_REQUEST_MS);
+}
+
 enum connection_verdict connection_check(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
                                          const struct shortage *shortage)
 {
     const uint64_t age_ms = phase_age_ms(connection, now_ms);
-    if (connection->is_session && connection->phase <= CONNECTION_IDLE)
+    if (connection->is_stranger && stranger_is_overdue(connection, now_ms, shortage))
+        return CONNECTION_OVERDUE;
+    if (connection->may_idle && connection->phase <= CONNECTION_IDLE)
         return overdue_if(shortage->of_connections && age_ms > config->idle_timeout_ms &&
                           !connection_has_unread(connection));
     switch (connection->phase) {
@@ -245,13 +270,12 @@ enum connection_verdict connection_check(struct connection *connection,
     return CONNECTION_STAYS;
 }
 
-/*
- * Polls the socket, because libmicrohttpd does not read from it while a request waits, and so
- * misses a disconnect. A client that has closed only its sending side also counts as gone.
- */
-static bool peer_has_gone(const struct connection *connection)
+/* Polls the socket, because nobody reads from it while a request waits. */
+static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
 {
-    struct pollfd polled = {.fd = connection->fd, .events = POLLRDHUP};
+    const bool is_late = connection->phase == CONNECTION_WORK &&
+                         (connection->is_scan || age_ms > HALF_CLOSED_WORK_MS);
+    struct pollfd polled = {.fd = connection->fd, .events = is_late ? POLLRDHUP : 0};
     return poll(&polled, 1, 0) > 0;
 }
 
@@ -303,15 +327,13 @@ enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct shortage *shortage)
 {
     const uint64_t age_ms = phase_age_ms(connection, now_ms);
-    if (connection->cancel == NULL)
+    if (connection->cancel == NULL || connection->phase < CONNECTION_WORK)
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)
         return CANCEL_TIMED_OUT;
     if (connection->phase == CONNECTION_STREAM)
         return check_stream(connection, config, now_ms, age_ms, shortage->of_streams);
-    if (connection->is_session && age_ms <= HALF_CLOSED_WORK_MS)
-        return CANCEL_NONE;
-    return peer_has_gone(connection) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
+    return peer_has_gone(connection, age_ms) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
 }
 
 void connection_shut(struct connection *connection)

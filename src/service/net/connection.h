@@ -7,11 +7,13 @@
 #ifndef SERVICE_NET_CONNECTION_H
 #define SERVICE_NET_CONNECTION_H
 
+#include <netinet/in.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 
 #include "service/config/config.h"
+#include "service/config/tokens.h"
 #include "service/core/meter.h"
 
 enum connection_phase {
@@ -29,16 +31,27 @@ struct connection {
     struct connection *prev, *next;
     int fd;          /* borrowed from the protocol */
     bool is_watched; /* by event_loop_watch */
-    bool over_limit; /* exceeds the connection limit: is told so, and closed */
+    bool is_client;  /* counts towards max_connections (event_loop_admits) */
     bool shut;       /* shut down already; the protocol will close it */
-    /* Its client is one of Redis, which expects that an idle connection stays open, and may close
-     * its sending side before it has read the replies. */
-    bool is_session;
+    bool may_idle;   /* its client expects that an idle connection stays open, as with Redis */
+    union connection_address {
+        struct sockaddr any;
+        struct sockaddr_in v4;
+        struct sockaddr_in6 v6;
+    } address; /* of the client; zeroed unless it is one of IP */
+
+    /* A stranger is a client that needs a token and has not shown one, or one that was revoked. */
+    bool is_stranger;
+    uint64_t stranger_since_ms, stranger_until_ms; /* it is shut unless it has shown one by then */
+    unsigned tries;     /* requests as a stranger, and those with a wrong token */
+    struct token token; /* the last valid one; zeroed for a stranger, and if none is needed */
+
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     enum connection_phase phase;
-    uint64_t since_ms;       /* when the phase began */
-    bool is_extended;        /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
-    uint64_t body_bytes;     /* BODY: bytes received so far */
+    uint64_t since_ms;   /* when the phase began */
+    bool is_scan;        /* WORK: it is cancelled as soon as the client closes its sending side */
+    bool is_extended;    /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
+    uint64_t body_bytes; /* BODY: bytes received so far */
     uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes produced so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
@@ -49,6 +62,15 @@ struct connection {
     /* STREAM: how far the client lags behind body_min_rate and response_min_rate, respectively */
     int64_t lag_ms, busy_lag_ms;
 };
+
+#define STRANGER_TRIES 10u
+#define STRANGER_BYTES (16u << 10) /* of a command or a body */
+
+/* Returns whether the connection has to be closed after its current response. */
+static inline bool connection_is_out_of_tries(const struct connection *connection)
+{
+    return connection->tries >= STRANGER_TRIES;
+}
 
 /* The connections of an event loop. A zeroed list is empty. */
 struct connection_list {
@@ -80,7 +102,7 @@ enum connection_verdict {
 
 /* What the service lacks at the moment. Connections that hold it have stricter limits. */
 struct shortage {
-    bool of_connections; /* idle sessions time out */
+    bool of_connections; /* strangers and idle connections time out */
     bool of_memory;      /* responses were refused: charged ones have a higher minimum rate */
     bool of_streams;     /* streams have a higher minimum rate */
 };
@@ -93,6 +115,11 @@ enum connection_verdict connection_check(struct connection *connection,
 enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
                                          const struct shortage *shortage);
+
+#define CONNECTION_ADDRESS_BYTES 96u
+/* Writes the client's address and port, or "local". */
+void connection_describe(const struct connection *connection,
+                         char ret_text[CONNECTION_ADDRESS_BYTES]);
 
 /* Returns whether the kernel has received data that has not been read. */
 bool connection_has_unread(const struct connection *connection);

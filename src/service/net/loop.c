@@ -30,6 +30,7 @@
 #define EVENTS_MAX 256
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
+#define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
 #define ACCEPTS_MAX 16u
 
@@ -139,7 +140,8 @@ static void half_closed_check(struct event_loop *loop)
 }
 
 /*
- * The limit on connections. A few more are accepted, to tell their clients why they are refused.
+ * The limit on connections. It counts clients, not strangers, so strangers cannot keep a client
+ * out. A few more sockets may be open, for strangers and to tell others why they are refused.
  * Half-closed connections count towards this allowance.
  */
 
@@ -151,49 +153,134 @@ size_t event_loop_connections_max(const struct event_loop *loop)
 
 bool event_loop_admits(struct event_loop *loop, struct connection *connection)
 {
-    if (connection->over_limit)
-        connection->over_limit =
-            connection_count(loop) > event_loop_connections_max(loop) + loop->half_closed.count;
-    return !connection->over_limit;
+    _Atomic size_t *clients = &loop->service->clients;
+    if (connection->is_client)
+        return true;
+    const size_t limit = event_loop_connections_max(loop);
+    size_t others = atomic_load(clients);
+    while (others < limit && !connection->is_stranger && !connection->is_client)
+        connection->is_client = atomic_compare_exchange_weak(clients, &others, others + 1);
+    return others < limit;
 }
 
-/* Shuts the oldest connection among the most recent ones that is over the limit and sends nothing.
- * Returns false if there is none. */
-static bool shut_refused_client(struct event_loop *loop)
+static void uncount_client(struct event_loop *loop, struct connection *connection)
 {
-    struct connection *idle = NULL, *c = loop->connections.newest;
-    for (size_t i = 0; c != NULL && i < 4 * FILE_SHARES_REFUSED; i++, c = c->prev) {
-        if (c->over_limit && !c->shut && connection_is_quiet(c, UINT64_MAX))
-            idle = c;
-    }
-    if (idle != NULL)
-        connection_shut(idle);
-    return idle != NULL;
+    if (connection->is_client)
+        atomic_fetch_sub(&loop->service->clients, 1);
+    connection->is_client = false;
 }
 
-void event_loop_add(struct event_loop *loop, struct connection *connection, int fd)
+/* Shuts the oldest connection that is a stranger, or is over the limit and sends nothing. Returns
+ * false if there is none. */
+static bool shut_oldest_unserved(struct event_loop *loop)
+{
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        if (!c->is_client && !c->shut && (c->is_stranger || connection_is_quiet(c, UINT64_MAX))) {
+            connection_shut(c);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A loop can only shut its own strangers. So they get half of the allowance, and the other half is
+ * left for those who connect to other loops. */
+bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
+                    const struct sockaddr *address)
 {
     struct service *service = loop->service;
     const size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
     const size_t limit = event_loop_connections_max(loop);
+    const size_t allowance = file_shares_refused(service->connection_files, limit);
     connection->fd = fd;
-    connection->over_limit = others >= limit + loop->half_closed.count;
+    if (address->sa_family == AF_INET || address->sa_family == AF_INET6)
+        memcpy(&connection->address, address,
+               address->sa_family == AF_INET ? sizeof connection->address.v4
+                                             : sizeof connection->address.v6);
     connection_enter(connection, CONNECTION_NEW, loop->now_ms);
-    if (others >= limit + file_shares_refused(service->connection_files, limit) &&
-        !half_closed_end_oldest(loop) && !shut_refused_client(loop))
+    event_loop_forget_token(loop, connection, loop->settings->config.header_timeout_ms);
+    if (others >= limit + (connection->is_stranger ? allowance / 2 : allowance) &&
+        !half_closed_end_oldest(loop) && !shut_oldest_unserved(loop) && others >= limit + allowance)
         connection_shut(connection);
     connection_list_add(&loop->connections, connection);
-    meter_add(connection->over_limit ? &loop->meter.connections_refused
-                                     : &loop->meter.connections_accepted,
+    const bool is_admitted = !connection->shut && event_loop_admits(loop, connection);
+    meter_add(is_admitted ? &loop->meter.connections_accepted : &loop->meter.connections_refused,
               1);
+    return is_admitted;
 }
 
 void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send)
 {
     connection_list_remove(&loop->connections, connection);
     event_loop_unwatch(loop, connection);
+    uncount_client(loop, connection);
     if (connection->shut || !may_send || !half_closed_begin(loop, connection->fd))
         uncount_connection(loop);
+}
+
+/* Tokens. */
+
+bool event_loop_identify(struct event_loop *loop, struct connection *connection,
+                         const struct token *token)
+{
+    const bool was_stranger = connection->is_stranger;
+    connection->is_stranger = false;
+    if (!event_loop_admits(loop, connection)) {
+        connection->is_stranger = was_stranger;
+        return false;
+    }
+    if (was_stranger)
+        connection->tries = 0;
+    if (token != NULL)
+        connection->token = *token;
+    return true;
+}
+
+void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
+                             uint64_t patience_ms)
+{
+    if (loop->settings->tokens == NULL)
+        return;
+    if (!connection->is_stranger)
+        connection->stranger_since_ms = loop->now_ms;
+    uncount_client(loop, connection);
+    connection->is_stranger = true;
+    connection->stranger_until_ms = loop->now_ms + patience_ms;
+    connection->token = (struct token){0};
+}
+
+static void revoke_tokens(struct event_loop *loop)
+{
+    const struct token_list *tokens = loop->settings->tokens;
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        if (tokens == NULL || c->is_stranger || token_list_has(tokens, &c->token))
+            continue;
+        if (c->cancel != NULL)
+            cancel_set(c->cancel, CANCEL_REVOKED);
+        event_loop_forget_token(
+            loop, c,
+            c->phase >= CONNECTION_BODY ? REVOKED_MS : loop->settings->config.header_timeout_ms);
+    }
+}
+
+/* A refused token may be a mistyped password, so no part of it is logged. Any client can cause
+ * refusals, so the rate of their lines is limited, separately for each reason. */
+void event_loop_audit(struct event_loop *loop, const struct connection *connection,
+                      enum meter_denial denial, bool is_admin, struct logger_audit line)
+{
+    char peer[CONNECTION_ADDRESS_BYTES];
+    line.is_refusal = denial != METER_DENIAL_COUNT;
+    if (line.is_refusal)
+        meter_add(&loop->meter.denials[denial], 1);
+    if (!is_admin && (!line.is_refusal || denial == METER_DENIAL_MISSING_TOKEN))
+        return;
+    if (line.is_refusal && !log_limit_passes(&loop->denials[denial], loop->now_ms))
+        return;
+    connection_describe(connection, peer);
+    line.peer = peer;
+    if (line.token[0] == '\0')
+        line.token = "-";
+    logger_audit(loop->service->logger, &line);
 }
 
 /* Accepting. */
@@ -273,7 +360,8 @@ static void refresh(struct event_loop *loop)
     loop->now_ms = loop->now_us / 1000;
     atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
     service_follow_settings(loop->service, &loop->settings);
-    loop->settings_serial += before != loop->settings;
+    if (loop->settings != before)
+        revoke_tokens(loop);
 }
 
 /* Accepts last, because that may free a half-closed connection which `events` still names. */

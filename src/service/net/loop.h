@@ -63,13 +63,11 @@ struct event_loop {
 
     /* for the protocol to read */
     struct settings *settings; /* holds a reference; refreshed in every iteration */
-    uint64_t settings_serial;  /* increased with each change of `settings` */
     uint64_t now_us, now_ms;   /* when this iteration began */
 
     /* for the protocol to write */
     int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
     size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
-    struct log_limit denials[METER_DENIAL_COUNT]; /* log rate limit for each denial reason */
 
     /* private */
     pthread_t thread;
@@ -77,7 +75,7 @@ struct event_loop {
     int epoll_fd;
     int listen_fd; /* owned; -1 after it was closed */
     bool accepts;  /* epoll watches the listener */
-    struct log_limit accept_warnings;
+    struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
     uint64_t refused_before; /* service->responses_refused at the last tick */
@@ -105,18 +103,40 @@ void event_loop_join(struct event_loop *loop); /* does nothing if the thread was
 
 /* The functions below are for protocols. */
 
-/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Sets its
- * `over_limit` if the client is to be refused, and shuts it if there is no room even for that. */
-void event_loop_add(struct event_loop *loop, struct connection *connection, int fd);
+/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Returns the
+ * result of event_loop_admits. If there is no room even to refuse the client, the connection is
+ * shut. */
+bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
+                    const struct sockaddr *address);
 /* Forgets a connection, just before the protocol closes its socket. If the client `may_send` more,
  * the loop keeps the connection half-closed for a while, so that the last response is not lost. */
 void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send);
 
 /* Returns how many connections all loops together serve at most. */
 size_t event_loop_connections_max(const struct event_loop *loop);
-/* Returns whether the connection may be served. One that was accepted over the limit may, if enough
- * others have closed since. */
+/* Returns whether the connection may be served, and from then on counts it towards that limit
+ * unless it is a stranger. One that was not admitted may be later, when others have closed. */
 bool event_loop_admits(struct event_loop *loop, struct connection *connection);
+
+/*
+ * Records that the client has shown `token`, which is NULL if the server needs none. Returns the
+ * result of event_loop_admits, and changes nothing if that is false.
+ *
+ * When a reload removes or changes the token, the loop sets the connection's `cancel` to
+ * CANCEL_REVOKED and makes it a stranger. One that is amid a request has half a second to end it.
+ */
+bool event_loop_identify(struct event_loop *loop, struct connection *connection,
+                         const struct token *token);
+/* Makes the connection a stranger that has `patience_ms` to show a token, if the server needs one.
+ */
+void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
+                             uint64_t patience_ms);
+
+/* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if
+ * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing
+ * token is only logged for a request that `is_admin`. */
+void event_loop_audit(struct event_loop *loop, const struct connection *connection,
+                      enum meter_denial denial, bool is_admin, struct logger_audit line);
 
 /* Has `on_event` called for the socket's epoll `events`, until event_loop_unwatch or
  * event_loop_remove. Returns false if the kernel has no memory for that. */

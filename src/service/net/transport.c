@@ -89,15 +89,28 @@ static ssize_t send_unsent(struct transport *transport)
     return 0;
 }
 
-/* Returns 0 once the handshake is done. Warning alerts from the client do not
- * abort the handshake. */
+/* Returns whether a call of GnuTLS has to be repeated, because it has only read a record without
+ * data, such as a warning alert. No client needs many of them, and one that sent them without a
+ * pause would keep the event loop for itself. So then `*result` becomes an error. */
+static bool reads_on(struct transport *transport, ssize_t *result)
+{
+    if (*result >= 0 || *result == GNUTLS_E_AGAIN || gnutls_error_is_fatal((int)*result))
+        return false;
+    if (++transport->warnings <= TRANSPORT_WARNINGS_MAX)
+        return true;
+    *result = GNUTLS_E_UNEXPECTED_PACKET;
+    return false;
+}
+
+/* Returns 0 once the handshake is done. */
 static ssize_t handshake_continue(struct transport *transport)
 {
-    int result = GNUTLS_E_WARNING_ALERT_RECEIVED;
+    ssize_t result = 0;
     if (transport->is_established)
         return 0;
-    while (result == GNUTLS_E_WARNING_ALERT_RECEIVED || result == GNUTLS_E_INTERRUPTED)
+    do {
         result = gnutls_handshake(transport->tls);
+    } while (reads_on(transport, &result));
     transport->is_established = result == 0;
     if (transport->is_established) {
         gnutls_transport_set_ptr2(transport->tls, gnutls_transport_get_ptr(transport->tls),
@@ -118,7 +131,7 @@ ssize_t transport_receive(struct transport *transport, void *ret_data, size_t si
             return result;
         do {
             result = gnutls_record_recv(transport->tls, ret_data, size);
-        } while (result < 0 && result != GNUTLS_E_AGAIN && !gnutls_error_is_fatal((int)result));
+        } while (reads_on(transport, &result));
         return result_of_tls(result);
     }
     do {

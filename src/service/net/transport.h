@@ -15,11 +15,14 @@
 #include "base/status.h"
 #include "service/config/settings.h"
 
+#define TRANSPORT_WARNINGS_MAX 8u /* TLS alerts and the like; one more breaks the connection */
+
 struct transport {
     int fd;                    /* borrowed */
     struct settings *settings; /* a reference that keeps the certificate alive; NULL without TLS */
     gnutls_session_t tls;      /* owned; NULL without TLS */
     bool is_established;       /* the handshake is done */
+    unsigned warnings;         /* received so far */
     struct buf unsent;         /* TLS records that the socket has not taken yet */
     size_t encrypted_bytes;    /* how many of the caller's bytes these records hold */
 };

@@ -61,19 +61,27 @@ enum varve_status client_time(struct call *call)
 
 /* Authentication. */
 
-static bool identify(struct call *call, struct varve_slice user, struct varve_slice token)
+static bool identify(struct call *call, struct varve_slice user, struct varve_slice text)
 {
-    struct event_loop *loop = call->session->loop;
+    struct session *session = call->session;
+    const struct token_list *tokens = session->loop->settings->tokens;
+    const struct token *token = tokens != NULL ? token_list_find(tokens, text) : NULL;
     /* Without tokens, any password lets the default user in, as in Redis. */
-    if (loop->settings->tokens == NULL ? slice_is(user, "default")
-                                       : session_identify(call->session, user, token))
-        return true;
-    meter_add(&loop->meter.denials[METER_DENIAL_INVALID_TOKEN], 1);
-    if (log_limit_passes(&loop->denials[METER_DENIAL_INVALID_TOKEN], loop->now_ms))
-        logger_write(loop->service->logger, VARVE_LOG_WARNING,
-                     "resp_listen: a client used an unknown token");
-    (void)call_refuse(call, "WRONGPASS the token is unknown");
-    return false;
+    const bool is_right = slice_is(user, "default") ? tokens == NULL || token != NULL
+                                                    : token != NULL && slice_is(user, token->name);
+    if (!is_right) {
+        session->peer.tries += !session->peer.is_stranger; /* a stranger pays for each command */
+        session_audit(session, METER_DENIAL_INVALID_TOKEN, false, "auth", "");
+        (void)call_refuse(call, "WRONGPASS the token is unknown");
+        return false;
+    }
+    if (!event_loop_identify(session->loop, &session->peer, token)) {
+        session->closes = true;
+        (void)call_refuse(call, "ERR max number of clients reached");
+        return false;
+    }
+    session->access = token_access(token);
+    return true;
 }
 
 enum varve_status client_auth(struct call *call)
@@ -161,7 +169,7 @@ enum varve_status client_hello(struct call *call)
     if (auth_at > 0 &&
         !identify(call, call_argument(call, auth_at + 1), call_argument(call, auth_at + 2)))
         return VARVE_OK;
-    if (!session_is_known(call->session))
+    if (call->session->peer.is_stranger)
         return call_refuse(call, "NOAUTH HELLO must be called with the client already "
                                  "authenticated, or with AUTH <user> <token>");
     if (has_name && !set_name(call, name))

@@ -36,7 +36,8 @@ struct session_queue {
     bool has_errors; /* EXEC will be refused */
     bool writes;     /* one of the commands writes */
     size_t count;
-    size_t reserved;         /* bytes reserved from the request body budget */
+    struct share share;      /* of the request body budget */
+    uint64_t since_ms;       /* when the loop first saw that it has a share; 0: not yet */
     struct buf bytes;        /* owned */
     struct buf watched;      /* owned: an array of struct session_watch */
     struct buf watched_keys; /* owned */
@@ -63,17 +64,14 @@ struct session {
     uint64_t id;
 
     /* authentication */
-    bool is_known; /* authenticated, with the rights in `access` */
-    struct access access;
-    struct token token;        /* the client's token, if tokens are configured */
-    uint64_t settings_serial;  /* the loop's settings_serial when the token was last checked */
+    struct access access;      /* valid unless the peer is a stranger */
     struct buf name;           /* owned: set by CLIENT SETNAME */
     bool wants_other_database; /* the last SELECT was refused, and so are commands on data */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    size_t in_reserved; /* bytes reserved from the request body budget */
+    struct share in_share; /* of the request body budget */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
@@ -83,9 +81,10 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    size_t out_reserved; /* bytes reserved from the response budget */
-    bool closes;         /* close the connection after its replies have been sent */
-    size_t served;       /* served commands not yet added to the metrics */
+    struct share out_share; /* of the response budget */
+    bool is_writable;       /* session_send has stopped although the socket may take more */
+    bool closes;            /* close the connection after its replies have been sent */
+    size_t served;          /* served commands not yet added to the metrics */
 
     /* the current run */
     bool is_joined;                /* a run is open; its writes are in a transaction */
@@ -139,12 +138,10 @@ void session_free(struct session *session);
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
  * connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
-/* Returns whether the client is authenticated. Checks its token again after the settings have
- * changed. Call it only on the event loop's thread. */
-bool session_is_known(struct session *session);
-/* Authenticates the client by a token. Returns false if there is no such token, or if `user` is
- * neither the token's name nor "default". */
-bool session_identify(struct session *session, struct varve_slice user, struct varve_slice text);
+/* Writes the audit line of a command (see event_loop_audit). `token` is the name of the token that
+ * was used, or "". Call it only on the event loop's thread. */
+void session_audit(struct session *session, enum meter_denial denial, bool is_admin,
+                   const char *command, const char *token);
 
 static inline struct varve_slice session_unread(const struct session *session)
 {
@@ -160,8 +157,8 @@ MUST_CHECK enum varve_status session_receive(struct session *session);
  * not be called while a run is open. */
 bool session_receive_ahead(struct session *session);
 
-/* Sends the replies that do not wait for a commit. Returns false if the socket could not take all
- * of them. */
+/* Sends the replies that do not wait for a commit, as far as one turn allows. Returns false if some
+ * of them are left. */
 bool session_send(struct session *session);
 /* Reserves memory for `size` more bytes of replies. Returns false if the budget is used up. */
 bool session_reserve_reply(struct session *session, size_t size);

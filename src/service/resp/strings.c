@@ -121,8 +121,6 @@ enum varve_status string_set(struct call *call)
     struct set_options options = {0};
     if (call->count > 3 && !read_set_options(call, &options))
         return VARVE_OK;
-    if (options.gets && (call->session->access.scopes & TOKEN_READ) == 0)
-        return call_refuse(call, "NOPERM this needs a token with the scope read");
     if (options.if_absent || options.if_present || options.gets || options.keeps_ttl)
         return set_if(call, &options);
     reply_ok(call->reply);

@@ -278,7 +278,6 @@ static enum exchange_step handle_batch(struct exchange *exchange)
     batch->accepted_at = varve_expiry_after(exchange->db, 0);
     exchange->state = batch;
     exchange->free_state = free_batch;
-    exchange->peer->cancel = &exchange->work.cancel;
     exchange->needs_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;
     return exchange_execute(exchange, execute, commit);
 }

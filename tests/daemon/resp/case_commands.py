@@ -70,14 +70,32 @@ class Lines(CommandCase):
                         b"PUT " + b"k" * 4097 + b" 3\nabc",
                         b"PUT big %d\n" % (17 << 20) + b"GET a\n\n\n" * (17 << 17)):
             with self.subTest(refused=refused[:20]):
-                answer = self.exchange(refused + b"GET none\n")
-                self.assertRegex(answer, rb"\AERROR [^\n]+\nNOTFOUND\n\Z")
+                answer = self.exchange(b"GET none\n" + refused + b"GET none\n")
+                self.assertRegex(answer, rb"\ANOTFOUND\nERROR [^\n]+\nNOTFOUND\n\Z")
 
     def test_closes_after_a_protocol_error(self):
         for broken in 20 * (b"PUT a x\n", b"PUT a\n", b"PUT a -1\n", b"PUT " + b"k" * 9000,
                             b"PUT a 99999999999999999999\n"):
             with self.subTest(broken=broken[:20]):
                 self.assertRegex(self.exchange(broken + b"\nGET none\n"), rb"\AERROR [^\n]+\n\Z")
+
+    def test_other_protocols_run_no_command(self):
+        """Each has bytes that a third party can choose, here a command."""
+        chosen = b"\nPUT planted 1\nx\nSET planted x\r\n"
+        for start in (b"\x16\3\1\2\0\1", b"\0\1\0\x58!\x12\xa4B", b"PRI * HTTP/2.0\r\n\r",
+                      b"EHLO x\r", b"\n\r\nSSH-2.0-x\r", b"GET http://x/ HTTP/1.1\r",
+                      b"GET /" + b"a" * 9000 + b" HTTP/1.1\r", b"x" * 9000,
+                      b"GET none\n\x16\3\1", b"GET none\n\1" + b"x" * 9000, b"PING\r\n\x16\3\1"):
+            with self.subTest(start=start[:20]):
+                self.assertNotIn(b"OK", self.exchange(start + chosen))
+                self.assertEqual(self.exchange(b"\r\n\nGET planted\n"), b"NOTFOUND\n")
+        with Connection(self.resp_port) as conn:
+            conn.send(b"\x16\3\1")
+            self.assertRegex(conn.read_to_end(), rb"\AERROR ")
+        with self.daemon.connect() as conn:
+            conn.send(b"\x16\3\1\2\0\1\nPUT /kv/planted HTTP/1.0\r\nContent-Length: 1\r\n\r\nx")
+            self.assertNotIn(b" 200 ", conn.read_to_end())
+        self.assertEqual(self.exchange(b"GET planted\n"), b"NOTFOUND\n")
 
     def test_browsers_are_not_served(self):
         for sent in (b"POST / HTTP/1.1\r\nHost: x\r\n\r\nPUT a 1\nx", b"Host: x\r\n",

@@ -256,18 +256,22 @@ static enum varve_status identify(const struct token_list *tokens, const char *a
     };
     struct fields fields = {0};
     ck_ok(fields_read(headers, authorization != NULL ? 2 : 1, &fields, ret_problem));
-    return access_identify(tokens, &fields, ret_access, ret_problem);
+    const struct token *token = NULL;
+    enum varve_status status = access_identify(tokens, &fields, &token, ret_problem);
+    if (status == VARVE_OK)
+        *ret_access = token_access(token);
+    return status;
 }
 
 TEST(authorization)
 {
     struct token_list *list = ck_parse(L("a read " ONE "\nb write,admin " TWO));
-    static const char *const good[] = {"Bearer one", "bearer one", "BEARER   one"};
+    static const char *const good[] = {"Bearer one", "bearer one", "BEARER   one", "Bearer one "};
     static const char *const missing[] = {NULL,        "",    "Basic b25l",        "Bearerone",
                                           "Beare one", "one", "Digest Bearer one", "Bearer",
                                           "Bearer "};
-    static const char *const invalid[] = {"Bearer One", "Bearer one ", "Bearer one two",
-                                          "Bearer \"one\"", ("Bearer\x20" ONE)};
+    static const char *const invalid[] = {"Bearer One", "Bearer one two", "Bearer \"one\"",
+                                          ("Bearer\x20" ONE)};
     struct problem problem = {0};
     for (size_t i = 0; i < COUNT_OF(good); i++) {
         struct access access = {0};

@@ -54,7 +54,7 @@ static void on_accept(struct event_loop *self, int fd, const struct sockaddr *fr
 {
     peer = (struct connection){0};
     is_open = true;
-    event_loop_add(self, &peer, fd);
+    must(event_loop_add(self, &peer, fd, from));
     must(event_loop_watch(self, &peer, EPOLLIN));
 }
 

@@ -1,4 +1,4 @@
-/* A TLS connection whose client does not read. A pre-shared key stands in for the certificate. */
+/* TLS connections whose clients misbehave. A pre-shared key stands in for the certificate. */
 #include "service/net/transport.h"
 
 #include <sys/socket.h>
@@ -6,7 +6,8 @@
 
 #include "support.h"
 
-#define PRIORITIES "NORMAL:-VERS-ALL:+VERS-TLS1.3:+ECDHE-PSK"
+#define TLS_1_2 "NORMAL:-VERS-ALL:+VERS-TLS1.2:+ECDHE-PSK"
+#define TLS_1_3 "NORMAL:-VERS-ALL:+VERS-TLS1.3:+ECDHE-PSK"
 #define REPLY_BYTES (2u << 20) /* more than a socket holds */
 
 static unsigned char secret[16] = "a key for tests";
@@ -18,21 +19,63 @@ static int secret_get(gnutls_session_t session, const char *user, gnutls_datum_t
     return 0;
 }
 
-static gnutls_session_t session_make(unsigned side, int fd, void *credentials)
+static gnutls_session_t session_make(unsigned side, int fd, const char *priorities,
+                                     void *credentials)
 {
     gnutls_session_t session = NULL;
     ck_assert_int_eq(gnutls_init(&session, side | GNUTLS_NONBLOCK | GNUTLS_NO_TICKETS), 0);
-    ck_assert_int_eq(gnutls_priority_set_direct(session, PRIORITIES, NULL), 0);
+    ck_assert_int_eq(gnutls_priority_set_direct(session, priorities, NULL), 0);
     ck_assert_int_eq(gnutls_credentials_set(session, GNUTLS_CRD_PSK, credentials), 0);
     gnutls_transport_set_int(session, fd);
     return session;
 }
 
+static gnutls_psk_server_credentials_t server_keys;
+static gnutls_psk_client_credentials_t client_keys;
+static int fds[2];
+static struct transport server;
+static gnutls_session_t client;
+
+static void open_both(const char *priorities)
+{
+    const gnutls_datum_t key = {.data = secret, .size = sizeof secret};
+    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fds), 0);
+    ck_assert_int_eq(gnutls_psk_allocate_server_credentials(&server_keys), 0);
+    ck_assert_int_eq(gnutls_psk_allocate_client_credentials(&client_keys), 0);
+    gnutls_psk_set_server_credentials_function(server_keys, secret_get);
+    ck_assert_int_eq(gnutls_psk_set_client_credentials(client_keys, "u", &key, GNUTLS_PSK_KEY_RAW),
+                     0);
+    server = (struct transport){
+        .fd = fds[0], .tls = session_make(GNUTLS_SERVER, fds[0], priorities, server_keys)};
+    client = session_make(GNUTLS_CLIENT, fds[1], priorities, client_keys);
+}
+
+static void shake_hands(void)
+{
+    uint8_t byte = 0;
+    for (int result = GNUTLS_E_AGAIN; result != 0;) {
+        result = gnutls_handshake(client);
+        ck_assert(result == 0 || result == GNUTLS_E_AGAIN);
+        ck_assert_int_eq(transport_receive(&server, &byte, 1), TRANSPORT_AGAIN);
+    }
+}
+
+static void close_both(void)
+{
+    transport_deinit(&server);
+    gnutls_deinit(client);
+    gnutls_psk_free_server_credentials(server_keys);
+    gnutls_psk_free_client_credentials(client_keys);
+    close(fds[0]);
+    close(fds[1]);
+}
+
 /* Sends from `*at` until the reply is complete or the socket is full. */
-static void send_some(struct transport *server, const uint8_t *reply, size_t *at)
+static void send_some(const uint8_t *reply, size_t *at)
 {
     ssize_t size = 0;
-    while (*at < REPLY_BYTES && (size = transport_send(server, reply + *at, REPLY_BYTES - *at)) > 0)
+    while (*at < REPLY_BYTES &&
+           (size = transport_send(&server, reply + *at, REPLY_BYTES - *at)) > 0)
         *at += (size_t)size;
     ck_assert_int_ne(size, TRANSPORT_BROKEN);
 }
@@ -40,44 +83,44 @@ static void send_some(struct transport *server, const uint8_t *reply, size_t *at
 TEST(key_update_during_a_blocked_send)
 {
     static uint8_t reply[REPLY_BYTES], got[REPLY_BYTES];
-    const gnutls_datum_t key = {.data = secret, .size = sizeof secret};
-    gnutls_psk_server_credentials_t server_keys = NULL;
-    gnutls_psk_client_credentials_t client_keys = NULL;
-    int fds[2];
-    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fds), 0);
-    ck_assert_int_eq(gnutls_psk_allocate_server_credentials(&server_keys), 0);
-    ck_assert_int_eq(gnutls_psk_allocate_client_credentials(&client_keys), 0);
-    gnutls_psk_set_server_credentials_function(server_keys, secret_get);
-    ck_assert_int_eq(gnutls_psk_set_client_credentials(client_keys, "u", &key, GNUTLS_PSK_KEY_RAW),
-                     0);
-    struct transport server = {.fd = fds[0],
-                               .tls = session_make(GNUTLS_SERVER, fds[0], server_keys)};
-    gnutls_session_t client = session_make(GNUTLS_CLIENT, fds[1], client_keys);
-    for (int result = GNUTLS_E_AGAIN; result != 0;) {
-        result = gnutls_handshake(client);
-        ck_assert(result == 0 || result == GNUTLS_E_AGAIN);
-        ck_assert_int_eq(transport_receive(&server, got, 1), TRANSPORT_AGAIN);
-    }
-
+    open_both(TLS_1_3);
+    shake_hands();
     size_t sent = 0, received = 0;
     for (size_t i = 0; i < REPLY_BYTES; i++)
         reply[i] = (uint8_t)(i % 251);
-    send_some(&server, reply, &sent);
+    send_some(reply, &sent);
     ck_assert_uint_lt(sent, REPLY_BYTES);
     ck_assert_int_eq(gnutls_session_key_update(client, GNUTLS_KU_PEER), 0);
     ck_assert_int_eq(transport_receive(&server, got, 1), TRANSPORT_AGAIN);
     while (received < REPLY_BYTES) {
-        send_some(&server, reply, &sent);
+        send_some(reply, &sent);
         ssize_t size = gnutls_record_recv(client, got + received, REPLY_BYTES - received);
         ck_assert(size > 0 || size == GNUTLS_E_AGAIN);
         received += size > 0 ? (size_t)size : 0;
     }
     ck_assert(memcmp(got, reply, REPLY_BYTES) == 0);
+    close_both();
+}
 
-    transport_deinit(&server);
-    gnutls_deinit(client);
-    gnutls_psk_free_server_credentials(server_keys);
-    gnutls_psk_free_client_credentials(client_keys);
-    close(fds[0]);
-    close(fds[1]);
+/* One call must not read alerts for as long as they come, neither in the handshake nor after it. */
+TEST_LOOP(many_warning_alerts_break_the_connection, 0, 2)
+{
+    static const uint8_t plain_alert[] = {
+        21, 3, 3, 0, 2, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION};
+    uint8_t byte = 0;
+    open_both(TLS_1_2);
+    if (_i == 1)
+        shake_hands();
+    else
+        ck_assert_int_eq(gnutls_handshake(client), GNUTLS_E_AGAIN); /* sends the hello */
+    for (unsigned sent = 1; sent <= TRANSPORT_WARNINGS_MAX + 1; sent++) {
+        if (_i == 1)
+            ck_assert_int_eq(
+                gnutls_alert_send(client, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION), 0);
+        else
+            ck_assert_int_eq(send(fds[1], plain_alert, sizeof plain_alert, 0), sizeof plain_alert);
+        ck_assert_int_eq(transport_receive(&server, &byte, 1),
+                         sent <= TRANSPORT_WARNINGS_MAX ? TRANSPORT_AGAIN : TRANSPORT_BROKEN);
+    }
+    close_both();
 }

@@ -1,0 +1,295 @@
+"""The rules that hold on both ports: for clients without a token, for shares of the memory budgets,
+for tokens that are revoked, and for audit lines."""
+
+import re
+import signal
+import socket
+
+from case_access import TOKENS, AccessCase, bearer, token_lines, write_private
+from case_process import RAW
+from harness import ProtocolError, free_port, make_request
+from resp import ReplyError, Resp, pack
+
+TRIES = 10
+MIB = 1 << 20
+NEVER = "1h"
+GONE = (OSError, ProtocolError)
+
+
+class EntranceCase(AccessCase):
+    settings = {}
+
+    def setUp(self):
+        self.resp_port = free_port()
+        self.env = {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % self.resp_port,
+                    "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT_MS": "100ms",
+                    **{"VARVE_" + name.upper(): text for name, text in self.settings.items()}}
+        super().setUp()
+
+    def http(self):
+        return self.enterContext(self.daemon.connect())
+
+    def resp(self, name=None):
+        conn = self.enterContext(Resp(self.resp_port))
+        if name is not None:
+            conn.call("auth", TOKENS[name][1])
+        return conn
+
+    def figure(self, name):
+        return self.request("root", "GET", "/stats").json()["server"][name]
+
+    def store(self, key, size):
+        self.assertEqual(self.request("root", "PUT", "/kv/" + key, bytes(size), RAW).status, 200)
+
+    def until_refused(self, attempt, what):
+        """Repeats `attempt` until it fails because the server has closed the connection."""
+        def fails():
+            try:
+                attempt()
+            except GONE:
+                return True
+            return False
+        self.daemon.until(fails, what)
+
+
+class Tries(EntranceCase):
+    settings = {"header_timeout_ms": NEVER}
+
+    def test_commands_before_auth(self):
+        for command in (pack("auth", "guess"), pack("get", "a"), pack("reset"), b"GET a\n"):
+            with self.subTest(command=command):
+                conn = self.resp()
+                conn.send(command * 1000)
+                self.assertEqual(conn.read_to_end().count(b"\n"), TRIES)
+        conn = self.resp()
+        conn.send(b"\n" * 1000)
+        self.assertTrue(conn.closed())
+
+    def test_last_try_may_succeed(self):
+        calls = [("ping",)] * (TRIES - 1) + [("auth", TOKENS["reader"][1])] + [("ping",)] * 99
+        self.assertEqual(self.resp().pipeline(calls)[TRIES:], ["PONG"] * 99)
+
+    def test_requests_without_a_token(self):
+        for headers in ((), [("Authorization", "Bearer guess")]):
+            conn = self.http()
+            conn.send(make_request("GET", "/kv/a", None, headers) * 100)
+            self.assertEqual(conn.read_to_end().count(b"HTTP/1.1 401 "), TRIES)
+
+    def test_one_token_does_not_allow_guessing_others(self):
+        conn = self.resp("reader")
+        conn.send(pack("auth", "guess") * 1000)
+        self.assertEqual(conn.read_to_end().count(b"WRONGPASS"), TRIES)
+        conn = self.http()
+        conn.send((make_request("GET", "/kv/a", None, bearer("reader")) +
+                   make_request("GET", "/kv/a", None, [("Authorization", "Bearer guess")])) * 50)
+        self.assertEqual(conn.read_to_end().count(b"HTTP/1.1 401 "), TRIES)
+
+    def test_health_checks_cost_no_try_and_have_no_large_body(self):
+        conn = self.http()
+        for _ in range(3 * TRIES):
+            self.assertEqual(conn.request("GET", "/health").status, 200)
+        self.assertEqual(conn.request("GET", "/health", bytes(MIB)).status, 413)
+
+
+class Deadline(EntranceCase):
+    settings = {"header_timeout_ms": "1s", "idle_timeout_ms": NEVER}
+
+    def test_only_strangers_are_closed(self):
+        known, probe = self.resp("reader"), self.http()
+        self.assertEqual(probe.request("GET", "/health").status, 200)
+        silent, refused, reset, http = self.resp(), self.resp(), self.resp("reader"), self.http()
+        self.assertRaises(ReplyError, refused.call, "ping")
+        self.assertEqual(reset.call("reset"), "RESET")
+        self.assertEqual(http.request("GET", "/kv/a").status, 401)
+        for conn in (silent, refused, reset, http):
+            self.assertTrue(conn.closed())
+        self.assertEqual(known.call("ping"), "PONG")
+        self.assertEqual(probe.request("GET", "/health").status, 200)
+
+
+class FewConnections(EntranceCase):
+    settings = {"max_connections": "4", "header_timeout_ms": NEVER, "idle_timeout_ms": NEVER}
+
+    def test_strangers_keep_no_client_out(self):
+        known = self.resp("reader")
+        for connect in (self.resp, self.http):
+            strangers = [connect() for _ in range(150)]
+            self.assertTrue(all(conn.closed() for conn in strangers[:110]))
+            self.assertEqual(self.resp("reader").call("ping"), "PONG")
+            with self.daemon.connect() as conn:
+                self.assertEqual(conn.request("GET", "/kv/a", None, bearer("reader")).status, 404)
+                self.assertTrue(all(conn.closed() for conn in strangers[110:120]))
+        self.assertEqual(known.call("ping"), "PONG")
+
+    def test_limit_holds_for_those_who_connected_as_strangers(self):
+        late_resp, late_http = self.resp(), self.http()
+        self.assertRaises(ReplyError, late_resp.call, "ping")
+        for _ in range(4):
+            self.resp("reader")
+        self.assertRaises((ReplyError, *GONE), late_resp.call, "auth", TOKENS["reader"][1])
+        try:
+            self.assertEqual(late_http.request("GET", "/kv/a", None, bearer("reader")).status, 503)
+        except GONE:
+            pass  # a stranger may also be closed without a response
+
+
+class Shares(EntranceCase):
+    settings = {"responses_in_flight_bytes": "64MiB", "bodies_in_flight_bytes": "8MiB",
+                "max_body_bytes": "8MiB", "response_min_rate": "0", "body_min_rate": "0"}
+
+    def deaf(self, conn):
+        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        return conn
+
+    def test_unread_responses_of_one_token(self):
+        self.store("big", 7 * MIB)
+        for _ in range(6):
+            for conn, sent in ((self.resp("reader"), pack("get", "big")),
+                               (self.http(), make_request("GET", "/kv/big?raw", None,
+                                                          bearer("reader")))):
+                self.deaf(conn).send(sent)
+                conn.socket.recv(1)
+        self.assertLessEqual(self.figure("response_bytes_in_flight"), 32 * MIB)
+        self.assertEqual(self.request("reader", "GET", "/kv/big?raw").status, 503)
+        self.assertEqual(self.request("both", "GET", "/kv/big?raw").status, 200)
+
+    def test_pipeline_waits_for_its_client(self):
+        self.store("big", MIB)
+        conn = self.resp("reader")
+        conn.send(pack("get", "big") * 60)
+        self.daemon.until(lambda: self.figure("response_bytes_in_flight") >= 15 * MIB)
+        for _ in range(60):
+            self.assertLessEqual(self.figure("response_bytes_in_flight"), 18 * MIB)
+            self.assertEqual(len(conn.reply()), MIB)
+
+    def test_bodies_and_transactions_of_one_token(self):
+        upload = self.http()
+        upload.send(make_request("PUT", "/kv/a", bytes(3 * MIB), RAW + bearer("writer"))[:-1])
+        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 3 * MIB)
+        replies = self.resp("writer").pipeline([("multi",)] + [("set", "a", bytes(9000))] * 500)
+        self.assertIsInstance(replies[-1], ReplyError)
+        self.assertEqual(self.request("writer", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 503)
+        self.assertEqual(self.request("both", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 200)
+
+    def test_begun_command_does_not_keep_a_large_buffer(self):
+        conn, ping = self.resp("writer"), pack("ping")
+        conn.send(pack("set", "a", bytes(2 * MIB)) + ping[:5])
+        self.assertEqual(conn.reply(), "OK")
+        conn.send(ping[5:] + ping[:5])
+        self.assertEqual(conn.reply(), "PONG")
+        self.assertEqual(self.figure("body_bytes_in_flight"), 0)
+
+
+class SharesHaveDeadlines(EntranceCase):
+    """More commands do not start the time anew."""
+
+    settings = {"request_timeout_ms": "1s", "idle_timeout_ms": "1s"}
+
+    def test_open_transaction(self):
+        small, idle, busy = (self.resp("writer") for _ in range(3))
+        small.pipeline([("multi",), ("set", "a", "b")])
+        for conn in (idle, busy):
+            conn.pipeline([("multi",), ("set", "a", bytes(200000))])
+        self.until_refused(lambda: busy.call("ping"), "the transaction stays open")
+        self.assertTrue(idle.closed())
+        self.assertEqual(small.call("exec"), ["OK"])
+
+    def test_unread_replies(self):
+        self.store("big", 12 * MIB)
+        conn = self.resp("both")
+        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        conn.send(pack("get", "big"))
+        self.until_refused(lambda: conn.send(pack("set", "a", "b")), "the reply stays")
+        self.daemon.until(lambda: self.figure("response_bytes_in_flight") == 0)
+
+
+class Revocation(EntranceCase):
+    settings = {name + "_ms": NEVER for name in ("header_timeout", "request_timeout",
+                                                 "idle_timeout", "stream_idle")}
+    settings |= {"response_min_rate": "0", "body_min_rate": "0"}
+
+    def revoke(self, **changed):
+        write_private(self.token_path, token_lines({"root": TOKENS["root"], **changed}))
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.log_lines("reload: done")
+
+    def begin_stream(self, name):
+        conn = self.http()
+        conn.send(make_request("GET", "/kv/range", None,
+                               bearer(name) + [("Accept", "application/x-ndjson")]))
+        conn.read_until(b"\r\n\r\n")
+        return conn
+
+    def test_streams_and_responses_end(self):
+        for key in "ab":
+            self.store(key, 12 * MIB)
+        removed, changed, kept = (self.begin_stream(name) for name in ("reader", "both", "root"))
+        response, reply = self.http(), self.resp("reader")
+        response.send(make_request("GET", "/kv/a?raw", None, bearer("reader")))
+        reply.send(pack("get", "a"))
+        for conn in (response, reply):
+            conn.socket.recv(1)
+        self.revoke(both=("write", TOKENS["both"][1]))
+        self.daemon.until(lambda: self.figure("response_bytes_in_flight") < MIB)
+        for conn in (removed, changed):
+            self.assertRaises(ProtocolError, conn.read_chunks)
+        for conn in (response, reply):
+            self.assertLess(len(conn.read_to_end()), 12 * MIB)
+        self.assertGreater(len(kept.read_chunks()), 24 * MIB)
+        self.assertIn('varve_scans_cut_off_total{reason="revoked"} 2\n',
+                      self.request("root", "GET", "/metrics").body.decode())
+
+    def test_uploads_and_transactions_end(self):
+        sent = make_request("PUT", "/kv/late", bytes(MIB), RAW + bearer("writer"))
+        finished, stalled, queued = self.http(), self.http(), self.resp("writer")
+        for conn in (finished, stalled):
+            conn.send(sent[:-1])
+        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 2 * MIB)
+        queued.pipeline([("multi",), ("set", "late", bytes(MIB))])
+        self.revoke()
+        try:
+            finished.send(sent[-1:])
+            self.assertEqual(finished.response().json()["code"], "invalid_token")
+        except GONE:
+            pass  # it was cut first
+        self.assertTrue(stalled.closed() and queued.closed())
+        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 0)
+        self.assertEqual(self.request("root", "GET", "/kv/late").status, 404)
+
+    def test_idle_session_may_show_another_token(self):
+        conn = self.resp("writer")
+        self.revoke()
+        self.assertRaisesRegex(ReplyError, "NOAUTH", conn.call, "set", "a", "b")
+        self.assertEqual(conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]),
+                         ["OK", "OK"])
+
+
+class AuditOfCommands(EntranceCase):
+    settings = {"log_level": "error"}
+
+    def test_refusals_and_admin_commands(self):
+        for name, call, line in (
+                (None, ("auth", "SECRET-GUESS"), ("auth", "-", "invalid_token", 401)),
+                (None, ("hello", 3, "auth", "a", "SECRET"), ("auth", "-", "invalid_token", 401)),
+                (None, ("flushall",), ("flushall", "-", "unauthorized", 401)),
+                ("reader", ("del", "a"), ("del", "reader", "insufficient_scope", 403)),
+                ("writer", ("set", "a", 1, "get"), ("set", "writer", "insufficient_scope", 403)),
+                ("root", ("flushdb",), ("flushdb", "root", "ok", 200)),
+                (None, b"POST / HTTP/1.1\r\n", ("HTTP", "-", "foreign_origin", 403))):
+            with self.subTest(call=call):
+                conn = self.resp(name)
+                peer = "peer=127.0.0.1:%d " % conn.socket.getsockname()[1]
+                conn.send(call if isinstance(call, bytes) else pack(*call))
+                lines = self.daemon.log_lines(peer)
+                self.assertEqual(len(lines), 1)
+                self.assertIn(" audit method=%s target=resp_listen token=%s %soutcome=%s status=%d"
+                              % (*line[:2], peer, *line[2:]), lines[0])
+        self.assertNotIn("SECRET", self.daemon.log())
+
+    def test_lines_that_were_left_out_are_counted(self):
+        self.resp("reader").pipeline([("del", "a")] * 100)
+        self.daemon.stop()
+        log = self.daemon.log()
+        left_out = sum(map(int, re.findall(r"(\d+) more similar refusals", log)))
+        self.assertEqual(log.count(" audit ") + left_out, 100)
+        self.assertGreater(left_out, 0)
