@@ -38,8 +38,11 @@ static enum varve_status lookup_resolve(struct lookup *lookup,
             return status_raise(VARVE_CORRUPT);
         lookup->expires_at = fixed64_decode(lookup->value.data);
         now_ms = snapshot != NULL ? snapshot->time_ms : core_store_time_ms(lookup->env->core);
-        if (lookup->expires_at <= now_ms / 1000)
-            return VARVE_NOT_FOUND;
+        if (lookup->expires_at <= now_ms / 1000) {
+            enum varve_status status =
+                core_expiry_seen(lookup->env->core, lookup->expires_at, !lookup->must_not_wait);
+            return status == VARVE_OK ? VARVE_NOT_FOUND : status;
+        }
         lookup->value.data += ENTRY_EXPIRY_BYTES;
         lookup->value.size -= ENTRY_EXPIRY_BYTES;
         return VARVE_OK;

@@ -31,7 +31,8 @@ OUT_OF_REACH = {
         sweep-below-a-snapshot leftovers-go-before-the-manifest-is-safe puts-take-the-reserve""",
     "needs a copy of the store": """
         copy-taken-for-its-origin linked-segment-reused copied-files-overlooked""",
-    "needs a wall clock that is set": "clock-believed expiry-by-a-clock-that-was-set",
+    "needs a wall clock that is set": """
+        clock-believed expiry-by-a-clock-that-was-set expiry-seen-but-not-saved""",
     "needs foreign files or processes, or closed standard streams": """
         lock-hangs-on-a-file lock-outlives-the-process files-under-standard-streams
         another-engine-not-recognised planted-link-followed""",

@@ -165,6 +165,7 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
 {
     mutex_lock(&clock->lock);
     int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
+    clock->was_behind = clock->was_behind || behind_us > STEP_MS_MIN * 1000;
     if (behind_us > 0) {
         offset_raise_locked(clock, behind_us);
         set_lead_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
@@ -190,7 +191,9 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
     int64_t store_ms = clamp_ms(time_ms), lead_ms = store_ms - then_ms;
 
-    store_ms += passed_since(then_ms, lead_ms, now_ms);
+    const int64_t passed_ms = passed_since(then_ms, lead_ms, now_ms);
+    clock->was_behind = llabs(now_ms - then_ms - passed_ms) > STEP_MS_MIN;
+    store_ms += passed_ms;
     bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
     if (lead_ms >= 0 && store_ms < now_ms && was_set)
         store_ms = now_ms;
@@ -203,6 +206,13 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
         log_write(clock->log, VARVE_LOG_WARNING,
                   "store time is %lld s %s the wall clock: keys keep their remaining time to live",
                   llabs(lead_ms) / 1000, lead_ms > 0 ? "ahead of" : "behind");
+}
+
+void store_clock_pass_lease(struct store_clock *clock)
+{
+    if (clock->was_behind)
+        store_clock_raise(clock, (uint64_t)read_store_us(clock) / 1000 + STORE_CLOCK_LEASE_MS);
+    clock->was_behind = false;
 }
 
 int64_t store_clock_lead_ms(const struct store_clock *clock)

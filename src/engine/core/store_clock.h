@@ -13,6 +13,9 @@
 #include "os/log.h"
 #include "os/sync.h"
 
+/* Reads may rely on a store time that is this far beyond the saved one (core_expiry_seen). */
+#define STORE_CLOCK_LEASE_MS 1000u
+
 struct store_clock {
     struct env *env;
     const struct log *log;
@@ -21,8 +24,9 @@ struct store_clock {
     _Atomic int64_t base_ms;   /* <= 0; store time is at least the wall clock plus this */
     _Atomic int64_t lead_ms;   /* store time minus the wall clock, 0 while they agree */
     _Atomic uint64_t steps;    /* jumps of the wall clock since the store was opened */
-    atomic_bool unsaved;       /* a jump is not in the manifest yet */
-    struct mutex lock;         /* held while a jump is handled */
+    atomic_bool unsaved;       /* the manifest should get the time soon */
+    bool was_behind;   /* at the open, the wall clock did not show how much time had passed */
+    struct mutex lock; /* held while a jump is handled */
 };
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
 void store_clock_deinit(struct store_clock *clock);
@@ -35,6 +39,10 @@ uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped);
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms);
 /* Makes sure that store time is never below `time_ms` again. */
 void store_clock_raise(struct store_clock *clock, uint64_t time_ms);
+
+/* After a crash: adds STORE_CLOCK_LEASE_MS, once, if the two calls above found the wall clock
+ * behind. */
+void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
 int64_t store_clock_lead_ms(const struct store_clock *clock);

@@ -146,6 +146,7 @@ static void log_figures_update(struct version_set *versions)
         sealed_bytes += state->sealed[i].length;
     atomic_store(&versions->core->figures.first_live_segment, state->first_live_segment);
     atomic_store(&versions->core->figures.sealed_bytes, sealed_bytes);
+    atomic_store(&versions->core->figures.saved_time_ms, state->store_time_ms);
 }
 
 /* Fills `read_state` and publishes it; returns the previous one. A NULL `version` keeps the current
@@ -243,4 +244,24 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     version_unref(version);
     read_state_unref(before);
     return status;
+}
+
+void version_set_save_time(struct version_set *versions)
+{
+    struct core *core = versions->core;
+    struct manifest_edit edit = {0};
+    /* Of many readers that come at once, those that find an edit in progress need no other. */
+    version_set_stamp(versions, &edit);
+    mutex_lock(&versions->manifest.mu.lock);
+    const struct manifest_state *state = &versions->manifest.mu.state;
+    const bool is_saved =
+        state->store_time_ms + STORE_CLOCK_LEASE_MS / 2 > edit.store_time_ms &&
+        state->store_time_ms - state->wall_time_ms == edit.store_time_ms - edit.wall_time_ms;
+    mutex_unlock(&versions->manifest.mu.lock);
+    enum varve_status status = is_saved ? VARVE_OK : version_set_install(versions, &edit, NULL);
+    if (status == VARVE_OK)
+        return;
+    atomic_store_explicit(&core->clock.unsaved, true, memory_order_relaxed);
+    log_write(&core->log, VARVE_LOG_DEBUG, "cannot save the store time yet: %s",
+              status_reason(status));
 }

@@ -314,8 +314,10 @@ static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kin
         if (value->size < ENTRY_EXPIRY_BYTES)
             break;
         it->expires_at = fixed64_decode(value->data);
-        if (it->expires_at <= it->now_seconds)
+        if (it->expires_at <= it->now_seconds) {
+            it->entries->ops->found_expired(it->entries, it->expires_at);
             return VARVE_NOT_FOUND;
+        }
         *value = varve_slice_of(value->data + ENTRY_EXPIRY_BYTES, value->size - ENTRY_EXPIRY_BYTES);
         return VARVE_OK;
     case ENTRY_KIND_SEEK:

@@ -34,6 +34,8 @@ struct entry_source_ops {
      * sequence of its newest entry, or 0 if that is a tombstone or there is none. */
     enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
                                uint64_t sequence, uint64_t *ret_revision);
+    /* Called before an entry is passed over as expired; see core_expiry_seen. */
+    void (*found_expired)(struct entry_source *source, uint64_t expires_s);
     /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
      * range from `first` to `last` inclusive. */
     void (*found_garbage)(struct entry_source *source, struct varve_slice first,

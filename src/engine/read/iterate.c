@@ -256,6 +256,12 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     return status;
 }
 
+static void source_found_expired(struct entry_source *base, uint64_t expires_s)
+{
+    struct core *core = ((struct state_source *)base)->iterators->versions->core;
+    (void)!core_expiry_seen(core, expires_s, true); /* it only fails if it may not wait */
+}
+
 /* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
  * the commit thread when the total of skipped entries passes `garbage_tolerated`. */
 static void source_found_garbage(struct entry_source *base, struct varve_slice first,
@@ -296,6 +302,7 @@ static const struct entry_source_ops source_ops = {
     .resume = source_resume,
     .free = source_free,
     .check = source_check,
+    .found_expired = source_found_expired,
     .found_garbage = source_found_garbage,
 };
 

@@ -181,6 +181,10 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
         status = entry_state(lookup.tag, lookup.value, ret_state);
     else if (status == VARVE_NOT_FOUND)
         *ret_state = (struct key_state){0};
+    /* A condition is validated a moment later, so include what is about to expire. */
+    if (status == VARVE_OK && ret_state->expires_at != 0 &&
+        ret_state->expires_at <= (core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4) / 1000)
+        status = core_expiry_seen(env->core, ret_state->expires_at, !must_not_wait);
     if (status == VARVE_OK)
         *bytes += lookup.value.size;
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);

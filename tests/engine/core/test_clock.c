@@ -216,13 +216,13 @@ TEST(device_without_a_clock_battery)
         uint64_t off_s = world.wall_s + 60;
         world.wall_s = 100;
         machine_off(&world, clean, 0); /* off for a minute, which the store cannot detect */
-        expect_left(&world, "second", 2 * HOUR_S - (clean ? 24 : 0));
+        expect_left(&world, "second", 2 * HOUR_S - (clean ? 25 : 1)); /* a crash costs a second */
         put_for(&world, "third", 30);
         pass(&world, 20);
         wall_set(&world, off_s + 20);
         expect_left(&world, "third", 10);
         expect_times_hold(&world);
-        expect_left(&world, "second", 2 * HOUR_S - (clean ? 46 : 22));
+        expect_left(&world, "second", 2 * HOUR_S - (clean ? 47 : 23));
         pass(&world, 2);
     }
     world_deinit(&world);
@@ -243,9 +243,9 @@ TEST(old_store_with_time_far_ahead)
     must_ok(manifest_rotate_locked(&world.db->versions.manifest));
     mutex_unlock(&world.db->versions.manifest.mu.lock);
     machine_off(&world, false, 0);
-    expect_left(&world, "k", HOUR_S);
+    expect_left(&world, "k", HOUR_S - 1);
     expect_times_hold(&world);
-    machine_off(&world, true, HOUR_S - 3);
+    machine_off(&world, true, HOUR_S - 4);
     expect_left(&world, "k", 1);
     expect_times_hold(&world);
     expect_left(&world, "k", 0);

@@ -199,11 +199,16 @@ static void source_found_garbage(struct entry_source *base, struct varve_slice f
     source->garbage_count += count;
 }
 
+static void source_found_expired(struct entry_source *base, uint64_t expires_s)
+{
+}
+
 static const struct entry_source_ops source_ops = {
     .renew = source_renew,
     .pause = source_pause,
     .resume = source_resume,
     .free = source_free,
+    .found_expired = source_found_expired,
     .found_garbage = source_found_garbage,
 };
 

@@ -490,8 +490,11 @@ TEST_LOOP(clock_set_back, 0, 2 * MOVES)
     put(&world, "other", "value"); /* the frame of this write records the time */
     move(&world, (enum move)(_i / 2));
     expect(&world, NULL, "k", NULL, 0);
-    /* "l" had 10 seconds left when the clock was set back to 0, so it reports expiry at 10. */
-    expect(&world, NULL, "l", "value", 10);
+    /* "l" had 10 seconds left when the clock was set back to 0, so it reports expiry at 10. A crash
+     * takes one of them. */
+    const uint64_t lease_s = core_store_time_ms(&world.db->core) / 1000 - (START_S + 10);
+    ck_assert_uint_le(lease_s, 1);
+    expect(&world, NULL, "l", "value", 10 - lease_s);
     compact(&world);
     expect(&world, NULL, "k", NULL, 0);
     expect_counts(&world, 1, 2, 0, 1);
@@ -515,9 +518,10 @@ TEST(clock_set_back_after_a_compaction)
     expect_counts(&world, 1, 1, 0, 1);
     clock_at(&world, 0);
     power_cut(&world);
-    ck_assert_uint_eq(core_store_time_ms(&world.db->core), (START_S + 10) * 1000ull);
+    ck_assert_uint_eq(core_store_time_ms(&world.db->core),
+                      (START_S + 10) * 1000ull + STORE_CLOCK_LEASE_MS);
     expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "l", "value", 10);
+    expect(&world, NULL, "l", "value", 9);
     world_deinit(&world);
 }
 
@@ -626,5 +630,91 @@ TEST(many_keys)
     }
     ck_assert_uint_eq(stats.table_bytes, 0);
     varve_batch_free(batch);
+    world_deinit(&world);
+}
+
+enum witness { BY_GET, BY_SCAN, BY_REVERSE_SCAN, BY_CONDITION, WITNESSES };
+
+static bool is_seen_as_expired(struct varve_db *db, enum witness witness)
+{
+    const struct varve_slice key = varve_slice_str("session");
+    const uint64_t absent = 0;
+    struct varve_value value = {0};
+    struct varve_iterator *it = NULL;
+    struct varve_batch *batch = NULL;
+    bool expired = false;
+    if (witness == BY_GET) {
+        expired = varve_get(db, key, NULL, &value) == VARVE_NOT_FOUND;
+    } else if (witness == BY_CONDITION) {
+        must_ok(varve_batch_new(&batch));
+        must_ok(varve_batch_check(batch, &(struct varve_check){key, VARVE_CHECK_IS, &absent, 1}));
+        expired = varve_write(db, batch, VARVE_SYNC_OFF, NULL) == VARVE_OK;
+    } else {
+        must_ok(varve_iterator_new(db, NULL, &it));
+        expired = (witness == BY_SCAN ? varve_iterator_seek_first(it)
+                                      : varve_iterator_seek_last(it)) == VARVE_END;
+    }
+    varve_value_release(&value);
+    varve_iterator_free(it);
+    varve_batch_free(batch);
+    return expired;
+}
+
+static void session_put(struct varve_db *db, uint64_t seconds)
+{
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_put_expiring(batch, varve_slice_str("session"), varve_slice_str("valid"),
+                                     varve_expiry_after(db, seconds)));
+    must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
+    varve_batch_free(batch);
+}
+
+/* The power fails right after the read, before any job has run, and the machine starts with its
+ * clock an hour behind; twice. Short lives end within the lease, long ones after it. */
+TEST_LOOP(a_key_read_as_expired_stays_so_after_a_crash, 0, 2 * WITNESSES)
+{
+    for (uint64_t seconds = 1; seconds <= 3; seconds++) {
+        struct world world;
+        world_init(&world);
+        session_put(world.db, seconds);
+        if (_i >= WITNESSES)
+            flush(&world);
+        crash_env_pass_ms(world.crash, seconds * 1000);
+        ck_assert(is_seen_as_expired(world.db, (enum witness)(_i % WITNESSES)));
+        crash_env_set_wall_ms(world.crash, (START_S - 3600) * 1000ull);
+        power_cut(&world);
+        power_cut(&world);
+        rig_expect(world.db, "session", NULL);
+        world_deinit(&world);
+    }
+}
+
+/* Only a read that meets a newly expired key saves the time, and never one that must not wait. */
+TEST(the_time_is_saved_only_when_a_read_depends_on_it)
+{
+    struct world world;
+    struct varve_value value = {0};
+    world_init(&world);
+    session_put(world.db, 60);
+    rig_run_jobs(world.db);
+    const uint64_t operations = crash_env_operations(world.crash);
+    crash_env_pass_ms(world.crash, 59000);
+    rig_expect(world.db, "session", "valid");
+    crash_env_pass_ms(world.crash, 1000);
+    ck_status(varve_get_cached(world.db, varve_slice_str("session"), NULL, &value),
+              VARVE_WOULD_BLOCK);
+    ck_assert_uint_eq(crash_env_operations(world.crash), operations);
+    rig_expect(world.db, "session", NULL);
+    const uint64_t after_saving = crash_env_operations(world.crash);
+    crash_env_pass_ms(world.crash, 60000);
+    ck_status(varve_get_cached(world.db, varve_slice_str("session"), NULL, &value),
+              VARVE_NOT_FOUND);
+    ck_assert_uint_eq(crash_env_operations(world.crash), after_saving);
+
+    /* With a clock that is right, a crash costs no key any time. */
+    session_put(world.db, 1);
+    power_cut(&world);
+    rig_expect(world.db, "session", "valid");
     world_deinit(&world);
 }
