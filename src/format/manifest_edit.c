@@ -28,6 +28,7 @@ enum edit_tag {
     TAG_WALL_TIME = 14,
     TAG_BORN = 15,
     TAG_SUPERSEDED = 16, /* may be repeated */
+    TAG_NEEDED_SEQUENCE = 23,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
@@ -171,6 +172,9 @@ static uint64_t *single_field(struct manifest_edit *edit, uint64_t tag, bool **r
     case TAG_BORN:
         *ret_has = &edit->has_born;
         return &edit->born_ns;
+    case TAG_NEEDED_SEQUENCE:
+        *ret_has = &edit->has_needed_sequence;
+        return &edit->needed_sequence;
     default:
         return NULL;
     }
@@ -217,6 +221,8 @@ enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct 
             status = NUMBERS_ENCODE(out, TAG_SUPERSEDED, edit->added[i].file_id,
                                     edit->added[i].superseded_count, edit->added[i].superseded_min,
                                     edit->added[i].superseded_max);
+    if (status == VARVE_OK)
+        status = singles_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out);
     return status;
 }
 
@@ -356,6 +362,7 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
     case TAG_LAST_SEGMENT:
     case TAG_WALL_TIME:
     case TAG_BORN:
+    case TAG_NEEDED_SEQUENCE:
         return single_decode(in, tag, edit);
     case TAG_CLEAN_SHUTDOWN:
         return flag_decode(in, &edit->has_clean_shutdown, &edit->clean_shutdown);

@@ -16,6 +16,7 @@
  *    15 creation time of the manifest's file, ns
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
  *           the newer entries; tables without any have no such field, the others ordered as in 11
+ *    23 needed sequence
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
  */
@@ -64,7 +65,7 @@ struct manifest_sealed {
 struct manifest_edit {
     bool has_next_file_id, has_last_sequence, has_store_time, has_first_live_segment;
     bool has_last_segment, has_clean_shutdown, has_next_run_id;
-    bool has_history, has_copy, has_wall_time, has_born;
+    bool has_history, has_copy, has_wall_time, has_born, has_needed_sequence;
     uint64_t next_file_id;
     uint64_t next_run_id;
     uint64_t last_sequence;      /* no later write gets a smaller sequence */
@@ -75,7 +76,8 @@ struct manifest_edit {
     uint64_t wall_time_ms;       /* the wall clock at store_time_ms, if it differs */
     uint64_t history;            /* history id: random, not 0 */
     uint64_t born_ns;            /* creation time of this manifest's file */
-    bool copy;                   /* a copied store: the next open starts a new history */
+    uint64_t needed_sequence; /* the tables are no state without the log up to here; 0: they are */
+    bool copy;                /* a copied store: the next open starts a new history */
     struct manifest_sealed *sealed;
     size_t sealed_count;
     struct manifest_table *added;

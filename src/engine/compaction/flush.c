@@ -125,6 +125,7 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         status = flush_write_table(versions, input, keep, &edit);
     if (status != VARVE_OK)
         goto out;
+    edit.needed_sequence = sweep_iterator_needed_sequence(input);
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
     status = version_set_install(versions, &edit, memtable);

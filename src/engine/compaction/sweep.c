@@ -38,6 +38,7 @@ struct sweep_iterator {
     struct entry_iterator base;
     struct entry_iterator *table;
     struct key_probe newer;
+    uint64_t needed_sequence;
     struct snapshots_keep keep;
 };
 
@@ -86,6 +87,8 @@ static void skip_hidden(struct sweep_iterator *it)
         status = key_probe_find(&it->newer, entry_user_key(table->key), it->keep.sequence);
         if (status != VARVE_OK || !it->newer.found)
             break;
+        it->needed_sequence = max_u64(it->needed_sequence,
+                                      entry_tag_sequence(entry_key_tag(it->newer.iterator->key)));
         table->ops->next(table);
     }
     it->base.valid = status == VARVE_OK && table->valid;
@@ -119,6 +122,12 @@ static void iterator_free(struct entry_iterator *base)
 
 static const struct entry_iterator_ops sweep_ops = {
     .seek_first = seek_first, .next = next, .free = iterator_free};
+
+uint64_t sweep_iterator_needed_sequence(const struct entry_iterator *iterator)
+{
+    return iterator->ops == &sweep_ops ? ((const struct sweep_iterator *)iterator)->needed_sequence
+                                       : 0;
+}
 
 enum varve_status sweep_iterator_new(struct entry_iterator *table, struct entry_iterator *newer,
                                      struct snapshots_keep keep,
@@ -309,6 +318,7 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
         status = merge_run(merge, &edit);
     if (status != VARVE_OK)
         goto out;
+    edit.needed_sequence = sweep_iterator_needed_sequence(merge->input);
     status = merge_outputs_verify(core, &edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);

@@ -30,6 +30,10 @@ MUST_CHECK enum varve_status sweep_iterator_new(struct entry_iterator *table,
  * The sweep.
  */
 
+/* The greatest sequence of an entry that has hidden one; 0 for other kinds of iterators. An edit
+ * that installs the iterator's output has it as its needed_sequence. */
+uint64_t sweep_iterator_needed_sequence(const struct entry_iterator *iterator);
+
 struct sweep {
     struct core *core;
     struct compactions *compactions;

@@ -81,6 +81,8 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         state->next_run_id = edit->next_run_id;
     if (edit->has_last_sequence)
         state->last_sequence = edit->last_sequence;
+    if (edit->has_needed_sequence)
+        state->needed_sequence = edit->needed_sequence;
     if (edit->has_store_time && edit->store_time_ms >= state->store_time_ms) {
         state->store_time_ms = edit->store_time_ms;
         state->wall_time_ms = edit->has_wall_time ? edit->wall_time_ms : edit->store_time_ms;
@@ -157,6 +159,8 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->next_run_id = state->next_run_id;
     edit->has_last_sequence = true;
     edit->last_sequence = state->last_sequence;
+    edit->has_needed_sequence = state->needed_sequence != 0;
+    edit->needed_sequence = state->needed_sequence;
     edit->has_store_time = true;
     edit->store_time_ms = state->store_time_ms;
     edit->has_wall_time = state->wall_time_ms != state->store_time_ms;

@@ -18,6 +18,7 @@ struct manifest_state {
     struct version *version;
     uint64_t next_run_id;
     uint64_t last_sequence;               /* from the last edit that set it */
+    uint64_t needed_sequence;             /* see struct manifest_edit */
     uint64_t store_time_ms, wall_time_ms; /* both clocks, sampled together */
     uint64_t first_live_segment, last_segment;
     struct manifest_sealed *sealed; /* sealed live segments, sorted by id */

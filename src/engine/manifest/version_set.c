@@ -7,6 +7,7 @@
 #include <assert.h>
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "engine/plan/planners.h"
 
 void version_set_init(struct version_set *versions, struct core *core, struct table_owner *owner,
@@ -201,6 +202,20 @@ void version_set_write_live(struct version_set *versions)
                   "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
 }
 
+/* The needed sequence only rises, until a table has an entry that new: the log up to there has then
+ * been flushed. */
+static void needed_sequence_resolve(struct manifest_edit *edit, const struct manifest_state *state,
+                                    const struct version *version)
+{
+    uint64_t needed = max_u64(edit->needed_sequence, state->needed_sequence);
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++)
+            if (version->levels[l].runs[r].totals.sequence_max >= needed)
+                needed = 0;
+    edit->has_needed_sequence = needed != state->needed_sequence;
+    edit->needed_sequence = needed;
+}
+
 enum varve_status version_set_install(struct version_set *versions, struct manifest_edit *edit,
                                       struct memtable *flushed)
 {
@@ -222,6 +237,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         status = read_state_new(&read_state);
     if (status == VARVE_OK) {
         bool begun = false;
+        needed_sequence_resolve(edit, &manifest->mu.state, version);
         status = manifest_log_locked(manifest, edit, version, &begun);
         if (status != VARVE_OK)
             status = edit_failed_locked(versions, status, begun);

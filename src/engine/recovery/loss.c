@@ -119,6 +119,8 @@ static enum varve_status log_damaged(void *context, const struct log_damage *dam
     finding.is_loss = finding.first_revision <= finding.last_revision;
     if (loss->count++ == 0) {
         loss->frames = loss->log.frames;
+        loss->splits_batches = loss->log.state->needed_sequence > 0 &&
+                               loss->log.next_sequence <= loss->log.state->needed_sequence;
         loss->rest = (struct finding){.kind = FILE_WAL, .id = finding.id, .is_loss = true};
     }
     return report_add(loss, &finding);
@@ -193,6 +195,12 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
                                     .salvages = true,
                                     .context = loss};
     enum varve_status status = log_replay_all(&loss->log, files, NULL, ret_error);
+    if (status == VARVE_OK && loss->splits_batches)
+        return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
+                         "the log is damaged at or before revision %" PRIu64 ". On a full disk, "
+                         "tables have dropped what the log deletes or replaces up to there, so "
+                         "batches would show in part" REPAIR_ADVICE,
+                         state->needed_sequence);
     if (loss->count == 0 || !stops)
         loss->frames = loss->log.frames;
     if (status == VARVE_OK && loss->dropped > 0)

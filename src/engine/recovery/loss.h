@@ -26,8 +26,9 @@ MUST_CHECK enum varve_status finding_describe(const struct finding *finding, str
 
 struct recovery_loss {
     struct core *core;
-    uint64_t count;  /* number of damaged WAL ranges; 0: nothing is lost */
-    uint64_t frames; /* number of log frames that survive */
+    uint64_t count;      /* number of damaged WAL ranges; 0: nothing is lost */
+    uint64_t frames;     /* number of log frames that survive */
+    bool splits_batches; /* the first damage is not after the needed sequence */
     struct log_replay log;
     struct buf report;
     /* Point-in-time mode: the number of entries dropped after the first damage, and their user key
@@ -52,7 +53,8 @@ MUST_CHECK enum varve_status recovery_loss_find_tables(struct recovery_loss *los
                                                        struct manifest_edit *quarantine);
 
 /* Reads the whole WAL and logs each damaged range. Writes a report of the damaged ranges and tables
- * to lost/, and changes nothing else. VARVE_NO_MEMORY, VARVE_IO, ... */
+ * to lost/, and changes nothing else. VARVE_CORRUPT: the tables need a damaged part.
+ * VARVE_NO_MEMORY, VARVE_IO, ... */
 MUST_CHECK enum varve_status recovery_loss_find(struct recovery_loss *loss,
                                                 const struct store_files *files,
                                                 const struct manifest_state *state,

@@ -37,6 +37,11 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         last - log->next_sequence < LEAP_MIN)
         status = damage_add(log, log->uncertain_id, 0, 0,
                             "writes are missing from the log, and were not flushed to a table");
+    if (status == VARVE_OK && log->damage.size > 0 && is_loss &&
+        log->next_sequence <= log->job->state.needed_sequence)
+        status = damage_add(log, ((struct finding *)(void *)log->damage.data)->id, 0, 0,
+                            "lost batches may show in part, since a full disk has dropped keys "
+                            "that they deleted or replaced");
     struct finding *found = (struct finding *)(void *)log->damage.data;
     for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
         found[i].is_loss = is_loss;

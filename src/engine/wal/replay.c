@@ -126,6 +126,11 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
             tail.synced_offset);
     if (replay->found != NULL && tail.frames_dropped > 0)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
+    if (reader->segment_id == replay->state->last_segment &&
+        log_replay_last_sequence(replay) < replay->state->needed_sequence)
+        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+                         "the log ends before revision %" PRIu64 ", which had been synced",
+                         replay->state->needed_sequence);
     *ret_end = (struct log_end){.offset = tail.offset,
                                 .end_offset = tail.end_offset,
                                 .frames_dropped = tail.frames_dropped};

@@ -434,6 +434,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     if (!dump->json)
         printf("edit");
     show_number(dump, &writer, edit->has_last_sequence, "last_revision", edit->last_sequence);
+    show_number(dump, &writer, edit->has_needed_sequence, "needed_revision", edit->needed_sequence);
     show_number(dump, &writer, edit->has_store_time, "store_time_ms", edit->store_time_ms);
     show_number(dump, &writer, edit->has_first_live_segment, "first_segment",
                 edit->first_live_segment);

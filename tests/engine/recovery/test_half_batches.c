@@ -1,0 +1,118 @@
+/*
+ * One batch deletes keys on a full disk, and a flush or a sweep drops some of them. Then the batch
+ * is damaged in the log. No recovery mode shows half of it, and a repair says that it may.
+ */
+#include <string.h>
+
+#include "engine/repair/repair.h"
+#include "fault_env.h"
+#include "full_disk_rig.h"
+#include "must.h"
+#include "suite.h"
+
+static const enum varve_recovery_mode modes[] = {VARVE_RECOVERY_TAIL, VARVE_RECOVERY_SALVAGE,
+                                                 VARVE_RECOVERY_POINT_IN_TIME};
+
+struct deletion {
+    size_t keys_before, keys_after;
+    char segment[FILENAME_BYTES_MAX];
+    uint64_t offset; /* of a byte in the batch's frame */
+};
+
+/* Fills the disk, with tables or with the logs of memtables, and deletes most keys in one batch. */
+static struct deletion deletion_write(struct fixture *f, bool in_tables)
+{
+    struct model model = {0};
+    struct varve_batch *batch = NULL;
+    disk_init(f, VARVE_COMPACTION_TIERED);
+    die(f);
+    if (!in_tables)
+        f->options.memtable_bytes = DISK_BYTES / 3;
+    reopen(f);
+    (void)fill(f, 0, VARVE_SYNC_ON, &model);
+    struct deletion deletion = {.keys_before = model.count};
+    must_ok(varve_batch_new(&batch));
+    for (size_t i = 0; i < model.count; i++)
+        if (i % 8 != 0)
+            must_ok(varve_batch_delete(batch, model.entries[i]->key));
+    deletion.keys_after = model.count - varve_batch_count(batch);
+    ck_ok(varve_write(f->db, batch, VARVE_SYNC_ON, NULL));
+    strcpy(deletion.segment, segment_path(active_segment(f)));
+    deletion.offset = f->db->wal.writer.offset - 20;
+    varve_batch_free(batch);
+    model_deinit(&model);
+    return deletion;
+}
+
+static void note_find(void *context, const struct finding *finding, const char *line)
+{
+    *(bool *)context = *(bool *)context || (finding->is_loss && strstr(line, "in part") != NULL);
+}
+
+static void repair_check(struct fixture *image)
+{
+    bool is_told = false;
+    struct repair_result result = {0};
+    const struct repair_options options = {
+        .mode = REPAIR_LOSSLESS, .found = note_find, .context = &is_told};
+    ck_status(store_repair(image->env, RIG_STORE, &options, &result, NULL), VARVE_CORRUPT);
+    ck_assert(is_told);
+}
+
+struct watch {
+    struct fixture *f;
+    struct deletion deletion;
+    unsigned refused;
+};
+
+/* Damages the batch in a copy of the files as they are now, and opens it in each mode. */
+static void images_check(void *context)
+{
+    struct watch *watch = context;
+    for (size_t m = 0; m < ARRAY_COUNT(modes); m++) {
+        struct fixture image = fixture_image(watch->f, CRASH_CUT_ALL);
+        struct varve_error error = {0};
+        struct model found = {0};
+        (void)crash_env_flip_byte(image.crash, watch->deletion.segment, watch->deletion.offset, 1);
+        image.options.recovery_mode = modes[m];
+        if (rig_try_open(image.env, &image.options, &image.db, &error) == VARVE_OK) {
+            ck_ok(rig_try_read(image.db, NULL, &found));
+            ck_assert_msg(found.count == watch->deletion.keys_before ||
+                              found.count == watch->deletion.keys_after,
+                          "mode %d shows %zu keys, not %zu or %zu", modes[m], found.count,
+                          watch->deletion.keys_before, watch->deletion.keys_after);
+        } else if (modes[m] != VARVE_RECOVERY_TAIL) {
+            ck_assert_msg(strstr(error.text, "in part") != NULL, "%s", error.text);
+            repair_check(&image);
+            watch->refused++;
+        }
+        model_deinit(&found);
+        fixture_deinit(&image);
+    }
+}
+
+/* Looks at the files after each edit of the manifest. */
+TEST_LOOP(a_damaged_batch_never_shows_in_part, 0, 2)
+{
+    struct fixture f;
+    struct watch watch = {.f = &f, .deletion = deletion_write(&f, _i == 1)};
+    struct fault_env *fault = fault_env_new(f.env);
+    const struct fault_rule rule = {.operations = FAULT_SYNC,
+                                    .pattern = "manifest-*",
+                                    .at = 1,
+                                    .for_good = true,
+                                    .hook = images_check,
+                                    .context = &watch};
+    die(&f);
+    fault_env_set_rule(fault, &rule);
+    f.db = rig_open(fault_env_env(fault), &f.options);
+    settle(&f);
+    ck_assert_uint_gt(watch.refused, 0);
+
+    /* Once the batch is flushed, the tables need no log. */
+    ck_ok(varve_flush(f.db, true));
+    ck_assert_uint_eq(f.db->versions.manifest.mu.state.needed_sequence, 0);
+    die(&f);
+    fault_env_free(fault);
+    fixture_deinit(&f);
+}
