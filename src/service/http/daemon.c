@@ -124,7 +124,10 @@ static void handshake_suspend(struct event_loop *loop, struct http_connection *c
     gnutls_session_t session =
         MHD_get_connection_info(connection->handle, MHD_CONNECTION_INFO_GNUTLS_SESSION)
             ->tls_session;
-    if (!handshake_is_complete(session) &&
+    if (handshake_is_complete(session))
+        return;
+    connection_limit_input(&connection->peer);
+    if (!connection->peer.shut &&
         event_loop_watch(loop, &connection->peer,
                          gnutls_record_get_direction(session) == 0 ? EPOLLIN : EPOLLOUT))
         MHD_suspend_connection(connection->handle);

@@ -17,6 +17,8 @@
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
+#include "base/minmax.h"
+
 void connection_list_add(struct connection_list *list, struct connection *connection)
 {
     connection->prev = list->newest;
@@ -84,7 +86,8 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 struct tcp_view {
     bool is_tcp;
     bool peer_ended;
-    uint64_t quiet_ms;    /* time since data was last received */
+    uint64_t quiet_ms; /* time since data was last received */
+    uint64_t received_bytes;
     uint64_t acked_bytes; /* bytes that the peer has acknowledged since the connection began */
 };
 
@@ -100,6 +103,7 @@ static struct tcp_view read_tcp_state(const struct connection *connection, uint6
         .is_tcp = true,
         .peer_ended = info.tcpi_state == TCP_STATE_CLOSE_WAIT,
         .quiet_ms = info.tcpi_last_data_recv,
+        .received_bytes = info.tcpi_bytes_received,
         .acked_bytes = info.tcpi_bytes_acked,
     };
 }
@@ -131,10 +135,27 @@ void connection_describe(const struct connection *connection,
                  address->any.sa_family == AF_INET6 ? "[%s]:%s" : "%s:%s", host, port);
 }
 
-bool connection_has_unread(const struct connection *connection)
+static uint64_t unread_bytes(const struct connection *connection)
 {
     int unread = 0;
-    return ioctl(connection->fd, FIONREAD, &unread) == 0 && unread > 0;
+    return ioctl(connection->fd, FIONREAD, &unread) == 0 ? (uint64_t)unread : 0;
+}
+
+bool connection_has_unread(const struct connection *connection)
+{
+    return unread_bytes(connection) > 0;
+}
+
+uint64_t connection_bytes_read(const struct connection *connection)
+{
+    const uint64_t received = read_tcp_state(connection, 0).received_bytes;
+    return left_of(received, unread_bytes(connection));
+}
+
+void connection_limit_input(struct connection *connection)
+{
+    if (connection_bytes_read(connection) > connection->read_before + 4 * STRANGER_BYTES)
+        connection_shut(connection);
 }
 
 static enum connection_verdict overdue_if(bool overdue)

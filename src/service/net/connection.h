@@ -43,8 +43,9 @@ struct connection {
     /* A stranger is a client that needs a token and has not shown one, or one that was revoked. */
     bool is_stranger;
     uint64_t stranger_since_ms, stranger_until_ms; /* it is shut unless it has shown one by then */
-    unsigned tries;     /* requests as a stranger, and those with a wrong token */
-    struct token token; /* the last valid one; zeroed for a stranger, and if none is needed */
+    uint64_t read_before; /* connection_bytes_read when it became a stranger */
+    unsigned tries;       /* requests as a stranger, and those with a wrong token */
+    struct token token;   /* the last valid one; zeroed for a stranger, and if none is needed */
 
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     enum connection_phase phase;
@@ -120,6 +121,13 @@ enum cancel_reason connection_check_work(struct connection *connection,
 /* Writes the client's address and port, or "local". */
 void connection_describe(const struct connection *connection,
                          char ret_text[CONNECTION_ADDRESS_BYTES]);
+
+/* Returns how many bytes have been read from the socket, or a few less; 0 unless it is one of TCP.
+ */
+uint64_t connection_bytes_read(const struct connection *connection);
+/* Shuts the connection of a stranger, or one amid its TLS handshake, if it has sent more than that
+ * takes. Only the kernel can tell, because GnuTLS collects up to 16 MiB of a message in silence. */
+void connection_limit_input(struct connection *connection);
 
 /* Returns whether the kernel has received data that has not been read. */
 bool connection_has_unread(const struct connection *connection);

@@ -243,6 +243,8 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
         return;
     if (!connection->is_stranger)
         connection->stranger_since_ms = loop->now_ms;
+    if (connection->phase != CONNECTION_NEW)
+        connection->read_before = connection_bytes_read(connection);
     uncount_client(loop, connection);
     connection->is_stranger = true;
     connection->stranger_until_ms = loop->now_ms + patience_ms;
@@ -406,6 +408,8 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         if (connection->phase == CONNECTION_STREAM)
             connection_shut(connection);
     }
+    if (connection->is_stranger && connection->cancel == NULL)
+        connection_limit_input(connection);
     if (connection->shut)
         return;
     const enum connection_verdict verdict =

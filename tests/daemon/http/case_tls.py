@@ -1,5 +1,6 @@
 """TLS: versions, certificates and files; and on which addresses the daemon listens."""
 
+import contextlib
 import os
 import re
 import signal
@@ -135,6 +136,18 @@ class RecordsThatArriveTogether(BothPortsCase):
             time.sleep(0.1)  # lets the request arrive; the test also passes without it
             self.daemon.signal(signal.SIGCONT)
             tell(b"", b"200 OK")
+
+
+class EndlessHandshake(BothPortsCase):
+    env = {"VARVE_HEADER_TIMEOUT_MS": "1h"}
+
+    def test_hello_has_a_few_kib_and_alerts_end_it(self):
+        for sent in (b"\x16\3\3\0\4\1\xff\0\0" + (b"\x16\3\3\4\0" + bytes(1024)) * 200,
+                     self.client_hello() + b"\x15\3\3\0\2\1\x64" * 100):
+            for port in (self.daemon.port, self.resp_port):
+                with Connection(port) as plain, contextlib.suppress(ConnectionError):
+                    plain.send(sent)
+                    plain.read_to_end()
 
 
 class HandshakeDeadline(BothPortsCase):
