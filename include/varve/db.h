@@ -84,6 +84,9 @@ struct varve_value {
     struct varve_slice data; /* borrowed until varve_value_release */
     uint64_t revision;
     uint64_t expires_at; /* unix seconds; 0: never */
+    /* The size of the blocks that were read from files and unpacked for this get. It may be large
+     * even if the value is small, and is also set with VARVE_NOT_FOUND. */
+    size_t read_bytes;
     void *reserved[3];
 };
 

@@ -30,7 +30,7 @@ struct varve_iterator_options {
     bool fill_cache;                       /* keep the blocks that it reads in the block cache */
     /* Bounds the time that a move spends on deleted, expired or overwritten entries. After skipping
      * about this many, counted across moves, the iterator pauses with VARVE_BUSY (see
-     * varve_iterator_resume). 0: no bound. */
+     * varve_iterator_resume). Each KiB of a skipped value counts as one more. 0: no bound. */
     uint64_t max_hidden;
     /* For salvaging a damaged store. The iterator skips keys whose newest value cannot be read,
      * instead of failing. It never returns an older value in their place. See

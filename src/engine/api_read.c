@@ -119,6 +119,8 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
         status = lookup_resolve(&lookup, snapshot);
     if (status == VARVE_OK)
         value_pin(db, &lookup, ret_value);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        ret_value->read_bytes = lookup.read_bytes;
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
     read_state_unref(lookup.read_state);

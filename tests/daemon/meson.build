@@ -60,11 +60,19 @@ endif
 # A single event loop, and workers whose jobs the test runs itself.
 one_loop_lib = static_library('one-loop', 'loop/one_loop.c', link_with: http_client_lib,
   dependencies: [service_dep, engine_dep, testlib_dep])
-foreach name : ['loop', 'commit_wait', 'leave']
+wrapped_calls = {
+  'loop': ['malloc', 'calloc', 'realloc'],
+  'work': ['mailbox_take', 'memcmp', 'varve_get', 'varve_get_cached', 'varve_iterator_next',
+    'varve_iterator_prev', 'varve_write_async_list'],
+}
+foreach name : ['loop', 'commit_wait', 'leave', 'work']
+  wrap_args = []
+  foreach call : wrapped_calls.get(name, [])
+    wrap_args += '-Wl,--wrap=' + call
+  endforeach
   test('daemon-' + name,
     executable('test_daemon_' + name, 'loop/test_' + name + '.c', link_with: one_loop_lib,
       dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
-      link_args: name == 'loop' ? ['-Wl,--wrap=malloc', '-Wl,--wrap=calloc', '-Wl,--wrap=realloc']
-                                : []),
+      link_args: wrap_args),
     suite: ['daemon', 'concurrent'], env: test_env, timeout: 300)
 endforeach

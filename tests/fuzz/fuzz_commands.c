@@ -81,9 +81,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     /* The pattern of SCAN is also untrusted input. */
     struct varve_slice pattern = varve_slice_of(data, size / 2);
-    bool matches = command_matches(pattern, varve_slice_of(data + size / 2, size - size / 2));
-    size_t literal = command_literal_prefix(pattern);
-    must(!matches || literal == 0 || memcmp(data, data + size / 2, literal) == 0);
+    struct varve_slice text = varve_slice_of(data + size / 2, size - size / 2);
+    struct pattern_match match = {0};
+    struct work work = {.place = WORK_UNBOUNDED};
+    enum varve_status at_once = pattern_match(&match, pattern, text, &work), in_steps = VARVE_OK;
+    size_t literal = pattern_prefix(pattern).size;
+    must(at_once != VARVE_OK || literal == 0 || memcmp(data, text.data, literal) == 0);
+    work = (struct work){.spent = WORK_TURN_BYTES}; /* pauses after each step */
+    do
+        in_steps = pattern_match(&match, pattern, text, &work);
+    while (in_steps == VARVE_WOULD_BLOCK);
+    must(in_steps == at_once);
     buf_deinit(&whole);
     buf_deinit(&pieces);
     return 0;

@@ -59,6 +59,7 @@ struct varve_iterator {
     bool is_copied;           /* paused moving backward; key in `current`, value in `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
+    uint64_t hidden_bytes;    /* of their values, which had to be read and unpacked */
     uint64_t garbage;         /* see the comment at the top of this file */
     struct buf garbage_first; /* the key at which `garbage` began to grow */
     enum varve_status status; /* a failure remains until the next seek */
@@ -197,14 +198,14 @@ static enum varve_status finish(struct varve_iterator *it)
 
 static inline bool is_spent(const struct varve_iterator *it)
 {
-    return it->max_hidden > 0 && it->hidden >= it->max_hidden;
+    return it->max_hidden > 0 && it->hidden + it->hidden_bytes / 1024 >= it->max_hidden;
 }
 
 static enum varve_status pause_search(struct varve_iterator *it)
 {
     it->on_key = false;
     it->paused = true;
-    it->hidden = 0;
+    it->hidden = it->hidden_bytes = 0;
     return VARVE_BUSY;
 }
 
@@ -333,6 +334,7 @@ static inline enum varve_status leave_forward(struct varve_iterator *it)
     it->merged->ops->next(it->merged);
     for (size_t steps = 1; merged_is_at_current(it); steps++) {
         it->hidden++;
+        it->hidden_bytes += it->merged->value.size;
         if (steps == HIDDEN_STEPS_MAX)
             return merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL);
         it->merged->ops->next(it->merged);
@@ -346,6 +348,7 @@ static enum varve_status leave_backward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_at_current(it); steps++) {
         it->hidden += steps > 0;
+        it->hidden_bytes += steps > 0 ? it->merged->value.size : 0;
         if (steps == HIDDEN_STEPS_MAX)
             return merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
         it->merged->ops->prev(it->merged);
@@ -360,6 +363,7 @@ static enum varve_status skip_newer_forward(struct varve_iterator *it)
     for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);
          steps++) {
         it->hidden++;
+        it->hidden_bytes += it->merged->value.size;
         if (steps == HIDDEN_STEPS_MAX) {
             enum varve_status status = buf_assign(&it->current, merged_user_key(it));
             if (status != VARVE_OK)
@@ -400,6 +404,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
         if (status == VARVE_OK)
             return show(it, user_key, value, tag);
         const uint64_t hidden = it->hidden++;
+        it->hidden_bytes += merged->value.size;
         if (status == VARVE_NOT_FOUND)
             status = buf_assign(&it->current, user_key);
         if (status == VARVE_OK)
@@ -434,6 +439,7 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
             if (!merged_is_at_current(it))
                 return merged->status != VARVE_OK ? merged->status : status_raise(VARVE_CORRUPT);
         }
+        it->hidden_bytes += steps > 0 ? it->candidate.size : 0;
         status = buf_assign(&it->candidate, merged->value);
         if (status != VARVE_OK)
             return status;
@@ -473,6 +479,8 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
         it->hidden += status == VARVE_NOT_FOUND;
+        it->hidden_bytes +=
+            status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL ? it->candidate.size : 0;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
         if (status == VARVE_OK)
             return show(it, buf_slice(&it->current), value, tag);

@@ -10,6 +10,9 @@
 #include "engine/table/block_cache.h"
 #include "engine/table/cache.h"
 
+/* A small or absent key can lie in a block with a large value. */
+#define LARGE_BLOCK_BYTES (256u << 10)
+
 static enum varve_status lookup_memtable(struct lookup *lookup, struct memtable *memtable)
 {
     if (!memtable_may_contain(memtable, lookup->hash))
@@ -39,6 +42,30 @@ static enum varve_status lookup_filter_status(const struct lookup *lookup,
     return sstable_reader_do_without_filter(reader);
 }
 
+/* Passes fetches on to the block cache, and counts what they read. */
+struct counting_fetcher {
+    struct block_fetcher base;
+    struct block_fetcher *cache;
+    size_t *read_bytes;
+};
+
+static enum varve_status counting_fetch(struct block_fetcher *fetcher,
+                                        struct sstable_reader *reader, struct block_handle handle,
+                                        bool fill, struct block_ref *ret)
+{
+    struct counting_fetcher *own = container_of(fetcher, struct counting_fetcher, base);
+    enum varve_status status = own->cache->fetch(own->cache, reader, handle, fill, ret);
+    if (status == VARVE_OK && ret->was_read)
+        *own->read_bytes += ret->data.size;
+    return status;
+}
+
+static void counting_release(struct block_fetcher *fetcher, struct block_ref *ref)
+{
+    struct counting_fetcher *own = container_of(fetcher, struct counting_fetcher, base);
+    own->cache->release(own->cache, ref);
+}
+
 static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
 {
     struct block_cache *blocks = lookup->env->blocks;
@@ -57,8 +84,10 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
     if (status != VARVE_OK)
         return status;
     lookup->blocks++;
-    status = sstable_reader_get(reader, fetcher, lookup->target, true, &lookup->tag, &lookup->value,
-                                &lookup->ref);
+    struct counting_fetcher counting = {
+        {.fetch = counting_fetch, .release = counting_release}, fetcher, &lookup->read_bytes};
+    status = sstable_reader_get(reader, &counting.base, lookup->target, true, &lookup->tag,
+                                &lookup->value, &lookup->ref);
     lookup->false_positives += filtered && status == VARVE_NOT_FOUND;
     return status;
 }
@@ -185,8 +214,9 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
     if (status == VARVE_OK && ret_state->expires_at != 0 &&
         ret_state->expires_at <= (core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4) / 1000)
         status = core_expiry_seen(env->core, ret_state->expires_at, !must_not_wait);
-    if (status == VARVE_OK)
-        *bytes += lookup.value.size;
+    const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
+    const bool blocks_count = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
+    *bytes += blocks_count && lookup.read_bytes > value_bytes ? lookup.read_bytes : value_bytes;
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);
     fetcher->release(fetcher, &lookup.ref);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;

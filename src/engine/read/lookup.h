@@ -46,6 +46,7 @@ struct lookup {
     /* Statistics: runs searched, filters probed, runs filtered out, blocks read, and filter false
      * positives. */
     unsigned runs, filters, filtered_out, blocks, false_positives;
+    size_t read_bytes; /* unpacked size of the blocks that were not in the cache */
     /* The entry that was found. */
     uint64_t tag;
     struct varve_slice value;
@@ -70,8 +71,8 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the
- * value's size to `*bytes`. With `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from
- * disk. */
+ * value's size to `*bytes`, or that of the blocks that it had to read if they are large. With
+ * `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from disk. */
 MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct read_state *read_state, uint64_t sequence,
                                               struct varve_slice key, bool must_not_wait,

@@ -141,7 +141,7 @@ static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table
     size_t dropped = 0;
 
     for (size_t i = 0; i < count; i++) {
-        size_t slot = hash_slice(ops[i].key) & (table_size - 1);
+        size_t slot = hash_for_table(ops[i].key) & (table_size - 1);
         while (table[slot] != 0 && varve_slice_compare(ops[table[slot] - 1].key, ops[i].key) != 0)
             slot = (slot + 1) & (table_size - 1);
         if (table[slot] != 0) {

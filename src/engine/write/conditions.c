@@ -33,7 +33,7 @@ void key_index_deinit(struct key_index *index)
 /* Returns the key's slot, or the free slot where it would be inserted. */
 static struct key_slot *slot_find(const struct key_index *index, struct varve_slice key)
 {
-    size_t at = hash_slice(key) & (index->slot_count - 1);
+    size_t at = hash_for_table(key) & (index->slot_count - 1);
     while (index->slots[at].key.data != NULL && varve_slice_compare(index->slots[at].key, key) != 0)
         at = (at + 1) & (index->slot_count - 1);
     return &index->slots[at];

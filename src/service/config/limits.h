@@ -29,8 +29,6 @@
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
-#define LIMIT_SCAN_STEP_ITEMS 16384u        /* keys per step of a count */
-#define LIMIT_SCAN_STEP_BYTES (16u << 20)   /* value bytes that one step of a scan may read */
 #define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
 #define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
 #define LIMIT_PROBLEM_ERRORS 20u            /* entries of a problem's "errors" */

@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 
 #define KEYS_WITHOUT_INDEX 8u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
@@ -66,7 +67,7 @@ static struct varve_slice key_at(struct keys keys, size_t at)
 static uint32_t *index_entry(const struct transaction_index *index, struct keys keys,
                              struct varve_slice key)
 {
-    size_t at = hash_slice(key) & (index->size - 1);
+    size_t at = hash_for_table(key) & (index->size - 1);
     while (index->entries[at] != 0 &&
            varve_slice_compare(key_at(keys, index->entries[at] - 1), key) != 0)
         at = (at + 1) & (index->size - 1);
@@ -285,6 +286,7 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
                                     struct varve_value *ret_value)
 {
     struct work *work = transaction->work;
+    *ret_value = (struct varve_value){0};
     if (!may_read_on(work, work->read_bytes))
         return VARVE_CLOSED;
     enum varve_status status =
@@ -293,7 +295,7 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
             : varve_get(transaction->db, key, transaction->snapshot, ret_value);
     size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
     work->read_bytes += bytes;
-    work_charge(work, bytes);
+    work_charge(work, max_u64(bytes, ret_value->read_bytes));
     return status;
 }
 

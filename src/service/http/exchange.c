@@ -108,12 +108,24 @@ static void wait(struct exchange *exchange, exchange_then_fn *then)
     request_wait_offload(exchange->loop, &exchange->wait);
 }
 
+/* Submits the write from a worker, which may block. After a successful submission the exchange
+ * belongs to the store. */
+static void run_commit(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    transaction_submit(exchange->db, &exchange->wait.write, WORK_ON_WORKER);
+}
+
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
-    wait(exchange, then);
-    request_wait_linger(exchange->loop, &exchange->wait);
+    struct transaction_mark size = transaction_mark(&exchange->transaction);
     exchange->wait.write.batch = exchange->transaction.batch;
     exchange->wait.write.sync = exchange->sync;
+    /* Submitting looks at each key: for duplicates, and for its revision. */
+    if ((size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TURN_BYTES)
+        return exchange_work(exchange, THREAD_JOB_HIGH, run_commit, then);
+    wait(exchange, then);
+    request_wait_linger(exchange->loop, &exchange->wait);
     mailbox_gather(&exchange->loop->mailbox, exchange->db, &exchange->wait.write);
     return EXCHANGE_WAITS;
 }
@@ -213,14 +225,6 @@ void exchange_job_done(struct exchange *exchange, enum varve_status status)
     write->status = status;
     write->next = NULL;
     write->receiver->deliver(write->receiver, write);
-}
-
-/* Submits the write from a worker, which may block. After a successful submission the exchange
- * belongs to the store. */
-static void run_commit(struct thread_job *job)
-{
-    struct exchange *exchange = exchange_of_job(job);
-    transaction_submit(exchange->db, &exchange->wait.write, WORK_ON_WORKER);
 }
 
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status)

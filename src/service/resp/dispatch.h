@@ -8,7 +8,7 @@
 #include <stdbool.h>
 
 #include "service/core/transaction.h"
-#include "service/resp/session.h"
+#include "service/resp/command.h"
 
 /* Above this size, further commands wait for the next transaction. */
 #define COMMANDS_TRANSACTION_BYTES (1u << 20)
@@ -24,24 +24,20 @@ enum commands_outcome {
     COMMANDS_ENOUGH,    /* other clients should have their turn */
     COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
     COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
-    COMMANDS_NEED_DISK, /* the next command must run on a worker */
-    COMMANDS_NEED_WALK, /* the next command must run on a scanner, in steps */
+    COMMANDS_NEED_DISK, /* the next command must run on a worker, or needs another slice */
+    COMMANDS_NEED_WALK, /* the next command must run on a scanner, or needs another slice */
     COMMANDS_BROWSER,   /* the client is a web page: close the connection */
 };
 
-/* The kind of thread on which commands_serve is called. */
-enum commands_place {
-    COMMANDS_ON_LOOP,
-    COMMANDS_ON_WORKER,  /* runs one command that the loop has checked; may block on disk */
-    COMMANDS_ON_SCANNER, /* runs one step; returns COMMANDS_NEED_WALK if more remain */
-};
+extern const struct command_table all_commands;
 
 /*
- * Executes the session's commands. Writes go to `transaction`: the one that all sessions of an
- * event loop share, or a worker's own. If `transaction` is NULL, for example during a commit,
- * execution stops at the first command that needs it for a write.
+ * Executes the session's commands, for one turn of a loop; on a worker or scanner, one slice of a
+ * command that the loop has checked. Writes go to `transaction`: the one that all sessions of an
+ * event loop share, or on a worker the session's own. If `transaction` is NULL, for example during
+ * a commit, execution stops at the first command that needs it for a write.
  */
 enum commands_outcome commands_serve(struct session *session, struct transaction *transaction,
-                                     enum commands_place place);
+                                     enum work_place place);
 
 #endif

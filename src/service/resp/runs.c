@@ -102,21 +102,20 @@ static void clear(struct command_runs *runs)
 }
 
 /* Handles one client's run after the commit of its part has failed. */
-static void fail_run(struct command_runs *runs, struct session *session,
-                     const struct command_part *part)
+static void fail_run(struct command_runs *runs, struct session *session, enum varve_status status,
+                     bool is_alone)
 {
-    enum varve_status status = part->write.status;
     uint64_t now_ms = runs->loop->now_ms;
     session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
     if (status == VARVE_CONFLICT) {
-        runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && part->member_count > 1;
+        runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && !is_alone;
         if (session->conflicts_since_ms == 0)
             session->conflicts_since_ms = now_ms;
         if (now_ms - session->conflicts_since_ms <= runs->loop->settings->config.request_timeout_ms)
             session_go_back(session);
         else
             session_refuse_run(session, VARVE_BUSY);
-    } else if (part->member_count == 1 || status == VARVE_OUTCOME_UNKNOWN) {
+    } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN) {
         session_refuse_run(session, status);
     } else {
         runs->alone++;
@@ -135,7 +134,7 @@ static void finish(struct command_runs *runs)
             if (part->write.status == VARVE_OK)
                 session_finish_run(session);
             else
-                fail_run(runs, session, part);
+                fail_run(runs, session, part->write.status, part->member_count == 1);
             session_list_add_ready(runs->ready, session);
         }
     }
@@ -197,8 +196,24 @@ void command_runs_commit(struct command_runs *runs)
         finish(runs);
 }
 
-void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write)
+/* Ends the run that a session has had on a worker, if its command has written. */
+static struct session *take_back(struct command_runs *runs, struct session *session)
 {
+    enum varve_status status = session->delivery.status;
+    varve_batch_free(session->delivery.batch);
+    session->delivery = (struct varve_write_request){0};
+    if (session->is_joined && status == VARVE_OK)
+        session_finish_run(session);
+    else if (session->is_joined)
+        fail_run(runs, session, status, true);
+    return session;
+}
+
+struct session *command_runs_on_delivered(struct command_runs *runs,
+                                          struct varve_write_request *write)
+{
+    if ((uintptr_t)write - (uintptr_t)runs->parts >= sizeof runs->parts)
+        return take_back(runs, container_of(write, struct session, delivery));
     struct command_part *part = container_of(write, struct command_part, write);
     if (write->status == VARVE_WOULD_BLOCK) {
         part->db = runs->transaction.db;
@@ -208,65 +223,36 @@ void command_runs_on_delivered(struct command_runs *runs, struct varve_write_req
     } else if (--runs->pending == 0) {
         finish(runs);
     }
+    return NULL;
 }
 
-/* A worker may block, so it commits its writes itself, and tries again after a conflict. */
+/* Other threads. The slices of a command take turns with other jobs. Its writes are submitted
+ * without waiting, so that a write stall holds no worker. */
 
-static struct session *session_of_job(struct thread_job *job)
+static void run_slice(struct thread_job *job)
 {
-    return container_of(job, struct session, job);
-}
-
-static void give_back(struct session *session)
-{
-    struct varve_write_request *delivery = &session->delivery;
-    delivery->next = NULL;
-    delivery->receiver->deliver(delivery->receiver, delivery);
-}
-
-/*
- * Commits the writes of the session's command. On failure it rewinds the session, so that the next
- * pass retries the command or replies with the error.
- */
-static bool commit_on_worker(struct session *session, struct transaction *transaction,
-                             uint64_t until_ms)
-{
-    enum varve_status status = transaction_commit(transaction, VARVE_SYNC_DEFAULT, NULL);
-    if (status == VARVE_OK)
-        session_finish_run(session);
-    else if (status == VARVE_CONFLICT && service_clock_ms() < until_ms)
-        session_go_back(session);
-    else
-        session_refuse_run(session, status == VARVE_CONFLICT ? VARVE_BUSY : status);
-    transaction_clear(transaction, SIZE_MAX);
-    return status == VARVE_OK;
-}
-
-static void run_on_worker(struct thread_job *job)
-{
-    struct session *session = session_of_job(job);
+    struct session *session = container_of(job, struct session, job);
     struct service *service = session->loop->service;
-    struct transaction transaction = {.db = service_db(service),
-                                      .max_value_bytes = service->config->engine.max_value_bytes};
-    uint64_t until_ms = service_clock_ms() + atomic_load(&service->request_timeout_ms);
-    bool done = false;
-    while (!done) {
-        (void)commands_serve(session, &transaction, COMMANDS_ON_WORKER);
-        done = !session->is_joined || commit_on_worker(session, &transaction, until_ms);
-    }
-    transaction_deinit(&transaction);
-    give_back(session);
-}
-
-static void run_on_scanner(struct thread_job *job)
-{
-    struct session *session = session_of_job(job);
-    if (commands_serve(session, NULL, COMMANDS_ON_SCANNER) == COMMANDS_NEED_WALK) {
-        thread_pool_submit(session->loop->service->scanners, job);
+    struct transaction *transaction = &session->transaction;
+    struct varve_write_request *delivery = &session->delivery;
+    enum commands_outcome outcome = commands_serve(session, transaction, WORK_ON_WORKER);
+    if (outcome == COMMANDS_NEED_DISK || outcome == COMMANDS_NEED_WALK) {
+        thread_pool_submit(outcome == COMMANDS_NEED_WALK ? service->scanners : service->workers,
+                           job);
         return;
     }
-    session_walk_end(&session->walk);
-    give_back(session);
+    /* Without writes there is nothing to validate, because all reads saw one snapshot. */
+    if (transaction_write_count(transaction) > 0)
+        delivery->status = transaction_seal(transaction);
+    if (transaction_write_count(transaction) > 0 && delivery->status == VARVE_OK) {
+        delivery->batch = transaction->batch;
+        transaction->batch = NULL;
+    }
+    transaction_deinit(transaction);
+    if (delivery->batch != NULL)
+        transaction_submit(transaction->db, delivery, WORK_ON_WORKER);
+    else
+        delivery->receiver->deliver(delivery->receiver, delivery);
 }
 
 void command_workers_serve(struct session *session, bool walks,
@@ -274,7 +260,7 @@ void command_workers_serve(struct session *session, bool walks,
 {
     struct service *service = session->loop->service;
     session->delivery.receiver = receiver;
-    session->job.run = walks ? run_on_scanner : run_on_worker;
+    session->job.run = run_slice;
     session->job.priority = THREAD_JOB_HIGH;
     thread_pool_submit(walks ? service->scanners : service->workers, &session->job);
 }

@@ -58,12 +58,14 @@ void command_runs_wait(struct command_runs *runs, struct session *session);
  * the end of each event loop iteration.
  */
 void command_runs_commit(struct command_runs *runs);
-/* Call it when the result of a part's write arrives in the mailbox. */
-void command_runs_on_delivered(struct command_runs *runs, struct varve_write_request *write);
+/* Call it for each request that arrives in the mailbox. Returns the session that has come back from
+ * another thread with it, or NULL if it is the result of a part's write. */
+struct session *command_runs_on_delivered(struct command_runs *runs,
+                                          struct varve_write_request *write);
 
 /*
  * Hands the session to a scanner if `walks`, otherwise to a worker. When the command has been
- * served, that thread delivers `session->delivery` to `receiver`.
+ * served and its writes are committed, `session->delivery` is delivered to `receiver`.
  */
 void command_workers_serve(struct session *session, bool walks,
                            struct varve_write_receiver *receiver);

@@ -1,11 +1,9 @@
 /*
- * Commands that read many keys. Each call runs one step, so that many clients share the scanner
- * threads. The state between two steps is in the session's walk. If the client disconnects, the
- * command still runs to its end. The drain deadline of a shutdown stops it between two steps.
+ * Commands that read many keys. Each call runs one slice, so that many clients share the scanner
+ * threads. The state between two slices is in the session's progress.
  */
 #include "service/resp/handlers.h"
 
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -98,20 +96,16 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
     return status;
 }
 
-/* Iteration in steps */
+/* Iteration in slices */
 
 #define SCAN_KEYS_DEFAULT 10
 #define SCAN_KEYS_MAX 10000
-#define FLUSH_KEYS 1000u
 
-/*
- * Opens the session's iterator at `start`, or resumes it. Returns the iterator's status, or
- * VARVE_CLOSED if the command has been cancelled.
- */
+/* Opens the command's iterator at the first key from `start` on, or resumes it. */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
-    struct session_walk *walk = &call->session->walk;
-    if (work_is_cancelled(&call->session->work))
+    struct session_walk *walk = &call->session->progress.walk;
+    if (work_is_cancelled(call->transaction->work))
         return VARVE_CLOSED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
@@ -120,14 +114,35 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
-/*
- * Ends this step and returns VARVE_BUSY to ask for another. Unpins the iterator's memory until
- * then, because other threads may need it.
- */
-static enum varve_status walk_rest(struct session_walk *walk)
+/* Returns `status`, or VARVE_WOULD_BLOCK if that asks for another slice. Unpins the iterator's
+ * memory until then, because other threads may need it. */
+static enum varve_status walk_rest(struct call *call, enum varve_status status)
 {
-    varve_iterator_pause(walk->iterator);
-    return VARVE_BUSY;
+    if (status != VARVE_WOULD_BLOCK && status != VARVE_BUSY)
+        return status;
+    varve_iterator_pause(call->session->progress.walk.iterator);
+    return VARVE_WOULD_BLOCK;
+}
+
+/* Calls `visit` for the keys from `start` on, until the slice is over (VARVE_WOULD_BLOCK), the keys
+ * end (VARVE_END), or `visit` returns a status other than VARVE_OK. After VARVE_WOULD_BLOCK from
+ * `visit`, the next slice begins with the same key. */
+static enum varve_status walk(struct call *call, struct varve_slice start,
+                              enum varve_status (*visit)(struct call *call, struct varve_slice key,
+                                                         const void *context),
+                              const void *context)
+{
+    enum varve_status status = walk_begin(call, start);
+    struct varve_iterator *iterator = call->session->progress.walk.iterator;
+    while (status == VARVE_OK) {
+        status = visit(call, varve_iterator_key(iterator), context);
+        work_charge_entry(call->transaction->work, iterator);
+        if (status == VARVE_OK)
+            status = varve_iterator_next(iterator);
+        if (status == VARVE_OK)
+            status = work_go_on(call->transaction->work);
+    }
+    return walk_rest(call, status);
 }
 
 static bool begins_with(struct varve_slice text, struct varve_slice prefix)
@@ -136,11 +151,10 @@ static bool begins_with(struct varve_slice text, struct varve_slice prefix)
            (prefix.size == 0 || memcmp(text.data, prefix.data, prefix.size) == 0);
 }
 
-/* SCAN */
+/* SCAN and KEYS */
 
 struct scan_request {
-    struct varve_slice pattern; /* empty: all keys */
-    struct varve_slice prefix;
+    struct varve_slice pattern, prefix;
     uint64_t keys_max;
     bool is_other_type; /* TYPE names a type that no key has */
 };
@@ -163,8 +177,7 @@ static bool read_scan(struct call *call, struct scan_request *request)
             return false;
         }
     }
-    request->prefix =
-        varve_slice_of(request->pattern.data, command_literal_prefix(request->pattern));
+    request->prefix = pattern_prefix(request->pattern);
     request->keys_max = (uint64_t)(count < SCAN_KEYS_MAX ? count : SCAN_KEYS_MAX);
     return true;
 }
@@ -196,7 +209,7 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
  * the budget for responses is used up. */
 static enum varve_status add_found(struct call *call, struct varve_slice key)
 {
-    struct session_walk *walk = &call->session->walk;
+    struct session_walk *walk = &call->session->progress.walk;
     uint32_t size = (uint32_t)key.size;
     if (!session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size)))
         return VARVE_NO_MEMORY;
@@ -214,7 +227,7 @@ static const uint8_t *next_found(const uint8_t *at, struct varve_slice *ret_key)
 
 static void reply_found(struct call *call)
 {
-    const struct buf *found = &call->session->walk.found;
+    const struct buf *found = &call->session->progress.walk.found;
     const uint8_t *end = found->data + found->size;
     struct varve_slice key = {0};
     size_t count = 0;
@@ -244,81 +257,79 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
     return VARVE_OK;
 }
 
+/* Adds `key` to the results if it matches. VARVE_END: no further key can match. VARVE_TOO_LARGE:
+ * the page is full without this key. */
+static enum varve_status collect(struct call *call, struct varve_slice key, const void *context)
+{
+    const struct scan_request *request = context;
+    struct session_progress *progress = &call->session->progress;
+    if (!begins_with(key, request->prefix))
+        return VARVE_END;
+    if (progress->count == request->keys_max || progress->walk.found.size > LIMIT_RANGE_PAGE_BYTES)
+        return VARVE_TOO_LARGE;
+    enum varve_status status =
+        pattern_match(&progress->walk.match, request->pattern, key, call->transaction->work);
+    if (status == VARVE_WOULD_BLOCK)
+        return status;
+    progress->count++;
+    return status == VARVE_OK && !request->is_other_type ? add_found(call, key) : VARVE_OK;
+}
+
 enum varve_status walk_scan(struct call *call)
 {
-    struct session_walk *walk = &call->session->walk;
-    struct scan_request request = {0};
+    struct session_walk *state = &call->session->progress.walk;
+    struct scan_request request = {.pattern = varve_slice_str("*")};
     enum varve_status status = VARVE_OK;
     if (!read_scan(call, &request))
         return VARVE_OK;
-    if (walk->iterator == NULL && !read_cursor(call, &walk->bound, &status))
+    if (state->iterator == NULL && !read_cursor(call, &state->bound, &status))
         return status;
-    struct varve_slice start = buf_slice(&walk->bound);
+    struct varve_slice start = buf_slice(&state->bound);
     if (varve_slice_compare(start, request.prefix) < 0)
         start = request.prefix;
-    size_t bytes = 0;
-    for (status = walk_begin(call, start); status == VARVE_OK;
-         status = varve_iterator_next(walk->iterator)) {
-        struct varve_slice key = varve_iterator_key(walk->iterator);
-        if (!begins_with(key, request.prefix))
-            return reply_scan(call, NULL);
-        if (walk->count == request.keys_max || walk->found.size > LIMIT_RANGE_PAGE_BYTES)
-            return reply_scan(call, &key);
-        if (bytes > LIMIT_SCAN_STEP_BYTES)
-            return walk_rest(walk);
-        walk->count++;
-        bytes += key.size + varve_iterator_value(walk->iterator).size;
-        bool matches = request.pattern.size == 0 || command_matches(request.pattern, key);
-        if (matches && !request.is_other_type)
-            status = add_found(call, key);
-        if (status != VARVE_OK)
-            return status;
-    }
-    return status == VARVE_END ? reply_scan(call, NULL) : status;
+    status = walk(call, start, collect, &request);
+    if (status != VARVE_TOO_LARGE)
+        return status == VARVE_END ? reply_scan(call, NULL) : status;
+    struct varve_slice next = varve_iterator_key(state->iterator);
+    return reply_scan(call, &next);
 }
 
 enum varve_status walk_keys(struct call *call)
 {
-    struct session_walk *walk = &call->session->walk;
-    struct varve_slice pattern = call_argument(call, 1);
-    struct varve_slice prefix = varve_slice_of(pattern.data, command_literal_prefix(pattern));
-    size_t count = 0, bytes = 0;
-    enum varve_status status = walk_begin(call, prefix);
-    for (; status == VARVE_OK; status = varve_iterator_next(walk->iterator)) {
-        struct varve_slice key = varve_iterator_key(walk->iterator);
-        if (!begins_with(key, prefix))
-            break;
-        if (count++ == LIMIT_SCAN_STEP_ITEMS || bytes > LIMIT_SCAN_STEP_BYTES)
-            return walk_rest(walk);
-        if (walk->found.size > LIMIT_RANGE_PAGE_BYTES)
-            return call_refuse(call, "ERR too many keys match: use SCAN");
-        bytes += varve_iterator_value(walk->iterator).size;
-        status = command_matches(pattern, key) ? add_found(call, key) : VARVE_OK;
-        if (status != VARVE_OK)
-            return status;
-    }
-    if (status != VARVE_OK && status != VARVE_END)
+    struct scan_request request = {.pattern = call_argument(call, 1), .keys_max = UINT64_MAX};
+    request.prefix = pattern_prefix(request.pattern);
+    enum varve_status status = walk(call, request.prefix, collect, &request);
+    if (status == VARVE_TOO_LARGE)
+        return call_refuse(call, "ERR too many keys match: use SCAN");
+    if (status != VARVE_END)
         return status;
     reply_found(call);
     return VARVE_OK;
 }
 
+static enum varve_status count_key(struct call *call, struct varve_slice key, const void *context)
+{
+    call->session->progress.count++;
+    return VARVE_OK;
+}
+
 enum varve_status walk_dbsize(struct call *call)
 {
-    struct session_walk *walk = &call->session->walk;
-    size_t count = 0, bytes = 0;
-    enum varve_status status = walk_begin(call, (struct varve_slice){0});
-    for (; status == VARVE_OK; status = varve_iterator_next(walk->iterator)) {
-        if (count == LIMIT_SCAN_STEP_ITEMS || bytes > LIMIT_SCAN_STEP_BYTES)
-            return walk_rest(walk);
-        count++;
-        walk->count++;
-        bytes += varve_iterator_value(walk->iterator).size;
-    }
+    enum varve_status status = walk(call, (struct varve_slice){0}, count_key, NULL);
     if (status != VARVE_END)
         return status;
-    reply_integer(call->reply, (int64_t)walk->count);
+    reply_integer(call->reply, (int64_t)call->session->progress.count);
     return VARVE_OK;
+}
+
+#define FLUSH_KEYS 1000u
+
+static enum varve_status delete_key(struct call *call, struct varve_slice key, const void *context)
+{
+    if (transaction_write_count(call->transaction) == FLUSH_KEYS)
+        return VARVE_WOULD_BLOCK;
+    enum varve_status status = transaction_copy(call->transaction, key, &key);
+    return status == VARVE_OK ? transaction_delete(call->transaction, key) : status;
 }
 
 /*
@@ -327,44 +338,27 @@ enum varve_status walk_dbsize(struct call *call)
  */
 enum varve_status walk_flushdb(struct call *call)
 {
-    struct session_walk *walk = &call->session->walk;
-    struct transaction *transaction = call->transaction;
     if (call->count > 2 ||
         (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
         return call_refuse_syntax(call);
-    if (walk->iterator == NULL)
+    if (!call->session->progress.is_paused)
         logger_print(call->session->loop->service->logger, VARVE_LOG_INFO,
                      "resp_listen: %s is deleting all keys",
                      call->session->access.name[0] != '\0' ? call->session->access.name
                                                            : "a client");
-    enum varve_status status = walk_begin(call, (struct varve_slice){0});
-    while (status == VARVE_OK && transaction_write_count(transaction) < FLUSH_KEYS) {
-        struct varve_slice key = {0};
-        status = transaction_copy(transaction, varve_iterator_key(walk->iterator), &key);
-        if (status == VARVE_OK)
-            status = transaction_delete(transaction, key);
-        if (status == VARVE_OK)
-            status = varve_iterator_next(walk->iterator);
-    }
-    enum varve_status written = transaction_commit(transaction, VARVE_SYNC_DEFAULT, NULL);
+    enum varve_status status = walk(call, (struct varve_slice){0}, delete_key, NULL);
+    enum varve_status written = transaction_commit(call->transaction, VARVE_SYNC_DEFAULT, NULL);
+    transaction_clear(call->transaction, SIZE_MAX);
     if (written != VARVE_OK) {
         reply_status(call->reply, written);
         return VARVE_OK;
     }
-    if (status == VARVE_OK)
-        return walk_rest(walk);
     if (status == VARVE_END)
         reply_ok(call->reply);
     return status == VARVE_END ? VARVE_OK : status;
 }
 
 /* RANDOMKEY */
-
-static enum varve_status copy_key(struct varve_iterator *iterator, enum varve_status status,
-                                  struct buf *ret_key)
-{
-    return status == VARVE_OK ? buf_assign(ret_key, varve_iterator_key(iterator)) : status;
-}
 
 /*
  * Builds the key that RANDOMKEY seeks to, roughly between `first` and `last`: their common prefix,
@@ -388,29 +382,32 @@ static enum varve_status choose_place(const struct buf *first, const struct buf 
     return status == VARVE_OK ? buf_append(ret_place, (uint8_t *)&random + 2, 6) : status;
 }
 
+/* Seeks the first key, then the last, then a place between them. Any of the seeks may take several
+ * slices, because there may be any number of deleted keys on the way. */
 enum varve_status walk_randomkey(struct call *call)
 {
-    struct varve_iterator *iterator = NULL;
-    struct buf first = {0}, last = {0}, place = {0};
-    enum varve_status status = transaction_iterate(
-        call->transaction, &(struct varve_iterator_options){.fill_cache = true}, &iterator);
+    struct session_progress *progress = &call->session->progress;
+    struct buf *first = &progress->walk.bound, *last = &progress->walk.found, place = {0};
+    enum varve_status status = walk_begin(call, (struct varve_slice){0});
+    struct varve_iterator *iterator = progress->walk.iterator;
+    if (status == VARVE_OK && first->size == 0) {
+        status = buf_assign(first, varve_iterator_key(iterator));
+        if (status == VARVE_OK)
+            status = varve_iterator_seek_last(iterator);
+    }
+    if (status == VARVE_OK && last->size == 0) {
+        status = buf_assign(last, varve_iterator_key(iterator));
+        if (status == VARVE_OK)
+            status = choose_place(first, last, &place);
+        if (status == VARVE_OK)
+            status = varve_iterator_seek(iterator, buf_slice(&place));
+        buf_deinit(&place);
+    }
     if (status == VARVE_OK)
-        status = copy_key(iterator, varve_iterator_seek_first(iterator), &first);
-    if (status == VARVE_OK)
-        status = copy_key(iterator, varve_iterator_seek_last(iterator), &last);
-    if (status == VARVE_OK)
-        status = choose_place(&first, &last, &place);
-    if (status == VARVE_OK)
-        status = copy_key(iterator, varve_iterator_seek(iterator, buf_slice(&place)), &first);
-    if (status == VARVE_OK)
-        reply_bulk(call->reply, buf_slice(&first));
-    else if (status == VARVE_END && last.size > 0)
-        reply_bulk(call->reply, buf_slice(&last));
+        reply_bulk(call->reply, varve_iterator_key(iterator));
+    else if (status == VARVE_END && last->size > 0)
+        reply_bulk(call->reply, buf_slice(last));
     else if (status == VARVE_END)
         reply_null(call->reply);
-    varve_iterator_free(iterator);
-    buf_deinit(&first);
-    buf_deinit(&last);
-    buf_deinit(&place);
-    return status == VARVE_END ? VARVE_OK : status;
+    return status == VARVE_END ? VARVE_OK : walk_rest(call, status);
 }

@@ -22,11 +22,12 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/config/tokens.h"
-#include "service/core/work.h"
+#include "service/core/transaction.h"
 #include "service/log/logger.h"
 #include "service/net/loop.h"
 #include "service/net/transport.h"
 #include "service/resp/input.h"
+#include "service/resp/pattern.h"
 #include "service/resp/reply.h"
 
 /* The commands queued between MULTI and EXEC. `bytes` stores each command as its argument count,
@@ -49,12 +50,30 @@ struct session_watch {
     uint64_t revision;
 };
 
-/* The state of a command that reads many keys in steps. It is zeroed before the first step. */
-struct session_walk {
-    struct varve_iterator *iterator; /* owned */
-    uint64_t count;
-    struct buf found; /* owned: the keys that SCAN returns or that will be deleted */
-    struct buf bound; /* owned: the key where SCAN begins */
+/* How far a command has come. It is kept from one slice of the command to the next, and cleared by
+ * session_end_command. */
+struct session_progress {
+    bool is_paused;     /* between two slices: reply and transaction have the results so far */
+    size_t reply_at;    /* where the command's reply begins */
+    struct share share; /* of the budget for bodies: the memory that it holds meanwhile */
+    size_t done;        /* for call_each_key */
+    uint64_t count;     /* for the handler; 0 when it begins */
+
+    struct { /* EXEC */
+        bool has_begun;
+        size_t watched;       /* watches that have been checked */
+        size_t queue_at;      /* offset of the next command in the queue */
+        struct buf arguments; /* owned: struct varve_slice of the current command; empty: none */
+        size_t reply_at;      /* where the reply to that command begins */
+        struct transaction_mark mark; /* the state before it */
+    } exec;
+
+    struct session_walk {                /* a command that reads many keys */
+        struct varve_iterator *iterator; /* owned */
+        struct buf found;                /* owned: the keys that it will return */
+        struct buf bound;                /* owned: the key where it begins */
+        struct pattern_match match;      /* of the key that the iterator is on */
+    } walk;
 };
 
 struct session {
@@ -99,7 +118,8 @@ struct session {
 
     struct work work; /* of this turn, or of the command that another thread executes */
     struct session_queue queue;
-    struct session_walk walk;
+    struct session_progress progress;
+    struct transaction transaction; /* for a command that is not in the loop's transaction */
 
     /* while a worker uses the session */
     bool is_offloaded;
@@ -180,7 +200,11 @@ void session_refuse_run(struct session *session, enum varve_status status);
 bool session_queue_reserve(struct session *session, size_t size);
 void session_queue_clear(struct session *session);
 void session_restore_name(struct session *session); /* to the one that it had at MULTI */
-void session_walk_end(struct session_walk *walk);   /* may wait for the disk */
+
+/* Reserves the memory that a command holds between two slices. Returns false if it is used up. */
+bool session_pause_command(struct session *session);
+/* Clears `progress`. May wait for the disk if the command has an iterator. */
+void session_end_command(struct session *session);
 
 /* Frees memory that an idle session does not need. */
 void session_trim(struct session *session);

@@ -11,10 +11,10 @@
 
 static const struct command_expiry never = {0};
 
-enum varve_status string_get(struct call *call)
+static enum varve_status reply_key(struct call *call, size_t at)
 {
     struct varve_value value = {0};
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, at), &value);
     if (status == VARVE_NOT_FOUND) {
         reply_null(call->reply);
         return VARVE_OK;
@@ -23,6 +23,11 @@ enum varve_status string_get(struct call *call)
         status = call_reply_value(call, value.data);
     varve_value_release(&value);
     return status;
+}
+
+enum varve_status string_get(struct call *call)
+{
+    return reply_key(call, 1);
 }
 
 /* SET */
@@ -211,30 +216,21 @@ enum varve_status string_getex(struct call *call)
 
 /* Commands with several keys. */
 
-enum varve_status string_mget(struct call *call)
+static enum varve_status reply_element(struct call *call, size_t at)
 {
-    enum varve_status status = VARVE_OK;
-    reply_array(call->reply, call->count - 1);
-    for (size_t at = 1; status == VARVE_OK && at < call->count; at++) {
-        struct varve_value value = {0};
-        status = transaction_read(call->transaction, call_argument(call, at), &value);
-        if (status == VARVE_OK)
-            status = call_reply_value(call, value.data);
-        else if (status == VARVE_NOT_FOUND)
-            reply_null(call->reply);
-        if (status == VARVE_NOT_FOUND)
-            status = VARVE_OK;
-        varve_value_release(&value);
-    }
-    return status;
+    if (at == 1)
+        reply_array(call->reply, call->count - 1);
+    return reply_key(call, at);
 }
 
-static enum varve_status put_all(struct call *call)
+enum varve_status string_mget(struct call *call)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t at = 1; status == VARVE_OK && at + 1 < call->count; at += 2)
-        status = call_put(call, call_argument(call, at), call_argument(call, at + 1), &never);
-    return status;
+    return call_each_key(call, 1, reply_element);
+}
+
+static enum varve_status put_pair(struct call *call, size_t at)
+{
+    return call_put(call, call_argument(call, at), call_argument(call, at + 1), &never);
 }
 
 static enum varve_status refuse_odd(struct call *call, const char *name)
@@ -247,26 +243,33 @@ enum varve_status string_mset(struct call *call)
 {
     if (call->count % 2 == 0)
         return refuse_odd(call, "mset");
-    reply_ok(call->reply);
-    return put_all(call);
+    enum varve_status status = call_each_key(call, 2, put_pair);
+    if (status == VARVE_OK)
+        reply_ok(call->reply);
+    return status;
+}
+
+static enum varve_status expect_absent(struct call *call, size_t at)
+{
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, at), &old);
+    varve_value_release(&old);
+    call->session->progress.count += status == VARVE_NOT_FOUND;
+    return status == VARVE_OK ? VARVE_EXISTS : status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
 enum varve_status string_msetnx(struct call *call)
 {
     if (call->count % 2 == 0)
         return refuse_odd(call, "msetnx");
-    for (size_t at = 1; at < call->count; at += 2) {
-        struct varve_value old = {0};
-        enum varve_status status =
-            transaction_read(call->transaction, call_argument(call, at), &old);
-        varve_value_release(&old);
-        if (status == VARVE_OK)
-            reply_integer(call->reply, 0);
-        if (status != VARVE_NOT_FOUND)
-            return status;
-    }
-    reply_integer(call->reply, 1);
-    return put_all(call);
+    bool are_absent = call->session->progress.count == call->count / 2;
+    enum varve_status status = are_absent ? VARVE_OK : call_each_key(call, 2, expect_absent);
+    if (status == VARVE_OK)
+        status = call_each_key(call, 2, put_pair);
+    if (status != VARVE_OK && status != VARVE_EXISTS)
+        return status;
+    reply_integer(call->reply, status == VARVE_OK);
+    return VARVE_OK;
 }
 
 /* Commands that depend on the old value. */

@@ -164,14 +164,17 @@ static enum varve_status execute(struct exchange *exchange)
     }
     if (status == VARVE_OK)
         status = transaction_seal(transaction);
-    if (status == VARVE_WOULD_BLOCK || status == VARVE_CONFLICT)
+    if (status == VARVE_CONFLICT)
         return status;
-    if (status != VARVE_OK)
+    if (status != VARVE_OK && status != VARVE_WOULD_BLOCK)
         return explain(exchange, status);
-    if (transaction->conditions.size == 0)
+    if (status == VARVE_OK && transaction->conditions.size == 0)
         batch_ops_deinit(&batch->ops);
-    /* Reserve now, so that the response cannot fail after the commit. */
-    return exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));
+    /* Reserve now: the results wait for the next slice, or for a commit, after which the response
+     * must not fail. */
+    enum varve_status reserved =
+        exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));
+    return reserved != VARVE_OK ? reserved : status;
 }
 
 static enum exchange_step respond(struct exchange *exchange, uint64_t revision)

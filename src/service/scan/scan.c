@@ -14,6 +14,8 @@
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
 
+#define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */
+
 enum varve_status scan_new(struct varve_db *db, struct work *work, struct scan **ret_scan)
 {
     struct scan *scan = calloc(1, sizeof *scan);
@@ -235,6 +237,7 @@ static enum varve_status pass_group(struct scan *scan)
     if (work_is_cancelled(scan->work))
         return VARVE_CLOSED;
     work_charge_entry(scan->work, scan->iterator);
+    work_charge(scan->work, SEEK_BYTES);
     return note_pause(scan, scan->range.reverse
                                 ? varve_iterator_seek_for_prev(scan->iterator, target)
                                 : varve_iterator_seek(scan->iterator, target));

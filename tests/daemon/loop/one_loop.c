@@ -30,7 +30,7 @@ atomic_bool disk_is_blocked, disk_was_accessed;
 static struct service_config config;
 static struct logger logger;
 
-static int listen_anywhere(char ret_address[32])
+int listen_anywhere(char ret_address[32])
 {
     struct sockaddr_in address = {.sin_family = AF_INET,
                                   .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};

@@ -40,6 +40,7 @@ void service_stop(void);
 void loop_drain(void);
 void loop_stop(void);
 
+int listen_anywhere(char ret_address[32]); /* returns the socket */
 void client_open(struct http_client *client, const char *address);
 
 /* These two functions access the store directly, without HTTP. */

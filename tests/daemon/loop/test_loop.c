@@ -247,6 +247,7 @@ TEST(large_batch_does_not_block_the_loop)
     ask_for_other(NULL);
     ck_assert_uint_eq(others_answered, 1);
     run_job();
+    run_job(); /* submits it */
     expect_response(200, "\"revision\":4");
 }
 

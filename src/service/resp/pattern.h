@@ -1,0 +1,29 @@
+/*
+ * service/resp/pattern.h: the glob patterns of KEYS and SCAN, with *, ?, [a-z], [^a] and \. One key
+ * can take millions of steps, so matching can be paused.
+ */
+#ifndef SERVICE_RESP_PATTERN_H
+#define SERVICE_RESP_PATTERN_H
+
+#include <stddef.h>
+
+#include <varve/slice.h>
+
+#include "service/core/work.h"
+
+/* The positions of a paused match. A zeroed struct is a match that has not begun. */
+struct pattern_match {
+    size_t at, text_at;
+    size_t after_star; /* in the pattern: after the most recent *; 0: there was none */
+    size_t star_end;   /* in the text: the end of what that * stands for */
+};
+
+/* VARVE_OK if all of `text` matches, else VARVE_NOT_FOUND; both zero `match`. VARVE_WOULD_BLOCK:
+ * the budget of `work` is spent, and a call with the same arguments continues. */
+MUST_CHECK enum varve_status pattern_match(struct pattern_match *match, struct varve_slice pattern,
+                                           struct varve_slice text, struct work *work);
+
+/* Returns the pattern's part before the first special character. */
+struct varve_slice pattern_prefix(struct varve_slice pattern);
+
+#endif
