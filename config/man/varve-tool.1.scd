@@ -9,6 +9,10 @@ varve-tool - back up, restore, verify and repair closed stores of varve
 *varve-tool* works on directories that no process has open. A running *varved*(8) makes backups
 itself, by POST /admin/backup.
 
+In a directory of another user, root reads and creates files as that user, and follows no symbolic
+link. A link of another user on the way to it must lead to a directory of the same user. This holds
+for *varved* and *varve*, too.
+
 @help@
 
 # OPTIONS OF DUMP

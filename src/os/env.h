@@ -12,6 +12,8 @@
  * other calls a missing file or directory is VARVE_IO. So a store whose directory has vanished
  * never reports that a key does not exist.
  *
+ * In a directory of another user, root opens files as that user and follows no symbolic link.
+ *
  * Interrupted calls are repeated; short reads and writes are completed.
  */
 #ifndef OS_ENV_H

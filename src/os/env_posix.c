@@ -102,12 +102,9 @@ int posix_open_at(const struct posix_name *at, int flags)
     return process_move_fd(fd);
 }
 
-/* Keeps a new file in a held directory accessible to everybody who may write to the directory:
- *
- * - Files that root creates get the directory's owner. Otherwise that user could not open it
- *   any more after root has run a tool or the server once.
- * - If the group may write to the directory and read the file, it may also write to the file. Some
- *   container platforms start a service as another user each time, and only the group stays.
+/* Keeps a new file in a held directory accessible to everybody who may write to the directory: if
+ * the group may write to the directory and read the file, it may also write to the file. Some
+ * container platforms start a service as another user each time, and only the group stays.
  *
  * Only files that are empty and have no other name are changed: O_CREAT may have opened a file that
  * somebody else linked here. Failures are ignored, as some file systems have no permissions. */
@@ -118,9 +115,6 @@ static void inherit_access(const struct posix_name *at, int fd)
         return;
     if (!S_ISDIR(file.st_mode) && (file.st_size != 0 || file.st_nlink != 1))
         return;
-    if (geteuid() == 0 && file.st_uid == 0 && dir.st_uid != 0 &&
-        fchown(fd, dir.st_uid, dir.st_gid) == 0)
-        file.st_gid = dir.st_gid;
     if ((dir.st_mode & S_IWGRP) != 0 && file.st_gid == dir.st_gid &&
         (file.st_mode & (S_IRGRP | S_IWGRP)) == S_IRGRP)
         (void)fchmod(fd, (file.st_mode & 07777) | S_IWGRP);
@@ -133,7 +127,7 @@ int posix_open_file(const struct posix_name *at, int flags)
     struct stat st;
     if (at->no_links || (flags & O_CREAT) != 0)
         flags |= O_NOFOLLOW;
-    int fd = posix_open_at(at, flags | O_NONBLOCK);
+    int fd = posix_call_as_owner(at, posix_open_at, flags | O_NONBLOCK);
     if (fd < 0)
         return fd;
     (void)fcntl(fd, F_SETFL, 0); /* some file systems apply O_NONBLOCK to reads, too */
@@ -340,10 +334,18 @@ static enum varve_status posix_list(struct env *env, const char *path, env_list_
     return status;
 }
 
+static int make_dir_at(const struct posix_name *at, int flags)
+{
+    return mkdirat(at->dir_fd, at->name, DIRECTORY_MODE);
+}
+
+/* A directory that root creates outside of a store stays root's: it may be a backup of root's
+ * data. */
 static enum varve_status posix_make_dir(struct env *env, const char *path)
 {
     const struct posix_name at = posix_name_of(env, path);
-    if (mkdirat(at.dir_fd, at.name, DIRECTORY_MODE) != 0)
+    if ((at.dir_fd == AT_FDCWD ? make_dir_at(&at, 0) : posix_call_as_owner(&at, make_dir_at, 0)) !=
+        0)
         return posix_status(errno);
     int fd = at.dir_fd != AT_FDCWD ? posix_open_at(&at, O_RDONLY | O_DIRECTORY | O_NOFOLLOW) : -1;
     if (fd >= 0) {
@@ -505,7 +507,7 @@ static enum varve_status posix_hold_dir(struct env *env, const char *path, unsig
         .outer = env,
         .path = path,
         .path_size = strlen(path),
-        .dir_fd = posix_open_at(&at, O_PATH | O_DIRECTORY | (no_links ? O_NOFOLLOW : 0)),
+        .dir_fd = posix_open_dir(&at, no_links),
         .no_links = no_links,
     };
     if (held->dir_fd < 0) {

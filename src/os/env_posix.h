@@ -21,6 +21,13 @@ MUST_CHECK enum varve_status posix_status(int error);
 int posix_open_at(const struct posix_name *at, int flags);
 int posix_open_file(const struct posix_name *at, int flags);
 
+/* Calls `call`, which opens or creates `at` and returns -1 with errno if it fails. For root it runs
+ * with the rights of the directory's owner, and with O_NOFOLLOW among its `flags`. */
+typedef int (*posix_call_fn)(const struct posix_name *at, int flags);
+int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags);
+/* Returns an O_PATH descriptor, or -1 with errno. No other user's link misleads root. */
+int posix_open_dir(const struct posix_name *at, bool no_links);
+
 enum varve_status posix_lock(struct env *env, const char *path, struct env_lock **ret_lock);
 void posix_unlock(struct env *env, struct env_lock *lock); /* accepts NULL */
 

@@ -2,8 +2,6 @@
  * varve-tool repair: rebuilds a consistent store from the readable parts of a damaged one.
  */
 #include <stdio.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include "engine/repair/repair.h"
 #include "programs/common/print_line.h"
@@ -39,14 +37,10 @@ static int dry_run_print(const char *path, const struct repair_result *result)
 
 static int repaired_print(const char *path, const struct repair_result *result)
 {
-    struct stat info = {0};
     const char *how = result->losses == 0 ? no_loss_text(result)
                                           : "with loss: keys in these ranges may be missing, have "
                                             "an older value, or reappear after being deleted";
     print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
-    if (stat(path, &info) == 0 && info.st_uid != geteuid())
-        print_line(stdout, "to give the new files to the store's owner, run: chown -R %u:%u %s",
-                   (unsigned)info.st_uid, (unsigned)info.st_gid, path);
     if (result->was_resumed)
         how = "by finishing an interrupted repair; report.txt says what is or may be lost";
     print_line(stdout, "%s: repaired, %s%s", path, how,

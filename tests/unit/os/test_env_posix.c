@@ -403,8 +403,8 @@ TEST(linked_file_keeps_its_owner)
     must_ok(env_link(env, in_dir("of-root"), in_dir("store/linked")));
     ck_assert_int_eq(chown(store, 4711, 4712), 0);
     must_ok(env_hold_dir(env, store, 0, &held));
-    must_ok(env_open(held, in_dir("store/linked"), ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
-    must_ok(env_file_close(file));
+    ck_assert_int_eq(
+        env_open(held, in_dir("store/linked"), ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file), VARVE_IO);
     ck_assert_int_eq(stat(in_dir("of-root"), &info), 0);
     ck_assert_uint_eq(info.st_uid, 0);
     env_release_dir(held);
