@@ -421,7 +421,7 @@ paths:
           headers:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: &pageRevision
-              description: With ETag, as in the body.
+              description: Of a page or a stream, as in the body.
               schema: {type: integer, minimum: 0}
             Vary: {$ref: '#/components/headers/Vary'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}

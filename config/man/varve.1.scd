@@ -16,14 +16,18 @@ values as they are, to the byte, and escapes them on a terminal.
 # OPTIONS
 
 These go with every command, before its name or behind it. A key or value that begins with a dash
-stands behind *--*.
+stands behind *--*. Only a value may be empty: an empty key, prefix, bound, option or variable is
+wrong usage, so that a shell variable that is not set never means all keys, or the default.
 
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, or a directory,
-	which must not be open elsewhere. The default is http://127.0.0.1:7070.
+	which must not be open elsewhere. The default is http://127.0.0.1:7070. A directory is named by a
+	path with a slash, such as *./data*, unless it holds a store. Only *put*, *batch*, *import* and
+	*bench* create one.
 
 *--token-file* _FILE_
-	A file with the token for the server. Only its owner may have access to it.
+	A file with the token for the server. Only its owner may have access to it. *varve* warns
+	before it sends the token to another machine over *http://*.
 
 *--cacert* _FILE_
 	Certificates to trust, in PEM, in place of the system's.
@@ -55,9 +59,9 @@ stands behind *--*.
 	when the value is on stable storage, or with *--no-sync* when the server has it. With *--ttl* the
 	key expires after that time: *90s*, *1h* or *30d*.
 
-*del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_ [*--yes*]
-	Delete these keys, or all keys that begin with _PREFIX_. It shows their number and the first of
-	them, and asks, unless *--yes* is given.
+*del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
+	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
+	the first of them, and asks, unless *--yes* is given.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*--dirs*] [*-0*]
 	Print keys in their order, one a line. *-l* adds revision and expiry, *--dirs* prints all keys up
@@ -73,12 +77,16 @@ stands behind *--*.
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
 	Print keys with values, revisions and expiry, a line of JSON each, all as of one moment. The last
 	line has their number. *--skip-damaged* leaves out what cannot be read instead of failing, and
-	says how much on standard error and in the last line.
+	says how much on standard error and in the last line. If the server ends the stream because the
+	reader paused, the export goes on after its last key, except with *--skip-damaged*. If the store
+	has changed meanwhile, it is complete but not of one moment, and the exit status is 7.
 
 *import* [_FILE_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
 	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
-	number of keys: without it the keys are written, but the exit status is 7.
+	number of keys: without it the keys are written, but the exit status is 7. Batches get as small
+	as the server demands. A value that fits into a request only as it is, is sent alone, and its
+	expiry may then be a second later.
 
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
@@ -95,7 +103,9 @@ stands behind *--*.
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
-	*sh*(1), so JSON needs single quotes around it. *quit* or Ctrl-D ends it.
+	*sh*(1), so JSON needs single quotes around it. *quit* or Ctrl-D ends it. Ctrl-C drops the line,
+	or stops the command; pressed again while a command still waits, it ends the shell. A script goes
+	on after a failure, and its exit status is that of the first one, or 6 if a write is in doubt.
 
 *serve* [*--*_SETTING_=_VALUE_...]
 	Start a server in this terminal, with the settings of *varved*.

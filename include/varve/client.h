@@ -68,10 +68,12 @@ VARVE_API void varve_client_close(struct varve_client *client); /* accepts NULL 
 /* Details of the last call that failed. */
 struct varve_client_failure {
     enum varve_status status;
-    int http_status;   /* 0: there was no response */
-    char code[32];     /* the server's error code, such as "value_too_large"; may be empty */
-    char text[512];    /* a human-readable message, one line */
-    uint64_t revision; /* after VARVE_CONFLICT: the key's current revision */
+    int http_status; /* 0: there was no response */
+    char code[32];   /* the server's error code, such as "value_too_large"; may be empty */
+    char text[512];  /* a human-readable message, one line */
+    /* After VARVE_CONFLICT: the key's current revision. After a range that was cut off: that of its
+     * snapshot. */
+    uint64_t revision;
 };
 VARVE_API const struct varve_client_failure *
 varve_client_failure(const struct varve_client *client);

@@ -59,6 +59,8 @@ static enum varve_status set_up(struct varve_client *client,
     if (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0)
         return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET,
                          "a server's address must begin with http:// or https://");
+    if (strchr(":/", *(strstr(url, "//") + 2)) != NULL)
+        return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "the host is missing");
     if (strpbrk(url, "?#") != NULL || strchr(url, '@') != NULL)
         return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET,
                          "a server's address must not contain a query or a password");

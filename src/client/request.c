@@ -201,11 +201,14 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
                             client->url, reason);
-    if (result == CURLE_PARTIAL_FILE)
-        return request_fail(client, VARVE_CLOSED,
-                            "%s: the response was cut off; the server may have stopped or found "
-                            "damaged data: see its health and its log",
-                            client->url);
+    const char *revision = header_text(client->curl, "X-Varve-Revision");
+    client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
+    if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
+        return request_fail(
+            client, VARVE_CLOSED,
+            "%s: the response was cut off, because its reader paused or was too slow, or else the "
+            "server stopped or found damaged data: see its health and its log",
+            client->url);
     bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(client->url, "http://", 7) == 0;
     return request_fail(client, VARVE_CLOSED, "%s: %s%s", client->url, reason,
                         may_be_tls ? " (is this an https:// or Redis port?)" : "");

@@ -53,7 +53,7 @@ REASONS = {name: reason for reason, names in OUT_OF_REACH.items() for name in na
 
 def stress(program, seconds):
     with tempfile.TemporaryDirectory(prefix="varve-stress-") as folder:
-        return run([program, "stress", "--seconds", str(seconds), "--kill-every", "2s", "data"],
+        return run([program, "stress", "--seconds", str(seconds), "--kill-every", "2s", "./data"],
                    folder, timeout=seconds + 60)
 
 

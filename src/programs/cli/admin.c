@@ -413,7 +413,7 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
     struct sample before = {0};
     enum cli_exit result = CLI_OK;
     uint64_t rounds = GIVEN(cli, times) ? NUMBER_OF(cli, times) : output_is_terminal() ? 0 : 1;
-    for (uint64_t i = 0; result == CLI_OK && (rounds == 0 || i < rounds); i++) {
+    for (uint64_t i = 0; result == CLI_OK && !cli_interrupted && (rounds == 0 || i < rounds); i++) {
         if (i > 0)
             sleep_us(ROUND_US);
         result = draw(cli, &before);

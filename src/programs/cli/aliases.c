@@ -19,7 +19,7 @@
 
 #define LOG_PATH "database"
 #define LSM_URL "http://127.0.0.1:8080"
-#define CLI_DIRECTORY "stress_storage"
+#define CLI_DIRECTORY "./stress_storage"
 #define MEMTABLE_ENTRIES_MIN 1000ul
 #define TEXT_BYTES 4096u
 

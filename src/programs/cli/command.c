@@ -7,12 +7,15 @@
 #include <string.h>
 
 #include "base/escape.h"
-#include "programs/cli/lock_holder.h"
+#include "base/minmax.h"
+#include "os/env.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "json/base64.h"
 
-#define HINT_BYTES 160u
+#define OP_SYNTAX_BYTES 48u /* about the JSON around a key and its value */
+
+volatile sig_atomic_t cli_interrupted;
 
 #define OPTION_ROW(name, kind, ...) {#name, FLAG_##kind, __VA_ARGS__},
 const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
@@ -92,7 +95,7 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                              const struct varve_slice *key)
 {
     const struct varve_client_failure *failure = cli->store->ops->failure(cli->store);
-    if (output_has_failed()) /* an output error is the cause; output_end reports it */
+    if (status == VARVE_IO && output_has_failed()) /* output_end reports the cause */
         return CLI_OTHER;
     enum cli_exit result = exit_of(status, failure->http_status);
     const char *hint = failure->http_status == 401 ? " (use --token-file to send a token)" : "";
@@ -105,47 +108,33 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     return key != NULL ? fail_key(result, *key, text) : cli_fail(result, "%s", text);
 }
 
-/* Returns the option's value if given, else the environment variable. Returns `otherwise` if that
- * value is missing or empty. */
-static const char *setting(const struct flag_value *value, const char *variable,
-                           const char *otherwise)
-{
-    const char *text = value->given ? value->text : getenv(variable);
-    return text != NULL && text[0] != '\0' ? text : otherwise;
-}
-
 /* Opens the store that the options name, unless it is already open. */
 static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
 {
     struct varve_client_options options;
     struct varve_options engine;
     struct varve_error error = {0};
+    const char *url = TEXT_OF(cli, url);
     if (cli->store != NULL)
         return CLI_OK;
     varve_client_options_init(&options);
     varve_options_init(&engine);
-    options.url = setting(&cli->options[OPTION_url], "VARVE_URL", options.url);
-    options.token_file = setting(&cli->options[OPTION_token_file], "VARVE_CLIENT_TOKEN_FILE", NULL);
-    options.ca_file = setting(&cli->options[OPTION_cacert], "VARVE_CACERT", NULL);
+    enum varve_status status = store_read_variable("VARVE_URL", &url, &error);
+    options.url = url != NULL ? url : options.url;
+    options.token_file = TEXT_OF(cli, token_file);
+    options.ca_file = TEXT_OF(cli, cacert);
     if (GIVEN(cli, timeout))
         options.timeout_ms = (uint32_t)NUMBER_OF(cli, timeout);
-    bool is_server = strstr(options.url, "://") != NULL;
-    bool may_be_host = strchr(options.url, ':') != NULL; /* never mkdir "host:port" */
-    engine.create_if_missing = needs == NEEDS_WRITER && !may_be_host;
-    enum varve_status status =
-        is_server ? store_open_server(&options, &cli->store, &error)
-                  : store_open_directory(options.url, &engine, &cli->store, &error);
+    engine.create_if_missing = needs == NEEDS_WRITER;
     if (status == VARVE_OK)
+        status = store_open(&options, engine, &cli->store, &error);
+    const bool is_server = strstr(options.url, "://") != NULL;
+    if (status == VARVE_OK || (status == VARVE_NOT_FOUND && needs == NEEDS_PLACE && !is_server))
         return CLI_OK;
-    char hint[HINT_BYTES] = "";
-    if (!is_server && status == VARVE_LOCKED)
-        holder_describe(options.url, hint, sizeof hint);
-    else if (!is_server && status == VARVE_NOT_FOUND && may_be_host)
-        snprintf(hint, sizeof hint, " (a server's address must begin with http:// or https://)");
-    return cli_fail(is_server                                             ? CLI_USAGE
+    return cli_fail(is_server || status == VARVE_INVALID                  ? CLI_USAGE
                     : status == VARVE_NOT_FOUND || status == VARVE_LOCKED ? CLI_UNREACHABLE
                                                                           : CLI_OTHER,
-                    "%s%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text, hint);
+                    "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
 }
 
 enum cli_exit cli_close(struct cli *cli)
@@ -181,9 +170,12 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
 {
     char *name = arguments[0];
-    if (command->takes_all)
-        return command->run(cli, count, arguments);
-    count = cli_parse(cli, WITH_GLOBAL | command->options, false, count, arguments);
+    const uint64_t allowed = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
+    if (command->takes_all) /* an option before its name would be lost */
+        return cli_parse(cli, 0, false, 1, (char *[]){name}) < 0
+                   ? CLI_USAGE
+                   : command->run(cli, count, arguments);
+    count = cli_parse(cli, allowed | command->options, false, count, arguments);
     if (count < 0)
         return CLI_USAGE;
     if (GIVEN(cli, help))
@@ -191,7 +183,14 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
     if (count < command->operands_min || count > command->operands_max)
         return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,
                         command->operands[0] != '\0' ? " " : "", command->operands);
-    enum cli_exit result = command->needs != NEEDS_NOTHING ? cli_open(cli, command->needs) : CLI_OK;
+    for (int i = 0; i < count; i++) {
+        if (arguments[i][0] == '\0' && !(i == 1 && command->takes_value))
+            return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
+    }
+    struct cli *opener = cli->shell != NULL ? cli->shell : cli;
+    const bool needs_store = command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run);
+    enum cli_exit result = needs_store ? cli_open(opener, command->needs) : CLI_OK;
+    cli->store = opener->store;
     return result == CLI_OK ? command->run(cli, count, arguments) : result;
 }
 
@@ -202,6 +201,8 @@ enum cli_exit cli_read_key(const struct cli *cli, const char *text, struct varve
     if (!GIVEN(cli, key64))
         return CLI_OK;
     enum varve_status status = base64url_decode(*ret_key, &bytes);
+    if (bytes.size == 0 && ret_key->size > 0) /* only padding */
+        status = VARVE_INVALID;
     if (status == VARVE_OK) {
         char *argument = (char *)(uintptr_t)text; /* a program may change its arguments */
         for (size_t i = 0; i < bytes.size; i++)
@@ -230,4 +231,70 @@ enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
 enum varve_client_sync cli_sync(const struct cli *cli)
 {
     return GIVEN(cli, no_sync) ? VARVE_CLIENT_SYNC_OFF : VARVE_CLIENT_SYNC_DEFAULT;
+}
+
+static size_t op_bytes(const struct varve_client_op *op)
+{
+    return op->key.size + op->value.size + OP_SYNTAX_BYTES;
+}
+
+/* Drops the check and the put of each key that already exists, as shown by a nonzero revision in
+ * its failed check. Moves the others to the end, and returns their number. */
+static size_t drop_kept(struct varve_client_op *ops, size_t count)
+{
+    size_t left = 0;
+    for (size_t i = count; i >= 2; i -= 2) {
+        if (ops[i - 2].revision == 0) {
+            left += 2;
+            memmove(&ops[count - left], &ops[i - 2], 2 * sizeof *ops);
+        }
+    }
+    return left;
+}
+
+/* Writes one key without the JSON around it, which makes a value a third larger. */
+static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *op)
+{
+    const uint64_t now_s = env_wall_ms(env_posix()) / 1000;
+    const struct varve_client_write how = {
+        .ttl_s = op->expires_at != 0 ? max_u64(left_of(op->expires_at, now_s), 1) : 0,
+        .if_absent = GIVEN(cli, if_absent),
+        .sync = cli_sync(cli),
+    };
+    return op->kind == VARVE_CLIENT_PUT
+               ? cli->store->ops->put(cli->store, op->key, op->value, &how, NULL)
+               : cli->store->ops->remove(cli->store, op->key, &how, NULL);
+}
+
+enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
+{
+    struct cli *cli = bulk->cli;
+    const size_t step = GIVEN(cli, if_absent) ? 2 : 1;
+    while (count > 0 && !cli_interrupted) {
+        size_t part = 0, bytes = 0, done = 0;
+        do {
+            part += step;
+            bytes += op_bytes(&ops[part - 1]);
+        } while (part < count && (bulk->max_bytes == 0 ||
+                                  bytes + op_bytes(&ops[part + step - 1]) <= bulk->max_bytes));
+        enum varve_status status =
+            cli->store->ops->batch(cli->store, ops, part, cli_sync(cli), NULL);
+        if (status == VARVE_TOO_LARGE && part > step) {
+            bulk->max_bytes = bytes / 2;
+            continue;
+        }
+        if (status == VARVE_TOO_LARGE) {
+            status = write_alone(cli, &ops[step - 1]);
+            ops[0].revision = status == VARVE_CONFLICT;
+        }
+        if (status == VARVE_OK)
+            bulk->written += (done = part) / step;
+        else if (status == VARVE_CONFLICT && step == 2)
+            bulk->kept += (done = part - drop_kept(ops, part)) / step;
+        if (done == 0) /* not a conflict, or the server named no keys */
+            return cli_fail_store(cli, status, part == step ? &ops[0].key : NULL);
+        ops += done;
+        count -= done;
+    }
+    return count == 0 ? CLI_OK : CLI_INTERRUPTED;
 }

@@ -73,7 +73,8 @@ static void print_bash(void)
            "    fi\n"
            "    case ${COMP_WORDS[1]} in\n"
            "    get | put | del | ls | count | export)\n"
-           "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- \"$word\" 2>/dev/null |\n"
+           "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
+           "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
            "        ;;\n"
            "    help)\n"
@@ -93,19 +94,18 @@ static void print_zsh(void)
            "    if ((CURRENT == 2)); then\n"
            "        compadd ");
     print_names();
-    printf(
-        "\n"
-        "    else\n"
-        "        case ${words[2]} in\n"
-        "        get | put | del | ls | count | export)\n"
-        "            compadd -- \"${(@f)$(varve ls --limit 50 -- \"$PREFIX\" 2>/dev/null)}\" ;;\n"
-        "        *) _files ;;\n"
-        "        esac\n"
-        "    fi\n"
-        "}\n"
-        "# Loaded from fpath, this file is the first completion itself.\n"
-        "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
-        "fi\n");
+    printf("\n"
+           "    else\n"
+           "        case ${words[2]} in\n"
+           "        get | put | del | ls | count | export)\n"
+           "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
+           "        *) _files ;;\n"
+           "        esac\n"
+           "    fi\n"
+           "}\n"
+           "# Loaded from fpath, this file is the first completion itself.\n"
+           "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
+           "fi\n");
 }
 
 static void print_fish(void)
@@ -117,7 +117,7 @@ static void print_fish(void)
         printf("'\n");
     }
     printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export' -f "
-           "-a '(varve ls --limit 50 -- (commandline -ct) 2>/dev/null)'\n");
+           "-a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
 
 static enum cli_exit completion(struct cli *cli, int count, char **operands)

@@ -8,8 +8,8 @@
 #include <unistd.h>
 
 #include "base/escape.h"
-#include "base/utf8.h"
 #include "os/env.h"
+#include "programs/common/print_line.h"
 
 #define PIECE_BYTES 4096u
 #define DRAW_MS 100u
@@ -27,16 +27,20 @@ bool output_is_terminal(void)
 
 bool output_has_failed(void)
 {
-    return write_error != 0;
+    return write_error != 0 || cli_interrupted;
+}
+
+/* Notes the first failure. After Ctrl-C in the shell all output fails, which ends the command. */
+static enum varve_status check_write(bool is_written)
+{
+    if (!is_written && write_error == 0)
+        write_error = errno;
+    return is_written && !cli_interrupted ? VARVE_OK : VARVE_IO;
 }
 
 static enum varve_status write_bytes(struct varve_slice bytes)
 {
-    if (bytes.size == 0 || fwrite(bytes.data, 1, bytes.size, stdout) == bytes.size)
-        return VARVE_OK;
-    if (write_error == 0)
-        write_error = errno;
-    return VARVE_IO;
+    return check_write(bytes.size == 0 || fwrite(bytes.data, 1, bytes.size, stdout) == bytes.size);
 }
 
 /* Escapes and writes the text in pieces that end at UTF-8 character boundaries. */
@@ -81,24 +85,7 @@ enum varve_status output_key(struct varve_slice key)
 
 enum varve_status output_json(struct varve_slice json)
 {
-    if (!output_is_terminal())
-        return write_bytes(json);
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && json.size > 0) {
-        char escaped[16];
-        size_t size = json.data[0] == '\n' ? 1 : escape_plain_size(json);
-        if (size > 0) {
-            status = write_bytes(varve_slice_of(json.data, size));
-        } else {
-            size = utf8_char_size(json);
-            size += size == 0;
-            size_t written =
-                escape_write(escaped, sizeof escaped, varve_slice_of(json.data, size), ESCAPE_JSON);
-            status = write_bytes(varve_slice_of(escaped, written));
-        }
-        json = varve_slice_of(json.data + size, json.size - size);
-    }
-    return status;
+    return output_is_terminal() ? check_write(print_json_text(stdout, json)) : write_bytes(json);
 }
 
 enum varve_status output_text(const char *text)
@@ -130,6 +117,8 @@ enum cli_exit output_end(enum cli_exit result)
     int error = write_error;
     write_error = 0;
     clearerr(stdout);
+    if (error == EINTR && cli_interrupted)
+        return result;
     return error == EPIPE ? CLI_PIPE_CLOSED
                           : cli_fail(CLI_OTHER, "cannot write the output: %s", strerror(error));
 }

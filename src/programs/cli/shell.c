@@ -23,7 +23,7 @@
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
-    enum cli_exit result; /* exit code of the last command */
+    enum cli_exit result; /* at a terminal that of the last command; else of the first failure */
     bool has_ended;
 };
 
@@ -41,17 +41,15 @@ static bool is_end(const char *word)
     return strcasecmp(word, "quit") == 0 || strcasecmp(word, "exit") == 0;
 }
 
-/* Runs a command on a copy of the shell's options, so that options given to one command do not
- * affect later ones. The command inherits only the connection options. */
+/* Runs a command on the shell's store. Its options do not affect later commands. */
 static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
                                  char **words, bool is_capital)
 {
-    struct cli own = *shell->cli;
-    own.says_nil = is_capital;
-    for (size_t i = 0; i < OPTION_COUNT; i++)
-        if ((WITH_GLOBAL >> i & 1) == 0 || i == OPTION_json || i == OPTION_key64)
-            own.options[i] = (struct flag_value){0};
-    return cli_run(&own, command, count, words);
+    struct cli own = {.shell = shell->cli, .in_shell = true, .says_nil = is_capital};
+    own.options[OPTION_json] = shell->cli->options[OPTION_json];
+    own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
+    enum cli_exit result = cli_run(&own, command, count, words);
+    return is_capital && result == CLI_ABSENT ? CLI_OK : result; /* (nil) is an answer */
 }
 
 static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char **words)
@@ -65,22 +63,18 @@ static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char 
     return result;
 }
 
-static void run_words(struct shell *shell, int count, char **words)
+static enum cli_exit run_words(struct shell *shell, int count, char **words)
 {
     for (size_t i = 0; i < ARRAY_COUNT(capitals); i++)
-        if (strcmp(words[0], capitals[i].word) == 0) {
-            shell->result = run_capital(shell, i, count, words);
-            return;
-        }
+        if (strcmp(words[0], capitals[i].word) == 0)
+            return run_capital(shell, i, count, words);
     const struct command *command = command_find(words[0]);
-    if (is_end(words[0])) {
-        shell->has_ended = true;
-        shell->result = CLI_OK;
-    } else if (command == NULL || command == &command_shell || command == &command_serve) {
-        shell->result = cli_fail_command(shell->cli, words[0]);
-    } else {
-        shell->result = run_command(shell, command, count, words, false);
-    }
+    shell->has_ended = is_end(words[0]);
+    if (shell->has_ended)
+        return CLI_OK;
+    if (command == NULL || command == &command_shell || command == &command_serve)
+        return cli_fail_command(shell->cli, words[0]);
+    return run_command(shell, command, count, words, false);
 }
 
 /* Returns whether the line has an unquoted word like {"on":true}, from which the tokenizer would
@@ -106,33 +100,25 @@ static bool has_unquoted_json(const char *line)
     return false;
 }
 
-static void run_line(struct shell *shell, const char *line)
+static enum cli_exit run_line(struct shell *shell, const char *line)
 {
     int count = 0;
     const char **words = NULL;
-    if (has_unquoted_json(line)) {
-        shell->result = cli_fail(CLI_USAGE, "JSON needs single quotes around it: '{\"on\":true}'");
-        return;
-    }
+    if (has_unquoted_json(line))
+        return cli_fail(CLI_USAGE, "JSON needs single quotes around it: '{\"on\":true}'");
     tok_reset(shell->tokens);
-    if (tok_str(shell->tokens, line, &count, &words) != 0) {
-        shell->result = cli_fail(CLI_USAGE, "a quote is not closed");
-        return;
-    }
+    if (tok_str(shell->tokens, line, &count, &words) != 0)
+        return cli_fail(CLI_USAGE, "a quote is not closed");
     char **own = calloc((size_t)count + 1, sizeof *own); /* a copy: the parser reorders words */
-    if (own == NULL) {
-        shell->result = cli_fail(CLI_OTHER, "out of memory");
-        return;
-    }
+    if (own == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
     for (int i = 0; i < count; i++)
         own[i] = (char *)(uintptr_t)words[i]; /* valid until the next line */
-    if (count > 0)
-        run_words(shell, count, own);
+    enum cli_exit result = count > 0 ? run_words(shell, count, own) : CLI_OK;
     free(own);
-    if (output_end(CLI_OK) != CLI_OK) {
-        shell->result = CLI_PIPE_CLOSED;
-        shell->has_ended = true;
-    }
+    enum cli_exit written = output_end(CLI_OK);
+    shell->has_ended |= written != CLI_OK;
+    return written != CLI_OK ? written : result;
 }
 
 static char *prompt(EditLine *editor)
@@ -217,7 +203,7 @@ static unsigned char complete(EditLine *editor, int key)
     struct varve_slice begun = varve_slice_of(word, (size_t)(line->cursor - word));
     if (word == line->buffer)
         match_commands(&matches, begun);
-    else
+    else if (shell->cli->store != NULL)
         match_keys(&matches, shell->cli->store, begun);
     matches.common.size = plain_word_size(buf_slice(&matches.common));
     unsigned char result = CC_ERROR;
@@ -235,11 +221,51 @@ static unsigned char complete(EditLine *editor, int key)
     return result;
 }
 
+static volatile sig_atomic_t command_runs;
+
+/* Ctrl-C drops the line, or asks the command to end. A second one ends the process, as the way out
+ * of a command that waits for its server. */
+static void on_interrupt(int number)
+{
+    if (command_runs && cli_interrupted && signal(number, SIG_DFL) != SIG_ERR)
+        (void)raise(number);
+    cli_interrupted = true;
+}
+
+static void run_typed_lines(struct shell *shell, EditLine *editor, History *lines, const char *path)
+{
+    const struct sigaction action = {.sa_handler = on_interrupt}; /* interrupts reads */
+    bool saves = path[0] != '\0';
+    sigaction(SIGINT, &action, NULL);
+    while (!shell->has_ended) {
+        HistEvent event;
+        int size = 0;
+        cli_interrupted = false;
+        const char *line = el_gets(editor, &size);
+        if (line == NULL || size <= 0) {
+            printf("\n");
+            shell->has_ended = !cli_interrupted;
+            continue;
+        }
+        if (line[0] == '\n')
+            continue;
+        history(lines, &event, H_ENTER, line);
+        const mode_t before = umask(077);
+        if (saves && !(saves = history(lines, &event, H_SAVE, path) != -1))
+            (void)cli_fail(CLI_OTHER, "%s: cannot save the history", path);
+        umask(before);
+        cli_interrupted = false;
+        command_runs = true;
+        shell->result = run_line(shell, line);
+        command_runs = false;
+        clearerr(stdin); /* the command may have read until Ctrl-C or Ctrl-D */
+    }
+}
+
 static void read_terminal(struct shell *shell)
 {
     char path[4096] = "";
-    const char *home = getenv("HOME"), *line = NULL;
-    int size = 0;
+    const char *home = getenv("HOME");
     HistEvent event;
     /* Select a UTF-8 locale, because libedit drops bytes that are invalid in the locale. The input
      * is taken to be UTF-8, like the output. */
@@ -251,7 +277,7 @@ static void read_terminal(struct shell *shell)
         shell->result = cli_fail(CLI_OTHER, "cannot use the terminal");
         return;
     }
-    if (home != NULL)
+    if (home != NULL && home[0] != '\0')
         snprintf(path, sizeof path, "%s/.varve_history", home);
     history(history_lines, &event, H_SETSIZE, HISTORY_LINES);
     history(history_lines, &event, H_SETUNIQUE, 1);
@@ -265,27 +291,25 @@ static void read_terminal(struct shell *shell)
     el_set(editor, EL_BIND, "^I", "complete", NULL);
     el_set(editor, EL_SIGNAL, 1);
     el_source(editor, NULL);
-    while (!shell->has_ended && (line = el_gets(editor, &size)) != NULL && size > 0) {
-        if (line[0] != '\n')
-            history(history_lines, &event, H_ENTER, line);
-        run_line(shell, line);
-    }
-    if (!shell->has_ended)
-        printf("\n");
-    mode_t before = umask(077);
-    if (path[0] != '\0' && history(history_lines, &event, H_SAVE, path) == -1)
-        (void)cli_fail(CLI_OTHER, "%s: cannot save the history", path);
-    umask(before);
+    run_typed_lines(shell, editor, history_lines, path);
     history_end(history_lines);
     el_end(editor);
 }
 
+/* A script goes on after a failure. A write of unknown outcome matters more than other failures. */
 static void read_lines(struct shell *shell)
 {
     char *line = NULL;
     size_t capacity = 0;
-    while (!shell->has_ended && getline(&line, &capacity, stdin) > 0)
-        run_line(shell, line);
+    for (ssize_t size = 0; !shell->has_ended && (size = getline(&line, &capacity, stdin)) > 0;) {
+        enum cli_exit result = strlen(line) == (size_t)size
+                                   ? run_line(shell, line)
+                                   : cli_fail(CLI_USAGE, "a line contains a NUL");
+        if (shell->result == CLI_OK || result == CLI_UNKNOWN)
+            shell->result = result;
+    }
+    if (!shell->has_ended && !feof(stdin) && shell->result == CLI_OK)
+        shell->result = cli_fail(CLI_OTHER, "standard input: %s", strerror(errno));
     free(line);
 }
 
@@ -307,6 +331,6 @@ const struct command command_shell = {
     .name = "shell",
     .operands = "",
     .summary = "read commands interactively, with history and completion",
-    .needs = NEEDS_WRITER,
+    .needs = NEEDS_PLACE,
     .run = run_shell,
 };

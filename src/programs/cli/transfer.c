@@ -12,6 +12,7 @@
 #include "client/item.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/common/key_range.h"
 
 #define BATCH_OPS 5000u /* keys per batch; with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
@@ -21,6 +22,8 @@ struct export
 {
     struct buf line;
     uint64_t count;
+    struct key_bound next; /* the first key after those that are printed */
+    bool is_mixed;         /* the keys come from several revisions */
     struct progress progress;
 };
 
@@ -30,8 +33,35 @@ static enum varve_status export_item(void *context, const struct varve_client_it
     enum varve_status status = item_text_write(&export->line, item);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&export->line));
+    key_bound_after(&export->next, item->key);
     progress_set(&export->progress, ++export->count);
     return status;
+}
+
+/* A server ends a stream whose reader pauses, because the snapshot keeps old data on its disk. So a
+ * stream that brought keys is continued by another. If the cause was another, that one fails. */
+static enum varve_status export_range(struct store *store, struct varve_client_range range,
+                                      struct export *export, uint64_t *ret_revision)
+{
+    struct key_bound start, end;
+    for (uint64_t before = 0, first_revision = 0;; before = export->count) {
+        enum varve_status status =
+            store->ops->range(store, &range, export_item, export, ret_revision);
+        if (status == VARVE_OK)
+            export->is_mixed = before > 0 && *ret_revision != first_revision;
+        /* The amount of skipped damage stands only in a stream's last line. */
+        if (status != VARVE_CLOSED || export->count == before || export->next.size == 0 ||
+            range.ret_damaged != NULL || store->ops->failure(store)->revision == 0)
+            return status;
+        if (before == 0)
+            first_revision = store->ops->failure(store)->revision;
+        if (range.prefix.size > 0) {
+            key_bound_after_prefix(&end, range.prefix);
+            range = (struct varve_client_range){.end = key_bound_slice(&end)};
+        }
+        start = export->next;
+        range.start = key_bound_slice(&start);
+    }
 }
 
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
@@ -50,7 +80,7 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
         return result != CLI_OK ? result : cli_fail_store(cli, status, NULL);
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
     progress_begin(&export.progress, "keys", true, total);
-    status = cli->store->ops->range(cli->store, &range, export_item, &export, &end.revision);
+    status = export_range(cli->store, range, &export, &end.revision);
     progress_end(&export.progress);
     if (status == VARVE_OK) {
         struct json_writer writer;
@@ -65,6 +95,10 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
             status = output_text("\n");
     }
     buf_deinit(&export.line);
+    if (status == VARVE_OK && export.is_mixed)
+        return cli_fail(CLI_OTHER,
+                        "the export is complete, but not of one moment: its reader paused or was "
+                        "too slow, and the store changed meanwhile; export to a file first");
     if (status == VARVE_OK && end.damaged > 0)
         (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %" PRIu64, end.damaged);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
@@ -89,26 +123,11 @@ struct import {
     struct buf bytes;   /* keys and values of `ops`, in the same order */
     struct varve_client_op *ops;
     size_t count;
-    uint64_t items, written, kept; /* kept: keys that --if-absent skipped because they exist */
+    uint64_t items;
+    struct cli_bulk bulk;
     bool has_end;
     struct progress progress;
 };
-
-/* Drops the check and the put of each key that already exists, as shown by a nonzero revision in
- * its failed check. */
-static void drop_kept(struct import *import)
-{
-    size_t left = 0;
-    for (size_t i = 0; i + 1 < import->count; i += 2) {
-        if (import->ops[i].revision != 0) {
-            import->kept++;
-            continue;
-        }
-        import->ops[left++] = import->ops[i];
-        import->ops[left++] = import->ops[i + 1];
-    }
-    import->count = left;
-}
 
 static enum cli_exit write_ops(struct import *import)
 {
@@ -121,21 +140,14 @@ static enum cli_exit write_ops(struct import *import)
         if (op->kind == VARVE_CLIENT_PUT)
             at += op->key.size + op->value.size;
     }
-    while (import->count > 0 && !GIVEN(cli, dry_run)) {
-        enum varve_status status =
-            cli->store->ops->batch(cli->store, import->ops, import->count, cli_sync(cli), NULL);
-        if (status == VARVE_OK)
-            break;
-        size_t before = import->count;
-        if (status == VARVE_CONFLICT)
-            drop_kept(import);
-        if (import->count == before) /* not a conflict, or the server named no keys */
-            return cli_fail_store(cli, status, NULL);
-    }
-    import->written += import->count / (GIVEN(cli, if_absent) ? 2 : 1);
+    enum cli_exit result = CLI_OK;
+    if (GIVEN(cli, dry_run))
+        import->bulk.written = import->items;
+    else
+        result = cli_write_bulk(&import->bulk, import->ops, import->count);
     import->count = 0;
     buf_clear(&import->bytes);
-    return CLI_OK;
+    return result;
 }
 
 static enum cli_exit fail_line(const struct import *import, const char *what)
@@ -226,7 +238,8 @@ static enum cli_exit read_lines(struct import *import, FILE *file)
 
 static enum cli_exit run_import(struct cli *cli, int count, char **operands)
 {
-    struct import import = {.cli = cli, .path = count > 0 ? operands[0] : "standard input"};
+    struct import import = {
+        .cli = cli, .bulk.cli = cli, .path = count > 0 ? operands[0] : "standard input"};
     struct stat info = {0};
     FILE *file = count > 0 ? fopen(operands[0], "re") : stdin;
     if (file == NULL || fstat(fileno(file), &info) != 0)
@@ -242,8 +255,8 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     if (result == CLI_OK)
         result = read_lines(&import, file);
     progress_end(&import.progress);
-    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept\n", import.written,
-            GIVEN(cli, dry_run) ? "would be written" : "written", import.kept);
+    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept\n", import.bulk.written,
+            GIVEN(cli, dry_run) ? "would be written" : "written", import.bulk.kept);
     if (file != stdin)
         (void)fclose(file); /* the file was only read */
     buf_deinit(&import.decoded);
@@ -319,7 +332,7 @@ static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
 static enum cli_exit read_ops(struct batch *batch, const char *path, FILE *file)
 {
     char *text = NULL;
-    size_t capacity = 0;
+    size_t capacity = 0, counted = 0;
     ssize_t size = 0;
     enum cli_exit result = CLI_OK;
     while (result == CLI_OK && (size = getline(&text, &capacity, file)) > 0) {
@@ -327,6 +340,9 @@ static enum cli_exit read_ops(struct batch *batch, const char *path, FILE *file)
         json_t *line = json_loadb(text, (size_t)size, ITEM_JSON_FLAGS, NULL);
         if (line != NULL && batch->count > 0 && item_read_end(line, &end)) {
             json_decref(line); /* the last line of an export is not an operation */
+            if (end.truncated || end.count != batch->count - counted)
+                result = cli_fail(CLI_USAGE, "%s: the export is incomplete", path);
+            counted = batch->count;
             continue;
         }
         if (batch->count == OPS_MAX)

@@ -74,7 +74,7 @@ static enum cli_exit read_value(const char *path, struct buf *value)
     ssize_t size = fd < 0 ? -1 : 1;
     if (fd == STDIN_FILENO && isatty(fd) == 1)
         fprintf(stderr, "varve: the value is read from the terminal; Ctrl-D ends it\n");
-    while (size > 0 || (size < 0 && fd >= 0 && errno == EINTR)) {
+    while (size > 0 || (size < 0 && fd >= 0 && errno == EINTR && !cli_interrupted)) {
         if (buf_reserve(value, READ_BYTES) != VARVE_OK)
             break;
         size = read(fd, value->data + value->size, value->capacity - value->size);
@@ -132,6 +132,7 @@ const struct command command_put = {
     .options = WITH(file) | WITH(ttl) | WITH(if_absent) | WITH(if_revision) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 2,
+    .takes_value = true,
     .needs = NEEDS_WRITER,
     .run = put,
 };
@@ -162,13 +163,12 @@ static void make_ops(const struct doomed *doomed, struct varve_client_op ops[DEL
 
 /* Asks for confirmation on the terminal. Everything except yes means no, including the end of the
  * input. */
-static enum cli_exit ask(const struct doomed *doomed, struct varve_slice prefix, uint64_t count)
+static enum cli_exit ask(const struct varve_client_op *ops, size_t op_count,
+                         struct varve_slice prefix, uint64_t count)
 {
     char answer[16] = "", text[ESCAPE_SHORT_BYTES];
-    static struct varve_client_op ops[DELETE_KEYS];
-    make_ops(doomed, ops);
     fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
-    for (size_t i = 0; i < doomed->count && i < SHOWN_KEYS; i++)
+    for (size_t i = 0; i < op_count && i < SHOWN_KEYS; i++)
         fprintf(stderr, "  %s\n", escape_short(ops[i].key, text));
     if (count > SHOWN_KEYS)
         fprintf(stderr, "  ...\n");
@@ -182,24 +182,16 @@ static enum cli_exit ask(const struct doomed *doomed, struct varve_slice prefix,
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
 
-/* Deletes the keys in `doomed`, and moves the start of the range past them. */
-static enum varve_status delete_keys(struct cli *cli, const struct doomed *doomed,
-                                     struct key_bound *start)
-{
-    static struct varve_client_op ops[DELETE_KEYS];
-    make_ops(doomed, ops);
-    key_bound_after(start, ops[doomed->count - 1].key);
-    return cli->store->ops->batch(cli->store, ops, doomed->count, cli_sync(cli), NULL);
-}
-
 static enum cli_exit delete_prefix(struct cli *cli)
 {
     struct doomed doomed = {0};
     struct varve_slice prefix = {0};
     struct key_bound start, end;
-    uint64_t deleted = 0, count = 0;
+    static struct varve_client_op ops[DELETE_KEYS];
+    struct cli_bulk bulk = {.cli = cli};
+    uint64_t count = 0;
     bool asked = GIVEN(cli, yes);
-    enum cli_exit result = cli_read_key(cli, TEXT_OF(cli, prefix), &prefix);
+    enum cli_exit result = cli_read_key(cli, GIVEN(cli, all) ? "" : TEXT_OF(cli, prefix), &prefix);
     enum varve_status status = VARVE_OK;
     key_bound_after_prefix(&end, prefix);
     if (prefix.size > sizeof start.data)
@@ -217,24 +209,25 @@ static enum cli_exit delete_prefix(struct cli *cli)
         doomed.count = 0;
         buf_clear(&doomed.bytes);
         status = cli->store->ops->range(cli->store, &range, take_key, &doomed, NULL);
-        if (status == VARVE_OK && doomed.count == 0)
+        if (status != VARVE_OK || doomed.count == 0)
             break;
-        if (status == VARVE_OK && !asked) {
+        make_ops(&doomed, ops);
+        if (!asked) {
             status = cli->store->ops->count(cli->store, &range, &count);
-            result = status == VARVE_OK ? ask(&doomed, prefix, count) : CLI_OK;
+            result = status == VARVE_OK ? ask(ops, doomed.count, prefix, count) : CLI_OK;
             asked = true;
         }
+        key_bound_after(&start, ops[doomed.count - 1].key);
         if (result == CLI_OK && status == VARVE_OK)
-            status = delete_keys(cli, &doomed, &start);
-        deleted += result == CLI_OK && status == VARVE_OK ? doomed.count : 0;
+            result = cli_write_bulk(&bulk, ops, doomed.count);
         if (start.size == 0)
             break; /* no key can follow, and an empty start would mean the first key of the store */
     }
     buf_deinit(&doomed.bytes);
     if (result == CLI_OK && status != VARVE_OK)
         result = cli_fail_store(cli, status, NULL);
-    if (deleted > 0 || result == CLI_OK)
-        fprintf(stderr, "%" PRIu64 " keys deleted\n", deleted);
+    if (bulk.written > 0 || result == CLI_OK)
+        fprintf(stderr, "%" PRIu64 " keys deleted\n", bulk.written);
     return result;
 }
 
@@ -242,12 +235,15 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
 {
     const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
                                            .sync = cli_sync(cli)};
-    if (GIVEN(cli, prefix) == (count > 0))
-        return cli_fail(CLI_USAGE, "expected keys, or --prefix");
+    const bool has_prefix = GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] != '\0';
+    if (GIVEN(cli, prefix) && !has_prefix && !GIVEN(cli, all))
+        return cli_fail(CLI_USAGE, "--prefix: it is empty; deleting all keys needs --all");
+    if ((count > 0) + has_prefix + GIVEN(cli, all) != 1)
+        return cli_fail(CLI_USAGE, "expected keys, or --prefix, or --all");
     if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
         return cli_fail(CLI_USAGE,
                         "--if-revision needs exactly one key and a revision of at least 1");
-    if (GIVEN(cli, prefix))
+    if (count == 0)
         return delete_prefix(cli);
     enum cli_exit result = CLI_OK;
     for (int i = 0; result == CLI_OK && i < count; i++) {
@@ -266,7 +262,7 @@ const struct command command_del = {
     .name = "del",
     .operands = "[KEY...]",
     .summary = "delete keys, or all keys with a prefix",
-    .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(yes),
+    .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(all) | WITH(yes),
     .operands_max = OPERANDS_MANY,
     .needs = NEEDS_STORE,
     .run = del,

@@ -10,6 +10,7 @@
 
 #include "base/escape.h"
 #include "base/status.h"
+#include "base/utf8.h"
 
 #define PRINT_LINE_BYTES 8192 /* room for paths; longer lines are truncated */
 
@@ -25,6 +26,28 @@ static inline void print_line(FILE *file, const char *format, ...)
     size_t size = escape_write(line, sizeof line - 1, varve_slice_str(text), ESCAPE_TEXT);
     line[size++] = '\n';
     fwrite(line, 1, size, file);
+}
+
+/* Prints JSON text, with \uNNNN for the controls that JSON need not escape, such as U+009B. Returns
+ * false if writing fails. */
+static inline bool print_json_text(FILE *file, struct varve_slice json)
+{
+    while (json.size > 0) {
+        char escaped[16];
+        struct varve_slice rest = json;
+        size_t size = 0;
+        while (rest.size > 0 && (size = rest.data[0] == '\n' ? 1 : escape_plain_size(rest)) > 0)
+            rest = varve_slice_of(rest.data + size, rest.size - size);
+        size = rest.size > 0 && utf8_char_size(rest) == 0 ? 1 : utf8_char_size(rest);
+        const size_t plain = json.size - rest.size,
+                     written = escape_write(escaped, sizeof escaped,
+                                            varve_slice_of(rest.data, size), ESCAPE_JSON);
+        if (fwrite(json.data, 1, plain, file) != plain ||
+            fwrite(escaped, 1, written, file) != written)
+            return false;
+        json = varve_slice_of(rest.data + size, rest.size - size);
+    }
+    return true;
 }
 
 #endif

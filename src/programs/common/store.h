@@ -48,6 +48,16 @@ struct store {
     const struct store_ops *ops;
 };
 
+/* Opens the server or directory that `options->url` names. A directory is named by a path with a
+ * slash, or holds a store. A token file or CA file that is NULL comes from its variable. Warns on
+ * stderr if a token would travel unencrypted. VARVE_INVALID: a bad name or variable. */
+MUST_CHECK enum varve_status store_open(const struct varve_client_options *options,
+                                        struct varve_options engine, struct store **ret_store,
+                                        struct varve_error *ret_error);
+/* If `*text` is NULL, sets it to the variable, if there is one. VARVE_INVALID: that is empty. */
+MUST_CHECK enum varve_status store_read_variable(const char *name, const char **text,
+                                                 struct varve_error *ret_error);
+
 /* Opens a handle to a server. The caller frees it with store->ops->close. The strings in `options`
  * are borrowed until then. */
 MUST_CHECK enum varve_status store_open_server(const struct varve_client_options *options,

@@ -84,7 +84,7 @@ static int run_dump(char *kind, int count, char **arguments)
     char path[FILENAME_BYTES_MAX], name[] = "dump";
     size_t size = count == 2 ? strlen(arguments[1]) : 0;
     if (count != 2 || size >= sizeof path) {
-        fprintf(stderr, "usage: %s FILE\n", arguments[0]);
+        print_line(stderr, "usage: %s FILE", arguments[0]);
         return TOOL_USAGE;
     }
     snprintf(path, sizeof path, "%s", arguments[1]);

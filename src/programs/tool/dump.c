@@ -42,7 +42,8 @@ static void put_json(struct dump *dump, const struct json_writer *writer)
 {
     if (json_writer_status(writer) != VARVE_OK)
         dump->status = VARVE_NO_MEMORY;
-    put(dump, dump->line.data, dump->line.size);
+    if (dump->status == VARVE_OK && !print_json_text(stdout, buf_slice(&dump->line)))
+        dump->status = VARVE_IO;
     put(dump, "\n", 1);
 }
 

@@ -234,19 +234,6 @@ static void run_worker(struct thread_job *job)
     }
 }
 
-static enum varve_status open_store(const struct stress *stress, struct store **ret_store,
-                                    struct varve_error *ret_error)
-{
-    if (strstr(stress->target, "://") == NULL)
-        return store_open_directory(stress->target, &stress->engine, ret_store, ret_error);
-    struct varve_client_options options;
-    varve_client_options_init(&options);
-    options.url = stress->target;
-    options.token_file = getenv("VARVE_CLIENT_TOKEN_FILE");
-    options.ca_file = getenv("VARVE_CACERT");
-    return store_open_server(&options, ret_store, ret_error);
-}
-
 /* Runs all workers until model->stops is set. */
 static void run_workers(const struct stress *stress, struct store *store)
 {
@@ -294,8 +281,9 @@ static void run_process(const struct stress *stress)
     struct stress_model *model = stress->model;
     struct varve_error error = {0};
     struct store *store = NULL;
-    if (open_store(stress, &store, &error) != VARVE_OK) {
-        stress_fail(model, "%s: %s", error.path, error.text);
+    const struct varve_client_options server = {.url = stress->target, .retry = true};
+    if (store_open(&server, stress->engine, &store, &error) != VARVE_OK) {
+        stress_fail(model, "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
         return;
     }
     stress_settle(model, store);

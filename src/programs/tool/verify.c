@@ -78,8 +78,8 @@ static int json_end(struct findings *findings, enum varve_status status,
     json_member_text(w, "status", varve_status_name(status));
     json_write_object_end(w);
     enum varve_status written = json_writer_status(w);
-    if (written == VARVE_OK)
-        printf("%.*s\n", (int)findings->text.size, (const char *)findings->text.data);
+    if (written == VARVE_OK && print_json_text(stdout, buf_slice(&findings->text)))
+        putchar('\n');
     buf_deinit(&findings->text);
     return tool_exit_of(written == VARVE_OK ? status : written);
 }

@@ -69,6 +69,8 @@ static enum exchange_step finish_first(struct exchange *exchange, enum varve_sta
         (void)scan_explain(exchange->scan, status, &exchange->problem);
         return exchange_refuse(exchange);
     }
+    exchange->response.has_revision = true;
+    exchange->response.revision = exchange->scan->revision;
     turn(exchange);
     meter_add(&exchange->loop->meter.streams_started, 1);
     exchange->response.streams = true;

@@ -1,6 +1,6 @@
-/* An open store locks its directory with flock. /proc/locks names the process that holds the lock,
- * /proc/PID/fd lists its sockets, and /proc/net/tcp gives their addresses. */
-#include "programs/cli/lock_holder.h"
+/* Decides whether a name means a server or a directory. A mistake in the name must not create a
+ * store: the keys would never reach the server, and a get would even find them. */
+#include "programs/common/store.h"
 
 #include <arpa/inet.h>
 #include <dirent.h>
@@ -10,6 +10,16 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+#include "format/filename.h"
+#include "os/loopback.h"
+#include "programs/common/print_line.h"
+
+#define HINT_BYTES 160u
+#define SERVER_HINT "a server's address must begin with http:// or https://"
+
+/* An open store locks its directory with flock. /proc/locks names the process that holds the lock,
+ * /proc/PID/fd lists its sockets, and /proc/net/tcp gives their addresses. */
 
 #define LISTENS 0x0au /* TCP_LISTEN */
 #define ADDRESS_BYTES (INET6_ADDRSTRLEN + 8)
@@ -97,7 +107,9 @@ static void append_addresses(long pid, const char *table, char *text, size_t siz
         (void)fclose(sockets);
 }
 
-void holder_describe(const char *directory, char *ret_text, size_t size)
+/* Describes the process that has the store open: " (process 12, which listens on 127.0.0.1:7070)".
+ * Omits details that this user may not see. If nothing is known, the text is empty. */
+static void holder_describe(const char *directory, char *ret_text, size_t size)
 {
     struct stat info;
     char addresses[2 * ADDRESS_BYTES] = "";
@@ -111,4 +123,59 @@ void holder_describe(const char *directory, char *ret_text, size_t size)
         snprintf(ret_text, size, " (process %ld, which listens on %s)", pid, addresses);
     else
         snprintf(ret_text, size, " (process %ld)", pid);
+}
+
+enum varve_status store_read_variable(const char *name, const char **text,
+                                      struct varve_error *ret_error)
+{
+    if (*text != NULL || (*text = getenv(name)) == NULL || **text != '\0')
+        return VARVE_OK;
+    return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                     "%s is empty; unset it to get the default", name);
+}
+
+static enum varve_status open_server(struct varve_client_options options, struct store **ret_store,
+                                     struct varve_error *ret_error)
+{
+    enum varve_status status =
+        store_read_variable("VARVE_CLIENT_TOKEN_FILE", &options.token_file, ret_error);
+    if (status == VARVE_OK)
+        status = store_read_variable("VARVE_CACERT", &options.ca_file, ret_error);
+    if (status == VARVE_OK)
+        status = store_open_server(&options, ret_store, ret_error);
+    if (status == VARVE_OK && options.token_file != NULL &&
+        strncmp(options.url, "http://", 7) == 0 && !host_is_loopback(options.url + 7))
+        print_line(stderr, "warning: the token goes to %s unencrypted; use https://", options.url);
+    return status;
+}
+
+static bool is_store(const char *directory)
+{
+    char path[FILENAME_BYTES_MAX];
+    return filename_path(path, directory, FILE_CURRENT, 0) == VARVE_OK && access(path, F_OK) == 0;
+}
+
+enum varve_status store_open(const struct varve_client_options *options,
+                             struct varve_options engine, struct store **ret_store,
+                             struct varve_error *ret_error)
+{
+    const char *name = options->url;
+    char hint[HINT_BYTES] = "";
+    if (strstr(name, "://") != NULL)
+        return open_server(*options, ret_store, ret_error);
+    if (!is_store(name) && strchr(name, '/') == NULL)
+        return error_set(ret_error, VARVE_INVALID, name, STATUS_NO_OFFSET,
+                         "there is no store here; " SERVER_HINT
+                         ", and the path of a new store needs a slash: ./%.200s",
+                         name);
+    const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
+    engine.create_if_missing &= !may_be_host;
+    enum varve_status status = store_open_directory(name, &engine, ret_store, ret_error);
+    if (status == VARVE_LOCKED)
+        holder_describe(name, hint, sizeof hint);
+    else if (status == VARVE_NOT_FOUND && may_be_host)
+        snprintf(hint, sizeof hint, " (" SERVER_HINT ")");
+    const size_t used = strlen(ret_error->text);
+    snprintf(ret_error->text + used, sizeof ret_error->text - used, "%s", hint);
+    return status;
 }

@@ -1,0 +1,349 @@
+"""Mistakes with the programs, and traps that others set for them, must do no harm in silence."""
+
+import glob
+import json
+import os
+import pathlib
+import pty
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+import unittest
+
+import harness
+from case_access import write_private
+from case_cli import TIMEOUT_S, run_varve, varve_path
+
+USER = 4711
+EXPIRES_AT = int(time.time()) + 1000000
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+
+def program(name):
+    return os.path.join(os.path.dirname(varve_path()), name)
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.dir = tempfile.mkdtemp(prefix="varve-mistakes-")
+        self.addCleanup(shutil.rmtree, self.dir)
+
+    def call(self, name, *args, env=None, given=b""):
+        return subprocess.run([program(name), *args], cwd=self.dir, input=given, check=False,
+                              env=harness.clean_env(env or {}), capture_output=True,
+                              timeout=TIMEOUT_S)
+
+    def well(self, name, *args, **more):
+        done = self.call(name, *args, **more)
+        self.assertEqual(done.returncode, 0, (args, done.stderr))
+        return done.stdout
+
+    def serve(self, *args):
+        daemon = harness.Daemon(list(args))
+        self.addCleanup(daemon.remove)
+        return "http://127.0.0.1:%d" % daemon.start().port
+
+    def until(self, condition):
+        end = time.monotonic() + TIMEOUT_S
+        while not condition():
+            self.assertLess(time.monotonic(), end)
+            time.sleep(0.02)
+
+
+class Empty(Case):
+    """The options come from the help texts, so that a new one cannot be forgotten."""
+
+    def options(self, *args):
+        return re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)(?:=| \S)", self.well(*args).decode())
+
+    def commands(self, name):
+        return re.findall(r"(?m)^  ([a-z]+) ", self.well(name, "--help").decode())
+
+    def refused(self, *args, says="", **more):
+        done = self.call(*args, **more)
+        self.assertEqual(done.returncode, 2, (args, more, done.stderr))
+        self.assertIn(says.encode(), done.stderr.split(b"\n")[0], args)
+
+    def test_every_option(self):
+        lines = [["varved"], ["varve-bench"], ["varve"]]
+        lines += [[name, command] for name in ("varve", "varve-tool")
+                  for command in self.commands(name) if command != "serve"]
+        count = 0
+        for line in lines:
+            for option in self.options(*line, "--help"):
+                count += 1
+                if option == "--prefix":
+                    line = [*line, "--url", "http://127.0.0.1:1"]
+                for rest in ([option, ""], [option + "="], [option, "--no-sync"], [option]):
+                    if line == ["varved"] and rest != [option + "="] and option != "--data-dir":
+                        continue  # a switch needs no value
+                    self.refused(*line, *rest, says=option)
+        self.assertGreater(count, 90)
+        self.assertEqual(os.listdir(self.dir), [])
+
+    def test_every_variable(self):
+        for option in self.options("varved", "--help"):
+            name = "VARVE" + option[1:].upper().replace("-", "_")
+            self.refused("varved", "--check-config", env={name: ""}, says=name)
+        for name in ("VARVE_URL", "VARVE_CACERT", "VARVE_CLIENT_TOKEN_FILE"):
+            self.refused("varve", "count", env={name: ""}, says=name)
+        for url in ("http://", "https:///", "http://:7070"):
+            self.refused("varve", "count", env={"VARVE_URL": url}, says="host is missing")
+
+    def test_every_operand(self):
+        for command in self.commands("varve"):
+            self.refused("varve", "--url", "./new", command, "")
+        for command in self.commands("varve-tool"):
+            for operands in ([""], ["./new", ""], ["", "./new"]):
+                self.refused("varve-tool", command, *operands, says="empty")
+        self.assertEqual(os.listdir(self.dir), [])
+
+    def test_deleting_all_keys_has_a_word_of_its_own(self):
+        at = "varve", "--url", "./data"
+        self.well(*at, "put", "a", "")
+        self.refused(*at, "del", "--prefix", "", "--yes", says="--all")
+        for args in (["--yes"], ["--all"], ["--all", "--yes=false"], ["--all", "-y", "a"],
+                     ["--all", "-y", "--prefix", "b"], ["--key64", "-y", "--prefix", "=="]):
+            self.refused(*at, "del", *args)
+        self.assertEqual(self.well(*at, "count"), b"1\n")
+        self.well(*at, "del", "--all", "--yes")
+        self.assertEqual(self.well(*at, "count"), b"0\n")
+
+    def test_durations_need_their_unit(self):
+        self.refused("varve", "put", "k", "v", "--ttl", "10", says="duration")
+        self.refused("varve-tool", "stress", "--kill-every", "10", "./new", says="duration")
+        self.refused("varve-bench", "--duration=10", says="duration")
+
+
+class Places(Case):
+    def test_host_name_does_not_become_a_store(self):
+        os.mkdir(self.dir + "/localhost")
+        for name in ("db.example", "localhost", "db:7070", "db:7070/", "http:/db"):
+            for args in (["varve", "--url", name, "put", "k", "v"],
+                         ["varve-tool", "stress", "--operations=1", name]):
+                done = self.call(*args)
+                self.assertNotEqual(done.returncode, 0, args)
+                self.assertIn(b"must begin with http://", done.stderr + done.stdout)
+        self.assertEqual(glob.glob(self.dir + "/**/*", recursive=True), [self.dir + "/localhost"])
+
+    def test_only_writes_create_a_store(self):
+        at = "varve", "--url", "./data"
+        for args, given in ((["count"], b""), (["del", "k"], b""), (["shell"], b"ls\nget k\n"),
+                            (["import", "--dry-run"], b'{"count":0}\n'), (["compact"], b"")):
+            self.call(*at, *args, given=given)
+            self.assertEqual(os.listdir(self.dir), [], args)
+        self.well(*at, "shell", given=b"put k v\nget k\n")
+        self.assertEqual(self.well("varve", "--url", "data", "get", "k"), b"v")
+
+    def test_no_option_is_lost(self):
+        at = "varve", "--url", "./data"
+        self.assertEqual(self.call(*at, "serve", "--check-config").returncode, 2)
+        self.assertEqual(self.call(*at, "shell", given=b"put --url ./other k v\n").returncode, 2)
+        self.well(*at, "--key64", "shell", given=b"put YQ v\n")
+        self.assertEqual(self.well(*at, "ls"), b"a\n")
+
+    def test_token_over_plain_http(self):
+        write_private(self.dir + "/token", "secret\n")
+        env = {"http_proxy": "http://127.0.0.1:1", "https_proxy": "http://127.0.0.1:1"}
+        for url, warns in (("http://db.example", True), ("https://db.example", False),
+                           ("http://localhost:1", False)):
+            done = self.call("varve", "--url", url, "--token-file", "token", "health", env=env)
+            self.assertEqual(b"unencrypted" in done.stderr, warns, url)
+
+
+class Shell(Case):
+    def test_script_reports_its_failure(self):
+        for script, code in ((b"GET none\nquit\n", 0), (b"get none\nput b 2\n", 1),
+                             (b"putt\nput b 2\nquit\n", 2), (b"put 'b\n\n", 2),
+                             (b"put a 2 --if-absent\nget none\nexit\n", 5), (b"del a\0b\n", 2)):
+            done = self.call("varve", "--url", "./data", "shell", given=b"put a 1\n" + script)
+            self.assertEqual(done.returncode, code, script)
+
+    def test_ctrl_c_ends_only_the_line_or_the_command(self):
+        url = self.serve()
+        child, terminal = pty.fork()
+        if child == 0:
+            signal.alarm(TIMEOUT_S)
+            os.execve(varve_path(), ["varve", "--url", url, "shell"],
+                      harness.clean_env({"TERM": "dumb", "HOME": self.dir}))
+        self.addCleanup(os.close, terminal)
+
+        def is_asleep():
+            return pathlib.Path("/proc/%d/stat" % child).read_text("ascii").split()[2] == "S"
+
+        for typed, shows in ((b"", b"varve> "), (b"put lost 1", b"lost 1"), (b"\3", b"varve> "),
+                             (b"top\n", b"level"), (b"\3", b"varve> "),
+                             (b"put lost\n", b"Ctrl-D"), (b"\3", b"varve> "),
+                             (b"put after 1\n", b"varve> "), (b"quit\n", b"quit")):
+            self.until(is_asleep)
+            os.write(terminal, typed)
+            shown = b""
+            while shows not in shown:
+                shown += os.read(terminal, 65536)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        self.assertEqual(run_varve(url, "ls").stdout, b"after\n")
+        self.assertIn("top", pathlib.Path(self.dir, ".varve_history").read_text("utf-8"))
+
+
+def export_of(items):
+    lines = [{"key": key, "value": harness.b64(value), "expires_at": EXPIRES_AT}
+             for key, value in items]
+    return "\n".join(map(json.dumps, [*lines, {"count": len(lines)}])).encode() + b"\n"
+
+
+class Transfer(Case):
+    def test_small_limits(self):
+        """The value of k/large fits into a body only without base64."""
+        at = "varve", "--url", self.serve("--max-body-bytes=4K", "--sync=false")
+        text = export_of([*(("k/%03d" % i, bytes(100)) for i in range(300)),
+                          ("k/large", bytes(4000))])
+        self.well(*at, "put", "k/150", "old")
+        self.assertIn(b"300 keys written, 1 existing",
+                      self.call(*at, "import", "--if-absent", given=text).stderr)
+        self.assertIn(b"0 keys written, 301 existing",
+                      self.call(*at, "import", "--if-absent", given=text).stderr)
+        self.assertEqual(self.well(*at, "get", "k/150"), b"old")
+        self.well(*at, "import", given=text)
+        items = [json.loads(line) for line in self.well(*at, "export").splitlines()[:-1]]
+        self.assertEqual([item["value"] for item in items],
+                         [json.loads(line)["value"] for line in text.splitlines()[:-1]])
+        self.assertAlmostEqual(items[-1]["expires_at"], EXPIRES_AT, delta=TIMEOUT_S)
+        done = self.call(*at, "import", given=export_of([("huge", bytes(5000))]))
+        self.assertEqual((done.returncode, b"huge" in done.stderr), (4, True))
+        self.well(*at, "del", "--prefix", "k/", "--yes")
+        self.assertEqual(self.well(*at, "count"), b"0\n")
+
+    def test_batch_checks_the_count_of_an_export(self):
+        text = export_of([("a", b""), ("b", b"")])
+        at = "varve", "--url", "./data", "batch"
+        self.assertEqual(self.call(*at, given=text.split(b"\n", 1)[1]).returncode, 2)
+        self.well(*at, given=text)
+
+    def test_reader_that_pauses(self):
+        url = self.serve("--stream-idle-ms=100ms", "--sync=false")
+        at = "varve", "--url", url
+        keys = ["k/%02d" % i for i in range(24)]
+        self.well(*at, "import", given=export_of((key, bytes(1 << 19)) for key in [*keys, "l"]))
+
+        def cancelled():
+            return json.loads(self.well(*at, "stats", "--json"))["server"]["scans"]["idle"]
+
+        for code in (0, 7):
+            before = cancelled()
+            with subprocess.Popen([varve_path(), *at[1:], "export", "k/"], stdout=subprocess.PIPE,
+                                  stderr=subprocess.PIPE) as export:
+                self.until(lambda before=before: cancelled() > before)
+                if code != 0:
+                    self.well(*at, "put", "other", "v")
+                text, said = export.communicate(timeout=TIMEOUT_S)
+            *items, end = map(json.loads, text.splitlines())
+            self.assertEqual(([item["key"] for item in items], end["count"]), (keys, len(keys)))
+            self.assertEqual((export.returncode, b"paused" in said), (code, code != 0), said)
+
+
+class Controls(Case):
+    def test_tool_prints_none(self):
+        key, store = "a\x9b2J\x1b]0;x\x07\u202e", "./s\x9b\x1b"
+        self.well("varve", "--url", store, "shell", given=("put '%s' '%s'\nflush\n"
+                                                           % (key, key)).encode())
+        [table], [manifest] = (glob.glob(self.dir + "/*/" + n) for n in ("*.sst", "manifest-*"))
+        lines = [["dump", "sst", table], ["dump", "manifest", manifest], ["verify", store]]
+        for args in [*lines, *([*line, "--json"] for line in lines), ["repair", store],
+                     ["backup", store, store + "2"], ["restore", store, store], ["dump", key, key],
+                     ["verify", "--" + key]]:
+            done = self.call("varve-tool", *args)
+            self.assertNotRegex((done.stdout + done.stderr).decode(), "[\x9b\x1b\x07\u202e]", args)
+        self.assertEqual(json.loads(self.well("varve-tool", *lines[0], "--json"))["key"], key)
+
+
+@unittest.skipUnless(os.geteuid() == 0, "needs root")
+class Root(Case):
+    """Root works on a store of another user, who cannot even reach it by its path."""
+
+    def make(self, name, owner):
+        self.well("varve", "--url", "./" + name, "put", "k", name)
+        self.give(name, owner)
+
+    def give(self, name, owner):
+        subprocess.run(["chown", "-hR", "%d:%d" % (owner, owner), name], cwd=self.dir, check=True)
+
+    def files_of_user(self):
+        return [path for path in pathlib.Path(self.dir).rglob("*") if not path.is_symlink()
+                and path.is_file() and path.stat().st_uid == USER]
+
+    def test_links_in_a_store_give_nothing_away(self):
+        secret = b"only root may read this\n" * 300
+        write_private(self.dir + "/secret", secret.decode())
+        self.make("model", USER)
+        self.well("varve-tool", "backup", "model", "model-backup")
+        salvage = "--recovery-mode=salvage", "--accept-data-loss"
+        for number, (link, pattern) in enumerate(
+                (link, pattern) for link in (os.symlink, os.link)
+                for pattern in ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")):
+            store, backup, new = ("%s/%s%d" % (self.dir, n, number) for n in "sbn")
+            os.mkdir(new)
+            for model, copy in (("/model", store), ("/model-backup", backup)):
+                shutil.copytree(self.dir + model, copy)
+                self.give(copy, USER)
+                for path in glob.glob(copy + "/" + pattern):
+                    os.remove(path)
+                    link(self.dir + "/secret", path)
+            self.give(new, USER)
+            daemon = subprocess.Popen(
+                [program("varved"), "--data-dir", store, "--drain-delay-ms=0", *salvage,
+                 "--listen=127.0.0.1:%d" % harness.free_port()], stderr=subprocess.PIPE)
+            with daemon:
+                next((line for line in daemon.stderr if b"ready" in line), None)
+                daemon.terminate()
+                daemon.communicate()
+            self.call("varve-tool", "repair", "--accept-data-loss", store)
+            self.call("varve-tool", "restore", backup, new)
+            self.call("varve", "--url", store, "put", "k", "v")
+            for path in self.files_of_user():
+                self.assertNotIn(secret[:20], path.read_bytes(), (link, pattern, path))
+            self.assertEqual(pathlib.Path(self.dir, "secret").read_bytes(), secret)
+
+    def test_link_in_place_of_the_store(self):
+        self.make("of-root", 0)
+        self.make("own", USER)
+        self.well("varve-tool", "backup", "of-root", "backup")
+        os.makedirs(self.dir + "/home/new")
+        for name in ("of-root", "backup", "own"):
+            os.symlink("../" + name, self.dir + "/home/" + name)
+        self.give("home", USER)
+        for args in (["varve-tool", "restore", "home/backup", "home/new"],
+                     ["varve-tool", "repair", "home/of-root"],
+                     ["varve", "--url", "home/of-root", "put", "k", "v"]):
+            self.assertIn(b"symbolic link", self.call(*args).stderr, args)
+        self.assertEqual(self.well("varve", "--url", "home/own", "get", "k"), b"own")
+
+    def test_new_files_belong_to_the_owner(self):
+        self.make("store", USER)
+        self.well("varve-tool", "backup", "store", "backup")
+        os.remove(self.dir + "/store/CURRENT")
+        os.mkdir(self.dir + "/new")
+        self.give("new", USER)
+        self.well("varve-tool", "repair", "store")
+        self.well("varve-tool", "restore", "backup", "new")
+        for name in ("store", "new"):
+            self.assertEqual(self.well("varve", "--url", name, "get", "k"), b"store")
+            self.assertEqual({(path.stat().st_uid, path.stat().st_gid)
+                              for path in pathlib.Path(self.dir, name).rglob("*")}, {(USER, USER)})
+
+
+class Package(Case):
+    def test_purge_stays_within_dpkg_root(self):
+        """The script runs with a debconf that says yes, and an rm that only prints."""
+        module = pathlib.Path(self.dir, "confmodule")
+        module.write_text("db_fset() { :; }; db_input() { :; }; db_go() { :; }\n"
+                          "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
+                          "ascii")
+        script = (ROOT / "config/debian/varved.postrm").read_text("utf-8")
+        script = script.replace("/usr/share/debconf/confmodule", str(module))
+        removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
+                                          env={"DPKG_ROOT": "/an image", "PATH": self.dir})
+        self.assertIn("/an image/var/lib/private/varve\n", removed)
+        self.assertEqual({line[:18] for line in removed.splitlines()}, {"/an image/var/lib/"})
