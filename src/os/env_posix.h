@@ -28,7 +28,4 @@ int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int fla
 /* Returns an O_PATH descriptor, or -1 with errno. No other user's link misleads root. */
 int posix_open_dir(const struct posix_name *at, bool no_links);
 
-enum varve_status posix_lock(struct env *env, const char *path, struct env_lock **ret_lock);
-void posix_unlock(struct env *env, struct env_lock *lock); /* accepts NULL */
-
 #endif

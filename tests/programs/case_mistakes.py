@@ -310,15 +310,15 @@ class Root(Case):
         self.make("of-root", 0)
         self.make("own", USER)
         self.well("varve-tool", "backup", "of-root", "backup")
-        os.makedirs(self.dir + "/home/new")
+        os.makedirs(self.dir + "/user/new")
         for name in ("of-root", "backup", "own"):
-            os.symlink("../" + name, self.dir + "/home/" + name)
-        self.give("home", USER)
-        for args in (["varve-tool", "restore", "home/backup", "home/new"],
-                     ["varve-tool", "repair", "home/of-root"],
-                     ["varve", "--url", "home/of-root", "put", "k", "v"]):
+            os.symlink("../" + name, self.dir + "/user/" + name)
+        self.give("user", USER)
+        for args in (["varve-tool", "restore", "user/backup", "user/new"],
+                     ["varve-tool", "repair", "user/of-root"],
+                     ["varve", "--url", "user/of-root", "put", "k", "v"]):
             self.assertIn(b"symbolic link", self.call(*args).stderr, args)
-        self.assertEqual(self.well("varve", "--url", "home/own", "get", "k"), b"own")
+        self.assertEqual(self.well("varve", "--url", "user/own", "get", "k"), b"own")
 
     def test_new_files_belong_to_the_owner(self):
         self.make("store", USER)
