@@ -744,7 +744,7 @@ paths:
               example:
                 name: varve
                 version: 0.1.0
-                format_version: 1
+                format_version: 2
                 build: {compiler: 12.2.0, libmicrohttpd: 0.9.75, jansson: '2.14'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}

@@ -86,8 +86,9 @@ struct varve_verify_report {
     uint64_t revision; /* the newest commit */
     uint64_t tables, blocks, entries, table_bytes;
     uint64_t segments, frames;
-    uint64_t problems;   /* number of damaged places found */
-    uint64_t unfinished; /* torn tails of manifest and log, which the next open truncates */
+    uint64_t range_tombstones; /* in the manifest */
+    uint64_t problems;         /* number of damaged places found */
+    uint64_t unfinished;       /* torn tails of manifest and log, which the next open truncates */
 };
 /* Called for each finding, which is borrowed until the call returns. */
 typedef void (*varve_verify_fn)(void *context, const struct varve_error *found, bool is_damage);

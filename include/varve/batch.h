@@ -36,8 +36,26 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_put_expiring(struct var
                                                                       struct varve_slice key,
                                                                       struct varve_slice value,
                                                                       uint64_t expires_at);
+/* The same in milliseconds: Unix milliseconds, or a result of varve_expiry_after_ms. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_put_expiring_ms(struct varve_batch *batch,
+                                                                         struct varve_slice key,
+                                                                         struct varve_slice value,
+                                                                         uint64_t expires_at_ms);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_batch *batch,
                                                                 struct varve_slice key);
+
+#define VARVE_BATCH_RANGES_MAX 100u
+
+/* Deletes all keys from `start` (inclusive) to `end` (exclusive), in a time that does not depend on
+ * their number. An empty slice means no bound, so two empty ones delete everything. It also deletes
+ * the batch's earlier writes in the range, but not its later ones. The disk space is freed in the
+ * background. VARVE_INVALID: `start` is not below `end`. VARVE_TOO_LARGE: a bound is longer than
+ * VARVE_KEY_BYTES_MAX, or the batch has VARVE_BATCH_RANGES_MAX ranges already. VARVE_NO_MEMORY. A
+ * failure leaves the batch unchanged. Writing the batch fails with VARVE_BUSY if the store would
+ * have more than 1,024 `range_tombstones` (see varve_stats). */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete_range(struct varve_batch *batch,
+                                                                      struct varve_slice start,
+                                                                      struct varve_slice end);
 
 /*
  * Conditions on the state of keys before the batch, checked atomically with the write. If one does

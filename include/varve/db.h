@@ -61,9 +61,10 @@ enum varve_sync { VARVE_SYNC_DEFAULT, VARVE_SYNC_ON, VARVE_SYNC_OFF };
  * VARVE_OUTCOME_UNKNOWN: the write is not visible now, but may be after a restart. After any other
  * failure nothing was written:
  * VARVE_CONFLICT: a condition of the batch does not hold (see varve_batch_check_held).
- * VARVE_IO, VARVE_CORRUPT: the key in a condition cannot be read. VARVE_BUSY: the write queue is
- * full, or a flush that writes wait for has failed. VARVE_INVALID, VARVE_TOO_LARGE, VARVE_NO_SPACE,
- * VARVE_READ_ONLY, VARVE_CLOSED, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+ * VARVE_IO, VARVE_CORRUPT: the key in a condition cannot be read. VARVE_BUSY: the write queue or
+ * the list of range tombstones is full, or a flush that writes wait for has failed. VARVE_INVALID,
+ * VARVE_TOO_LARGE, VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_CLOSED, VARVE_NO_MEMORY, VARVE_NO_FILES.
+ */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_put(struct varve_db *db, struct varve_slice key,
                                                        struct varve_slice value,
                                                        enum varve_sync sync,
@@ -83,7 +84,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_write(struct varve_db *db,
 struct varve_value {
     struct varve_slice data; /* borrowed until varve_value_release */
     uint64_t revision;
-    uint64_t expires_at; /* unix seconds; 0: never */
+    uint64_t expires_at;    /* Unix seconds, rounded up; 0: never */
+    uint64_t expires_at_ms; /* the same in milliseconds, at most UINT64_MAX; 0: never */
     /* The size of the blocks that were read from files and unpacked for this get. It may be large
      * even if the value is small, and is also set with VARVE_NOT_FOUND. */
     size_t read_bytes;
@@ -143,6 +145,9 @@ VARVE_API uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds);
 /* Converts a result of varve_expiry_after to Unix seconds. This is the expiry time that you get
  * when you read the key. */
 VARVE_API uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at);
+/* The same two for varve_batch_put_expiring_ms. The key lives exactly `ms` milliseconds. */
+VARVE_API uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms);
+VARVE_API uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms);
 
 /* The version of the library ("1.2.3"), and of the newest format on disk that it supports. */
 VARVE_API const char *varve_version(void);

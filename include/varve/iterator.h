@@ -77,7 +77,9 @@ VARVE_API void varve_iterator_pause(struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_key(const struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_value(const struct varve_iterator *it);
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
-VARVE_API uint64_t varve_iterator_expires_at(const struct varve_iterator *it); /* 0: never */
+/* As the members of struct varve_value with these names. */
+VARVE_API uint64_t varve_iterator_expires_at(const struct varve_iterator *it);
+VARVE_API uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it);
 
 /* How many blocks, table files and keys an iterator with `skip_damaged` has found unreadable so
  * far. 0: nothing was skipped. */

@@ -23,44 +23,35 @@ _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->res
                "the pin must fit into a value's reserved words");
 
 /* Returns VARVE_NOT_FOUND if the entry that was found is a tombstone or has expired. Otherwise
- * moves its expiry time, if any, from the front of lookup->value to lookup->expires_at. */
+ * moves its expiry time, if any, from the front of lookup->value to lookup->expiry. */
 static enum varve_status lookup_resolve(struct lookup *lookup,
                                         const struct varve_snapshot *snapshot)
 {
-    uint64_t now_ms = 0;
-    switch (entry_tag_kind(lookup->tag)) {
-    case ENTRY_DELETE:
-        return VARVE_NOT_FOUND;
-    case ENTRY_PUT:
+    const enum entry_kind kind = entry_tag_kind(lookup->tag);
+    if (!entry_kind_expires(kind))
+        return kind == ENTRY_DELETE ? VARVE_NOT_FOUND : VARVE_OK;
+    if (!entry_take_expiry(kind, &lookup->value, &lookup->expiry))
+        return status_raise(VARVE_CORRUPT);
+    const uint64_t now_ms =
+        snapshot != NULL ? snapshot->time_ms : core_store_time_ms(lookup->env->core);
+    if (!expiry_has_passed(lookup->expiry, now_ms))
         return VARVE_OK;
-    case ENTRY_PUT_EXPIRING:
-        if (lookup->value.size < ENTRY_EXPIRY_BYTES)
-            return status_raise(VARVE_CORRUPT);
-        lookup->expires_at = fixed64_decode(lookup->value.data);
-        now_ms = snapshot != NULL ? snapshot->time_ms : core_store_time_ms(lookup->env->core);
-        if (lookup->expires_at <= now_ms / 1000) {
-            enum varve_status status =
-                core_expiry_seen(lookup->env->core, lookup->expires_at, !lookup->must_not_wait);
-            return status == VARVE_OK ? VARVE_NOT_FOUND : status;
-        }
-        lookup->value.data += ENTRY_EXPIRY_BYTES;
-        lookup->value.size -= ENTRY_EXPIRY_BYTES;
-        return VARVE_OK;
-    case ENTRY_KIND_SEEK:
-        break;
-    }
-    return status_raise(VARVE_CORRUPT);
+    enum varve_status status =
+        core_expiry_seen(lookup->env->core, lookup->expiry.ms, !lookup->must_not_wait);
+    return status == VARVE_OK ? VARVE_NOT_FOUND : status;
 }
 
 /* Returns the value that was found, pinned. */
 static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_value *ret_value)
 {
     struct value_pin pin = {.db = db};
+    if (lookup->expiry.ms != 0)
+        lookup->expiry = expiry_to_unix(lookup->expiry, store_clock_lead_ms(&db->core.clock));
     struct varve_value value = {
         .data = lookup->value,
         .revision = entry_tag_sequence(lookup->tag),
-        .expires_at =
-            expiry_to_unix(lookup->expires_at, store_clock_lead_s(&lookup->env->core->clock)),
+        .expires_at = lookup->expiry.s,
+        .expires_at_ms = lookup->expiry.ms,
     };
     if (lookup->ref.pin != NULL) {
         pin.pinned = lookup->ref.pin;

@@ -7,10 +7,10 @@
 #include <varve/options.h>
 
 #include "base/slice.h"
+#include "format/range_tombstone.h"
 
-#define EXPIRY_BYTES 8u
-#define VALUE_BYTES_MAX (VARVE_VALUE_BYTES_MAX + EXPIRY_BYTES)
-#define OP_BYTES_MIN 3u /* kind, length of the key, one byte of key */
+#define VALUE_BYTES_MAX (VARVE_VALUE_BYTES_MAX + ENTRY_EXPIRY_BYTES)
+#define OP_BYTES_MIN 3u /* a delete of a key of one byte, or of all keys */
 
 size_t batch_op_encoded_size(const struct batch_op *op)
 {
@@ -52,30 +52,47 @@ enum varve_status batch_reader_init(struct batch_reader *reader, struct varve_sl
     return VARVE_OK;
 }
 
-static bool op_take(struct varve_slice *in, struct batch_op *ret_op)
+static bool op_is_valid(const struct batch_op *op)
+{
+    if (op->kind == ENTRY_DELETE_RANGE)
+        return range_is_valid(op->key, op->value);
+    return op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX &&
+           op->value.size <= VALUE_BYTES_MAX &&
+           (!entry_kind_expires(op->kind) || op->value.size >= ENTRY_EXPIRY_BYTES);
+}
+
+static enum varve_status op_take(struct varve_slice *in, struct batch_op *ret_op)
 {
     uint8_t kind = 0;
-    struct batch_op op = {0};
-    if (!slice_take_byte(in, &kind) || kind > ENTRY_KIND_MAX || !slice_take_prefixed(in, &op.key))
-        return false;
-    if (op.key.size == 0 || op.key.size > VARVE_KEY_BYTES_MAX)
-        return false;
-    op.kind = (enum entry_kind)kind;
-    if (op.kind != ENTRY_DELETE &&
-        (!slice_take_prefixed(in, &op.value) || op.value.size > VALUE_BYTES_MAX))
-        return false;
-    if (op.kind == ENTRY_PUT_EXPIRING && op.value.size < EXPIRY_BYTES)
-        return false;
+    if (!slice_take_byte(in, &kind))
+        return status_raise(VARVE_CORRUPT);
+    if (kind > ENTRY_DELETE_RANGE)
+        return status_raise(VARVE_UNSUPPORTED);
+    struct batch_op op = {.kind = (enum entry_kind)kind};
+    if (!slice_take_prefixed(in, &op.key) ||
+        (op.kind != ENTRY_DELETE && !slice_take_prefixed(in, &op.value)) || !op_is_valid(&op))
+        return status_raise(VARVE_CORRUPT);
     *ret_op = op;
-    return true;
+    return VARVE_OK;
 }
 
 enum varve_status batch_reader_next(struct batch_reader *reader, struct batch_op *ret_op)
 {
     if (reader->at == reader->count)
         return reader->rest.size == 0 ? VARVE_END : status_raise(VARVE_CORRUPT);
-    if (!op_take(&reader->rest, ret_op))
-        return status_raise(VARVE_CORRUPT);
-    reader->at++;
-    return VARVE_OK;
+    enum varve_status status = op_take(&reader->rest, ret_op);
+    reader->at += status == VARVE_OK;
+    return status;
+}
+
+enum varve_status batch_ranges_encode(struct varve_slice batch, uint64_t sequence, struct buf *out)
+{
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+    enum varve_status status = batch_reader_init(&reader, batch);
+    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
+        if (op.kind == ENTRY_DELETE_RANGE)
+            status =
+                range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence}, out);
+    return status == VARVE_END ? VARVE_OK : status;
 }

@@ -5,6 +5,7 @@
  *   batch: number of operations (fixed32, >= 1), then the operations
  *   operation: kind (1 byte, enum entry_kind), key (varint length, bytes),
  *              value (varint length, bytes; absent for ENTRY_DELETE)
+ *   ENTRY_DELETE_RANGE has its start as the key and its end as the value; both may be empty.
  *
  * A batch contains no sequence number; it gets one when it is committed.
  */
@@ -19,7 +20,7 @@
 struct batch_op {
     enum entry_kind kind;
     struct varve_slice key;
-    struct varve_slice value; /* includes the 8-byte expiry for ENTRY_PUT_EXPIRING */
+    struct varve_slice value; /* includes the 8-byte expiry of a put that has one */
 };
 
 /* Appends one operation. VARVE_NO_MEMORY leaves the buf unchanged. */
@@ -40,10 +41,16 @@ struct batch_reader {
  * `batch` must outlive the reader. */
 MUST_CHECK enum varve_status batch_reader_init(struct batch_reader *reader,
                                                struct varve_slice batch);
-/* VARVE_OK; VARVE_END after the last operation; VARVE_CORRUPT for trailing bytes, sizes out of
- * bounds, unknown kinds, key lengths of 0 or over VARVE_KEY_BYTES_MAX, values over
- * VARVE_VALUE_BYTES_MAX + 8 and expiring values under 8 bytes. */
+/* VARVE_OK; VARVE_END after the last operation; VARVE_UNSUPPORTED for an unknown kind;
+ * VARVE_CORRUPT for trailing bytes, sizes out of bounds, key lengths of 0 or over
+ * VARVE_KEY_BYTES_MAX, values over VARVE_VALUE_BYTES_MAX + 8, expiring values under 8 bytes, and
+ * ranges that fail range_is_valid. */
 MUST_CHECK enum varve_status batch_reader_next(struct batch_reader *reader,
                                                struct batch_op *ret_op);
+
+/* Appends the range deletions of a batch to `out`, as encoded tombstones with `sequence`.
+ * VARVE_NO_MEMORY, and the errors of batch_reader_next. */
+MUST_CHECK enum varve_status batch_ranges_encode(struct varve_slice batch, uint64_t sequence,
+                                                 struct buf *out);
 
 #endif

@@ -15,19 +15,23 @@
 #include <varve/slice.h>
 
 #include "base/coding.h"
+#include "base/slice.h"
 
 /* On disk; never renumber. */
 enum entry_kind {
     ENTRY_DELETE = 0,
     ENTRY_PUT = 1,
     ENTRY_PUT_EXPIRING = 2, /* the value begins with its expiry (fixed64, store time in seconds) */
-    ENTRY_KIND_MAX = ENTRY_PUT_EXPIRING,
+    ENTRY_PUT_EXPIRING_MS = 3, /* the same in milliseconds */
+    ENTRY_KIND_MAX = ENTRY_PUT_EXPIRING_MS,
+    /* Only in batches, never in an internal key; see range_tombstone.h. */
+    ENTRY_DELETE_RANGE = 4,
     /* For seek targets, never stored: sorts before all entries of the same key and sequence. */
     ENTRY_KIND_SEEK = 0xff,
 };
 
 #define ENTRY_TAG_BYTES 8u
-#define ENTRY_EXPIRY_BYTES 8u /* prefix of the value of an ENTRY_PUT_EXPIRING */
+#define ENTRY_EXPIRY_BYTES 8u /* prefix of the value of a put with expiry */
 #define ENTRY_SEQUENCE_MAX ((UINT64_C(1) << 56) - 1)
 #define ENTRY_KEY_BYTES_MAX (VARVE_KEY_BYTES_MAX + ENTRY_TAG_BYTES)
 
@@ -44,6 +48,47 @@ static inline enum entry_kind entry_tag_kind(uint64_t tag)
     return (enum entry_kind)(tag & 0xff);
 }
 
+static inline bool entry_kind_expires(enum entry_kind kind)
+{
+    return kind == ENTRY_PUT_EXPIRING || kind == ENTRY_PUT_EXPIRING_MS;
+}
+
+/* The time at which a put expires, in both units. A zeroed struct means never. */
+struct expiry {
+    uint64_t ms; /* UINT64_MAX if `s` is too large for milliseconds */
+    uint64_t s;  /* rounded up */
+    bool in_ms;  /* the unit in which it was given */
+};
+
+/* A time of 0 counts as 1, because it is past and does not mean "never". */
+static inline struct expiry expiry_of(uint64_t time, bool in_ms)
+{
+    time += time == 0;
+    if (in_ms)
+        return (struct expiry){.ms = time, .s = (time - 1) / 1000 + 1, .in_ms = true};
+    return (struct expiry){.ms = time <= UINT64_MAX / 1000 ? time * 1000 : UINT64_MAX, .s = time};
+}
+
+static inline bool expiry_has_passed(struct expiry expiry, uint64_t now_ms)
+{
+    return expiry.ms != 0 && expiry.ms <= now_ms;
+}
+
+/* Takes the expiry, in store time, off the front of the value of an entry of any kind. Returns
+ * false if the value is too short to hold it. */
+static inline bool entry_take_expiry(enum entry_kind kind, struct varve_slice *value,
+                                     struct expiry *ret_expiry)
+{
+    uint64_t time = 0;
+    *ret_expiry = (struct expiry){0};
+    if (!entry_kind_expires(kind))
+        return true;
+    if (!slice_take_fixed64(value, &time))
+        return false;
+    *ret_expiry = expiry_of(time, kind == ENTRY_PUT_EXPIRING_MS);
+    return true;
+}
+
 /* The next two functions return the parts of an internal key. The key must have at least
  * ENTRY_TAG_BYTES + 1 bytes; decoders check that. */
 static inline struct varve_slice entry_user_key(struct varve_slice internal_key)
@@ -56,6 +101,14 @@ static inline uint64_t entry_key_tag(struct varve_slice internal_key)
     assert(internal_key.size >= ENTRY_TAG_BYTES);
     return fixed64_decode(internal_key.data + internal_key.size - ENTRY_TAG_BYTES);
 }
+/* Builds, in `bytes`, the internal key that sorts before all entries of `user_key`. */
+static inline struct varve_slice entry_seek_key(uint8_t bytes[ENTRY_KEY_BYTES_MAX],
+                                                struct varve_slice user_key)
+{
+    fixed64_encode(slice_copy(bytes, user_key), UINT64_MAX);
+    return varve_slice_of(bytes, user_key.size + ENTRY_TAG_BYTES);
+}
+
 /* Orders keys like varve_slice_compare. Most keys differ in their first 16 bytes, and comparing
  * these as two integers costs less than calling memcmp. */
 static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
@@ -83,6 +136,21 @@ static inline bool entry_key_is_valid(struct varve_slice internal_key)
 {
     return internal_key.size > ENTRY_TAG_BYTES && internal_key.size <= ENTRY_KEY_BYTES_MAX &&
            (entry_key_tag(internal_key) & 0xff) <= ENTRY_KIND_MAX;
+}
+
+/* True for a key that is invalid only because this build does not know its kind. */
+static inline bool entry_key_is_newer(struct varve_slice internal_key)
+{
+    if (internal_key.size <= ENTRY_TAG_BYTES || internal_key.size > ENTRY_KEY_BYTES_MAX)
+        return false;
+    const enum entry_kind kind = entry_tag_kind(entry_key_tag(internal_key));
+    return kind > ENTRY_DELETE_RANGE && kind != ENTRY_KIND_SEEK;
+}
+
+/* The error for an invalid key that was read under a valid checksum. */
+static inline enum varve_status entry_key_refuse(struct varve_slice internal_key)
+{
+    return status_raise(entry_key_is_newer(internal_key) ? VARVE_UNSUPPORTED : VARVE_CORRUPT);
 }
 
 /*

@@ -1,41 +1,66 @@
-/* The magic contains the version. A list of another version counts as damaged, and is not used. */
+/* The magic contains the version. A list of an unknown version counts as damaged, and is not used.
+ */
 #include "format/live_list.h"
 
 #include "base/coding.h"
 #include "base/crc32c.h"
+#include "format/range_tombstone.h"
 
-#define MAGIC "varvelv1"
+#define MAGIC "varvelv2"
+#define MAGIC_1 "varvelv1" /* has neither a table count nor range tombstones */
+#define MAGIC_BYTES 8u
 #define CRC_BYTES 4u
-enum field { NEXT_FILE_ID = 8, FIRST_LIVE_SEGMENT = 16, LAST_SEQUENCE = 24, TABLES = 32 };
+enum field { NEXT_FILE_ID = 8, FIRST_LIVE_SEGMENT = 16, LAST_SEQUENCE = 24, HEADER_END = 32 };
 
 enum varve_status live_list_encode(const struct live_list *list, struct buf *out)
 {
-    uint8_t header[TABLES] = MAGIC;
+    uint8_t header[HEADER_END] = MAGIC;
     fixed64_encode(header + NEXT_FILE_ID, list->next_file_id);
     fixed64_encode(header + FIRST_LIVE_SEGMENT, list->first_live_segment);
     fixed64_encode(header + LAST_SEQUENCE, list->last_sequence);
     enum varve_status status = buf_assign(out, varve_slice_of(header, sizeof header));
     if (status == VARVE_OK)
+        status = buf_append_fixed64(out, list->tables.size / sizeof(uint64_t));
+    if (status == VARVE_OK)
         status = buf_append_slice(out, list->tables);
+    if (status == VARVE_OK)
+        status = buf_append_slice(out, list->ranges);
     if (status == VARVE_OK)
         status = buf_append_fixed32(out, crc32c_mask(crc32c_extend(0, out->data, out->size)));
     return status;
 }
 
+/* Splits what follows the header into table ids and range tombstones. */
+static bool body_take(struct varve_slice body, bool is_version_1, struct live_list *list)
+{
+    struct range_tombstone tombstone;
+    uint64_t count = body.size / sizeof(uint64_t);
+    if ((!is_version_1 && !slice_take_fixed64(&body, &count)) ||
+        count > body.size / sizeof(uint64_t) ||
+        !slice_take_bytes(&body, (size_t)count * sizeof(uint64_t), &list->tables))
+        return false;
+    list->ranges = body;
+    while (!is_version_1 && range_tombstone_take(&body, &tombstone))
+        continue;
+    return body.size == 0;
+}
+
 enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *ret_list)
 {
-    if (bytes.size < TABLES + CRC_BYTES)
+    if (bytes.size < HEADER_END + CRC_BYTES)
         return status_raise(VARVE_CORRUPT);
-    size_t size = bytes.size - CRC_BYTES;
-    if (size % sizeof(uint64_t) != 0 || memcmp(bytes.data, MAGIC, sizeof MAGIC - 1) != 0 ||
-        crc32c_unmask(fixed32_decode(bytes.data + size)) != crc32c_extend(0, bytes.data, size))
-        return status_raise(VARVE_CORRUPT);
-    *ret_list = (struct live_list){
+    const size_t size = bytes.size - CRC_BYTES;
+    const bool is_version_1 = memcmp(bytes.data, MAGIC_1, MAGIC_BYTES) == 0;
+    struct live_list list = {
         .next_file_id = fixed64_decode(bytes.data + NEXT_FILE_ID),
         .first_live_segment = fixed64_decode(bytes.data + FIRST_LIVE_SEGMENT),
         .last_sequence = fixed64_decode(bytes.data + LAST_SEQUENCE),
-        .tables = varve_slice_of(bytes.data + TABLES, size - TABLES),
     };
+    if ((!is_version_1 && memcmp(bytes.data, MAGIC, MAGIC_BYTES) != 0) ||
+        crc32c_unmask(fixed32_decode(bytes.data + size)) != crc32c_extend(0, bytes.data, size) ||
+        !body_take(varve_slice_of(bytes.data + HEADER_END, size - HEADER_END), is_version_1, &list))
+        return status_raise(VARVE_CORRUPT);
+    *ret_list = list;
     return VARVE_OK;
 }
 

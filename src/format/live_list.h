@@ -1,6 +1,7 @@
 /*
  * format/live_list.h: the content of the file LIVE. A repair that has no manifest uses it to find
- * out which files are obsolete. See FORMAT.md. Not thread safe.
+ * out which files are obsolete, and which ranges of keys are deleted. See FORMAT.md. Not thread
+ * safe.
  */
 #ifndef FORMAT_LIVE_LIST_H
 #define FORMAT_LIVE_LIST_H
@@ -13,11 +14,12 @@
 struct live_list {
     uint64_t next_file_id, first_live_segment, last_sequence;
     struct varve_slice tables; /* borrowed: file ids, fixed64 each, in any order */
+    struct varve_slice ranges; /* borrowed: encoded range tombstones */
 };
 
 /* Replaces the content of `out`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status live_list_encode(const struct live_list *list, struct buf *out);
-/* ret_list->tables points into `bytes`. On VARVE_CORRUPT, *ret_list is unchanged. */
+/* The slices of *ret_list point into `bytes`. On VARVE_CORRUPT, *ret_list is unchanged. */
 MUST_CHECK enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *ret_list);
 
 /* True if the table was obsolete when the list was written. */

@@ -27,13 +27,18 @@ enum edit_tag {
     TAG_COPY = 13,
     TAG_WALL_TIME = 14,
     TAG_BORN = 15,
-    TAG_SUPERSEDED = 16, /* may be repeated */
+    TAG_SUPERSEDED = 16, /* tags 16 to 19 may be repeated */
+    TAG_RANGE_ADDED = 17,
+    TAG_RANGE_RETIRED = 18,
+    TAG_APPLIED = 19,
+
     TAG_NEEDED_SEQUENCE = 23,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
 {
-    return (tag >= TAG_SEALED && tag <= TAG_COMPRESSION) || tag == TAG_SUPERSEDED;
+    return (tag >= TAG_SEALED && tag <= TAG_COMPRESSION) ||
+           (tag >= TAG_SUPERSEDED && tag <= TAG_APPLIED);
 }
 
 void manifest_table_deinit(struct manifest_table *table)
@@ -53,6 +58,8 @@ void manifest_edit_deinit(struct manifest_edit *edit)
     free(edit->added);
     free(edit->removed);
     free(edit->sealed);
+    buf_deinit(&edit->ranges_added);
+    buf_deinit(&edit->ranges_retired);
     *edit = (struct manifest_edit){0};
 }
 
@@ -194,6 +201,19 @@ static enum varve_status singles_encode(const struct manifest_edit *edit, uint64
     return status;
 }
 
+static enum varve_status ranges_encode(enum edit_tag tag, struct varve_slice ranges,
+                                       struct buf *out)
+{
+    struct range_tombstone tombstone;
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && range_tombstone_take(&ranges, &tombstone)) {
+        status = buf_append_varint(out, tag);
+        if (status == VARVE_OK)
+            status = range_tombstone_encode(&tombstone, out);
+    }
+    return status;
+}
+
 enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct buf *out)
 {
     enum varve_status status = singles_encode(edit, TAG_NEXT_FILE_ID, TAG_LAST_SEGMENT, out);
@@ -221,6 +241,14 @@ enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct 
             status = NUMBERS_ENCODE(out, TAG_SUPERSEDED, edit->added[i].file_id,
                                     edit->added[i].superseded_count, edit->added[i].superseded_min,
                                     edit->added[i].superseded_max);
+    if (status == VARVE_OK)
+        status = ranges_encode(TAG_RANGE_ADDED, buf_slice(&edit->ranges_added), out);
+    if (status == VARVE_OK)
+        status = ranges_encode(TAG_RANGE_RETIRED, buf_slice(&edit->ranges_retired), out);
+    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
+        if (edit->added[i].applied != 0)
+            status =
+                NUMBERS_ENCODE(out, TAG_APPLIED, edit->added[i].file_id, edit->added[i].applied);
     if (status == VARVE_OK)
         status = singles_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out);
     return status;
@@ -276,7 +304,7 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
     struct manifest_table table = {0};
     struct varve_slice smallest = {0}, largest = {0};
     if (!table_take(in, &table, &smallest, &largest))
-        return status_raise(VARVE_CORRUPT);
+        return entry_key_refuse(entry_key_is_valid(smallest) ? largest : smallest);
     enum varve_status status = buf_assign(&table.smallest, smallest);
     if (status == VARVE_OK)
         status = buf_assign(&table.largest, largest);
@@ -286,10 +314,10 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
     return status;
 }
 
-/* The index in edit->added at which to start searching for the table of the next TAG_COMPRESSION or
- * TAG_SUPERSEDED field. The fields of each tag are in the same order as the added tables. */
+/* For each tag that describes an added table: the index in edit->added at which to start searching
+ * for the table of its next field. The fields of a tag are in the order of the added tables. */
 struct next_tables {
-    size_t compression, superseded;
+    size_t compression, superseded, applied;
 };
 
 /* Finds the added table `file_id` from index `*next` on, and advances `*next` past it; NULL if
@@ -328,6 +356,24 @@ static enum varve_status superseded_decode(struct varve_slice *in, struct manife
     table->superseded_min = n[2];
     table->superseded_max = n[3];
     return VARVE_OK;
+}
+
+static enum varve_status applied_decode(struct varve_slice *in, struct manifest_edit *edit,
+                                        size_t *next)
+{
+    uint64_t n[2] = {0};
+    struct manifest_table *table = numbers_take(in, n, 2) ? added_find(edit, n[0], next) : NULL;
+    if (table == NULL || n[1] == 0 || n[1] > ENTRY_SEQUENCE_MAX)
+        return status_raise(VARVE_CORRUPT);
+    table->applied = n[1];
+    return VARVE_OK;
+}
+
+static enum varve_status range_decode(struct varve_slice *in, struct buf *ranges)
+{
+    struct range_tombstone tombstone;
+    return range_tombstone_take(in, &tombstone) ? range_tombstone_encode(&tombstone, ranges)
+                                                : status_raise(VARVE_CORRUPT);
 }
 
 static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
@@ -386,6 +432,12 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return compression_decode(in, edit, &next->compression);
     case TAG_SUPERSEDED:
         return superseded_decode(in, edit, &next->superseded);
+    case TAG_RANGE_ADDED:
+        return range_decode(in, &edit->ranges_added);
+    case TAG_RANGE_RETIRED:
+        return range_decode(in, &edit->ranges_retired);
+    case TAG_APPLIED:
+        return applied_decode(in, edit, &next->applied);
     default:
         return status_raise(VARVE_UNSUPPORTED);
     }

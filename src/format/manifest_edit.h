@@ -16,6 +16,8 @@
  *    15 creation time of the manifest's file, ns
  *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
  *           the newer entries; tables without any have no such field, the others ordered as in 11
+ *    17* added range tombstone (range_tombstone.h)       18* retired range tombstone
+ *    19* applied sequence of an added table: file id, sequence; none if it is 0; ordered as in 11
  *    23 needed sequence
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
@@ -43,6 +45,8 @@ struct manifest_table {
      * oldest snapshot sees its replacement. All 0 if there are none. */
     uint64_t superseded_count, superseded_min, superseded_max;
     uint64_t sequence_min, sequence_max;
+    /* No entry of the table is hidden by a range tombstone with this sequence or a lower one. */
+    uint64_t applied;
     /* Store times of the oldest and the newest flush that the table's entries came from. */
     uint64_t time_min_ms, time_max_ms;
     /* The compression that the table was written with. Some blocks may still be uncompressed. */
@@ -84,6 +88,8 @@ struct manifest_edit {
     size_t added_count;
     struct manifest_removed *removed;
     size_t removed_count;
+    /* Encoded range tombstones. An edit may retire those that it adds. */
+    struct buf ranges_added, ranges_retired;
 };
 void manifest_edit_deinit(struct manifest_edit *edit); /* a zeroed edit is allowed */
 /* VARVE_NO_MEMORY leaves the edit unchanged. */
@@ -106,5 +112,6 @@ MUST_CHECK enum varve_status manifest_edit_decode(struct varve_slice payload,
                                                   struct manifest_edit *ret_edit);
 
 #include "format/manifest_log.h" /* for code that needs both edits and the manifest file */
+#include "format/range_tombstone.h"
 
 #endif

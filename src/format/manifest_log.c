@@ -155,9 +155,9 @@ static enum varve_status header_check(struct varve_slice content, const char *pa
         return error_set(ret_error, VARVE_CORRUPT, path, HEADER_CRC,
                          "the manifest header is damaged (checksum mismatch)");
     uint32_t version = fixed32_decode(at + HEADER_VERSION);
-    if (version != MANIFEST_FORMAT_VERSION)
+    if (version == 0 || version > MANIFEST_FORMAT_VERSION)
         return error_set(ret_error, VARVE_UNSUPPORTED, path, HEADER_VERSION,
-                         "manifest format version %u is not supported (this build reads %u)",
+                         "manifest format version %u is not supported (this build reads 1 to %u)",
                          version, MANIFEST_FORMAT_VERSION);
     if (fixed32_decode(at + HEADER_RESERVED) != 0 || fixed64_decode(at + HEADER_ID) != manifest_id)
         return error_set(ret_error, VARVE_CORRUPT, path, HEADER_ID,

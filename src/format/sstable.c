@@ -133,6 +133,9 @@ enum varve_status sstable_properties_decode(struct varve_slice bytes,
     enum varve_status status = VARVE_OK;
     while (bytes.size != 0 && status == VARVE_OK)
         status = property_take(&bytes, &last_tag, &known, &p);
+    if (status == VARVE_OK &&
+        (entry_key_is_newer(buf_slice(&p.smallest)) || entry_key_is_newer(buf_slice(&p.largest))))
+        status = status_raise(VARVE_UNSUPPORTED);
     if (status == VARVE_OK && (known != SSTABLE_PROPERTY_MAX || !properties_agree(&p)))
         status = status_raise(VARVE_CORRUPT);
     if (status != VARVE_OK) {
@@ -183,7 +186,8 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
     if (memcmp(bytes + FOOTER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES) != 0 ||
         crc32c_unmask(fixed32_decode(bytes + FOOTER_CRC)) != crc32c_extend(0, bytes, FOOTER_CRC))
         return status_raise(VARVE_CORRUPT);
-    if (fixed32_decode(bytes + FOOTER_VERSION) != SSTABLE_FORMAT_VERSION)
+    const uint32_t version = fixed32_decode(bytes + FOOTER_VERSION);
+    if (version == 0 || version > SSTABLE_FORMAT_VERSION)
         return status_raise(VARVE_UNSUPPORTED);
     struct sstable_footer footer = {
         .filter = footer_handle_decode(bytes + FOOTER_FILTER),

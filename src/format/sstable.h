@@ -27,7 +27,7 @@
 #define SSTABLE_FOOTER_BYTES 96u
 #define SSTABLE_BLOCK_TRAILER_BYTES 5u
 #define SSTABLE_MAGIC_BYTES 8u
-#define SSTABLE_FORMAT_VERSION 1u
+#define SSTABLE_FORMAT_VERSION 2u
 
 struct block_handle {
     uint64_t offset, size;

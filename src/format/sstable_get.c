@@ -10,7 +10,7 @@ static inline enum varve_status found_take(const struct block_iterator *data,
     if (!data->base.valid)
         return status_failed(data->base.status) ? data->base.status : VARVE_NOT_FOUND;
     if (!entry_key_is_valid(data->base.key))
-        return status_raise(VARVE_CORRUPT);
+        return entry_key_refuse(data->base.key);
     if (varve_slice_compare(entry_user_key(data->base.key), entry_user_key(target)) != 0)
         return VARVE_NOT_FOUND;
     *ret_tag = entry_key_tag(data->base.key);

@@ -159,7 +159,7 @@ static inline bool entry_show(struct sstable_iterator *it)
         return true;
     }
     if (data->valid)
-        stop(it, status_raise(VARVE_CORRUPT));
+        stop(it, entry_key_refuse(data->key));
     else if (data->status != VARVE_OK)
         stop(it, data->status);
     else

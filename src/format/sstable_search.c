@@ -72,7 +72,7 @@ static enum varve_status entries_check(struct sstable_search *search)
                    (last.size == 0 || handle.offset == next);
         next = handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
         bool is_valid = key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
-                        (entry_tag_kind(entry_key_tag(it.base.key)) != ENTRY_PUT_EXPIRING ||
+                        (!entry_kind_expires(entry_tag_kind(entry_key_tag(it.base.key))) ||
                          it.base.value.size >= ENTRY_EXPIRY_BYTES);
         status = is_valid ? buf_assign(&last, it.base.key) : VARVE_CORRUPT;
     }

@@ -240,8 +240,10 @@ static void properties_count(struct sstable_properties *properties, struct varve
     uint64_t tag = entry_key_tag(internal_key), sequence = entry_tag_sequence(tag);
     properties->entry_count++;
     properties->tombstone_count += entry_tag_kind(tag) == ENTRY_DELETE;
-    if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING) {
-        uint64_t expiry_s = fixed64_decode(value.data);
+    struct varve_slice rest = value;
+    struct expiry expiry;
+    if (entry_take_expiry(entry_tag_kind(tag), &rest, &expiry) && expiry.s != 0) {
+        const uint64_t expiry_s = expiry.s;
         if (properties->expiring_count++ == 0)
             properties->expiry_min_s = properties->expiry_max_s = expiry_s;
         if (expiry_s < properties->expiry_min_s)
@@ -261,7 +263,7 @@ enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve
                                      struct varve_slice value)
 {
     assert(entry_key_is_valid(internal_key));
-    assert(entry_tag_kind(entry_key_tag(internal_key)) != ENTRY_PUT_EXPIRING ||
+    assert(!entry_kind_expires(entry_tag_kind(entry_key_tag(internal_key))) ||
            value.size >= ENTRY_EXPIRY_BYTES);
     enum varve_status status = index_add_pending(writer, internal_key);
     if (status != VARVE_OK)

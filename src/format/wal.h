@@ -28,7 +28,7 @@
 
 #define WAL_MAGIC "varvewal"
 #define WAL_MAGIC_BYTES 8u
-#define WAL_FORMAT_VERSION 1u
+#define WAL_FORMAT_VERSION 2u
 #define WAL_HEADER_BLOCK_BYTES 4096u
 /* Every segment is preallocated to at least this size before it is used. */
 #define WAL_BYTES_LEAST ((uint64_t)16 << 10)

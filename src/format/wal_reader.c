@@ -32,9 +32,9 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
         return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,
                          "the segment header is damaged (checksum mismatch)");
     uint32_t version = fixed32_decode(block + WAL_HEADER_VERSION);
-    if (version != WAL_FORMAT_VERSION)
+    if (version == 0 || version > WAL_FORMAT_VERSION)
         return error_set(ret_error, VARVE_UNSUPPORTED, path, WAL_HEADER_VERSION,
-                         "segment format version %u is not supported (this build reads %u)",
+                         "segment format version %u is not supported (this build reads 1 to %u)",
                          version, WAL_FORMAT_VERSION);
     if (fixed32_decode(block + WAL_HEADER_RESERVED) != 0 ||
         memcmp(block + WAL_HEADER_END, zero_bytes, WAL_HEADER_BLOCK_BYTES - WAL_HEADER_END) != 0)

@@ -33,6 +33,9 @@ OUT_OF_REACH = {
         copy-taken-for-its-origin linked-segment-reused copied-files-overlooked""",
     "needs a wall clock that is set": """
         clock-believed expiry-by-a-clock-that-was-set expiry-seen-but-not-saved""",
+    "needs range deletions or milliseconds": """
+        range-retired-too-early range-applied-below-a-snapshot small-range-misses-a-run
+        condition-overlooks-a-range repair-forgets-ranges milliseconds-come-back""",
     "needs foreign files or processes, or closed standard streams": """
         lock-hangs-on-a-file lock-outlives-the-process files-under-standard-streams
         another-engine-not-recognised planted-link-followed""",

@@ -21,7 +21,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum varve_status status;
     while ((status = batch_reader_next(&reader, &op)) == VARVE_OK)
         must_ok(batch_op_encode(&again, &op));
-    must(status == VARVE_END || status == VARVE_CORRUPT);
+    must(status == VARVE_END || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED);
     must(again.size <= size); /* the encoder writes the shortest form of each length */
     buf_deinit(&again);
     return 0;

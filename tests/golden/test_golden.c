@@ -13,7 +13,7 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-static const char *const formats[] = {"format-1"};
+static const char *const formats[] = {"format-1", "format-2"};
 #define FORMAT_COUNT ((int)(sizeof formats / sizeof formats[0]))
 
 #define KEYS 240u
@@ -27,12 +27,32 @@ static char *join(char path[PATH_BYTES], const char *dir, const char *name)
     return path;
 }
 
+/* What format 2 adds to a round: keys that expire in milliseconds, and range deletions. Of these,
+ * one stays in the manifest, one becomes point tombstones, and one is in the log. */
+static void format_2_write(struct varve_batch *batch, struct model *model, unsigned round)
+{
+    static const uint8_t ranges[ROUNDS + 2][2] = {[2] = {20, 200}, {5, 9}, {230, 255}};
+    const uint8_t start[] = {'r', ranges[round][0]}, end[] = {'r', ranges[round][1]};
+    if (end[1] != 0) {
+        must_ok(varve_batch_delete_range(batch, varve_slice_of(start, 2), varve_slice_of(end, 2)));
+        model_delete_range(model, varve_slice_of(start, 2), varve_slice_of(end, 2));
+    }
+    for (unsigned i = 0; i < KEYS; i += round == 1 ? 1 : 20 + round) {
+        const uint8_t name[] = {'r', (uint8_t)i};
+        const struct varve_slice key = varve_slice_of(name, sizeof name);
+        must_ok(varve_batch_put_expiring_ms(batch, key, key, EXPIRY_S * 1000 + i));
+        model_put(model, key, key, round);
+    }
+}
+
 /* Applies one batch of writes (puts, expiring puts, deletes) to the model, and also to `db` unless
  * `db` is NULL. */
-static void round_write(struct varve_db *db, struct model *model, unsigned round)
+static void round_write(struct varve_db *db, struct model *model, unsigned round, int format)
 {
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
+    if (format >= 2)
+        format_2_write(batch, model, round);
     for (unsigned i = 0; i < KEYS; i += round) {
         const uint8_t name[] = {'k', 0, (uint8_t)i, 0xff};
         char text[80] = "";
@@ -64,7 +84,7 @@ static struct varve_db *store_write(const char *path, enum varve_compression bot
     options.compression_bottom = bottom;
     must_ok(db_open(path, &options, env_posix(), true, &db, NULL));
     for (unsigned round = 1; round <= ROUNDS; round++) {
-        round_write(db, &model, round);
+        round_write(db, &model, round, (int)varve_format_version());
         if (round <= 3)
             must_ok(round == 1 ? varve_compact(db, true) : varve_flush(db, true));
     }
@@ -108,18 +128,24 @@ static enum varve_status copy_file(void *context, const char *name)
 
 /* Checks that the store has the right values and revisions, and that its tables can be compacted
  * with new ones. */
-static void store_expect(const char *path)
+static void store_expect(const char *path, int format)
 {
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct model model = {0};
     for (unsigned round = 1; round <= ROUNDS; round++)
-        round_write(NULL, &model, round);
+        round_write(NULL, &model, round, format);
     ck_assert_int_eq(varve_verify(path, NULL, NULL, &report, NULL), VARVE_OK);
     ck_assert_msg(varve_open(path, NULL, &db, &error) == VARVE_OK, "%s", error.text);
     rig_expect_model(db, NULL, &model, true);
-    round_write(db, &model, ROUNDS + 1);
+    if (format >= 2) {
+        struct varve_value value = {0};
+        must_ok(varve_get(db, varve_slice_str("r\1"), NULL, &value));
+        ck_assert_uint_eq(value.expires_at_ms, EXPIRY_S * 1000 + 1);
+        varve_value_release(&value);
+    }
+    round_write(db, &model, ROUNDS + 1, FORMAT_COUNT);
     must_ok(varve_compact(db, true));
     rig_expect_model(db, NULL, &model, false);
     must_ok(varve_close(db));
@@ -131,7 +157,7 @@ TEST_LOOP(stores_open, 0, 2 * FORMAT_COUNT)
     struct copy copy;
     copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
     must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
-    store_expect(copy.to.path);
+    store_expect(copy.to.path, _i / 2 + 1);
     tmpdir_remove(&copy.to);
 }
 
@@ -150,7 +176,7 @@ TEST_LOOP(stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT)
     must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
     must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
     ck_assert_int_eq(store_repair(env_posix(), copy.to.path, &options, &result, NULL), VARVE_OK);
-    store_expect(copy.to.path);
+    store_expect(copy.to.path, _i / 2 + 1);
     tmpdir_remove(&copy.to);
 }
 
@@ -159,7 +185,7 @@ TEST_LOOP(backups_can_be_restored, 0, FORMAT_COUNT)
     struct copy copy;
     copy_init(&copy, formats[_i], "backup");
     ck_assert_int_eq(varve_backup_restore(copy.from, copy.to.path, NULL, NULL), VARVE_OK);
-    store_expect(copy.to.path);
+    store_expect(copy.to.path, _i + 1);
     tmpdir_remove(&copy.to);
 }
 

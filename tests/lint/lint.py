@@ -23,7 +23,7 @@ USERS = {'json': {'client', 'service', 'programs'}, 'client': {'programs'}}
 # The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
 # directly in the layer stand above all of its folders.
 FOLDERS = {
-    'engine': ['core', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
+    'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
                'compaction', 'jobs', 'recovery', 'backup', 'repair'],
     'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
                 'http', 'routes'],

@@ -4,34 +4,65 @@
  */
 #include "engine/compaction/flush.h"
 
+#include "base/minmax.h"
 #include "engine/compaction/merge.h"
+#include "engine/compaction/small_ranges.h"
 #include "engine/compaction/sweep.h"
 #include "engine/manifest/version_set.h"
 #include "engine/read/iterate.h"
 #include "engine/table/merge_iterator.h"
 #include "engine/wal/reserve.h"
 
-static struct merge_job job_make(struct version_set *versions, struct entry_iterator *input,
-                                 struct snapshots_keep keep)
+static struct merge_job job_make(struct version_set *versions, const struct flush_input *input)
 {
     uint64_t now_ms = core_store_time_ms(versions->core);
     return (struct merge_job){
         .core = versions->core,
         .versions = versions,
-        .input = input,
-        .keep = keep,
+        .input = input->entries,
+        .keep = input->keep,
+        .ranges = input->all_ranges,
         .table_bytes = UINT64_MAX,
         .time_min_ms = now_ms,
         .time_max_ms = now_ms,
     };
 }
 
-enum varve_status flush_write_table(struct version_set *versions, struct entry_iterator *input,
-                                    struct snapshots_keep keep, struct manifest_edit *edit)
+/* Adds the tombstones that remain ranges to `edit`, and returns their list. The others must hide
+ * nothing during the merge, because they will not be there to hide older entries. */
+static enum varve_status ranges_settle(struct version_set *versions, struct flush_input *input,
+                                       struct manifest_edit *edit, struct range_list **ret_rest)
 {
-    struct merge_job job = job_make(versions, input, keep);
+    const struct small_ranges job = {.tables = versions->tables,
+                                     .version = input->version,
+                                     .ranges = input->ranges,
+                                     .points_max = versions->core->options.memtable_entries};
+    struct buf rest = {0};
+    enum varve_status status = input->ranges != NULL && input->version != NULL
+                                   ? small_ranges_convert(&job, &input->entries, &rest)
+                                   : range_list_encode(input->ranges, &rest);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
+    if (status == VARVE_OK)
+        status = range_list_apply(NULL, buf_slice(&rest), varve_slice_of(NULL, 0), ret_rest);
+    buf_deinit(&rest);
+    return status;
+}
+
+enum varve_status flush_write_table(struct version_set *versions, struct flush_input *input,
+                                    struct manifest_edit *edit)
+{
+    struct range_list *ranges = NULL;
+    enum varve_status status = ranges_settle(versions, input, edit, &ranges);
+    if (status != VARVE_OK)
+        return status;
+    struct merge_job job = job_make(versions, input);
     job.run_id = manifest_new_run_id(&versions->manifest);
-    return merge_run(&job, edit);
+    if (job.ranges.count == 0)
+        job.ranges = range_view_of(&ranges, input->keep.sequence);
+    status = merge_run(&job, edit);
+    range_list_unref(ranges);
+    return status;
 }
 
 static void flush_account(struct core *core, const struct manifest_edit *edit, uint64_t began_us)
@@ -89,10 +120,10 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
 
 /* Makes room for the table of `input`. If it cannot fit, sets *ret_too_large and returns
  * VARVE_NO_SPACE. */
-static enum varve_status table_room_make(const struct flush *flush, struct entry_iterator *input,
-                                         struct snapshots_keep keep, bool *ret_too_large)
+static enum varve_status table_room_make(const struct flush *flush, const struct flush_input *input,
+                                         bool *ret_too_large)
 {
-    const struct merge_job job = job_make(flush->versions, input, keep);
+    const struct merge_job job = job_make(flush->versions, input);
     struct merge_size size = {0};
     enum varve_status status = merge_measure(&job, &size);
     *ret_too_large = status == VARVE_OK && !reserve_make_room(flush->reserve, size.disk_bytes);
@@ -106,26 +137,37 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     struct wal_set *wal = flush->wal;
     struct version_set *versions = flush->versions;
     struct manifest_edit edit = {0};
-    struct entry_iterator *input = NULL;
+    struct read_state *read_state = NULL;
+    uint64_t sequence = 0;
     uint64_t began_us = env_mono_us(flush->core->env);
     uint64_t segment_id = memtable_segment_id(memtable);
-    struct snapshots_keep keep = version_set_keep(versions);
+    struct flush_input input = {.ranges = memtable_ranges(memtable),
+                                .keep = version_set_keep(versions)};
+    if (input.ranges != NULL || lacks_space)
+        read_state = read_state_slot_acquire(&versions->read_state, &sequence);
+    if (lacks_space) /* point tombstones would need space */
+        input.all_ranges = read_state_ranges(read_state, input.keep.sequence);
+    else if (read_state != NULL)
+        input.version = read_state->version;
 
     /* Seal the memtable's segment first, because the manifest edit declares it obsolete. */
     enum varve_status status = wal_seal(wal);
     if (status == VARVE_OK)
         status = version_set_repair(versions);
     if (status == VARVE_OK)
-        status = memtable_iterator_new(memtable, &input);
+        status = memtable_iterator_new(memtable, &input.entries);
     if (status == VARVE_OK && lacks_space)
-        status = hidden_leave_out(wal, memtable, keep, &input);
+        status = hidden_leave_out(wal, memtable, input.keep, &input.entries);
     if (status == VARVE_OK && lacks_space)
-        status = table_room_make(flush, input, keep, ret_too_large);
+        status = table_room_make(flush, &input, ret_too_large);
     if (status == VARVE_OK)
-        status = flush_write_table(versions, input, keep, &edit);
+        status = flush_write_table(versions, &input, &edit);
+    if (status == VARVE_OK && lacks_space)
+        edit.needed_sequence = max_u64(sweep_iterator_needed_sequence(input.entries),
+                                       read_state_logged_range(read_state, input.keep.sequence));
+    read_state_unref(read_state);
     if (status != VARVE_OK)
         goto out;
-    edit.needed_sequence = sweep_iterator_needed_sequence(input);
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
     status = version_set_install(versions, &edit, memtable);
@@ -138,7 +180,7 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     flush_account(flush->core, &edit, began_us);
     wal_retire(wal, segment_id);
 out:
-    entry_iterator_free(input);
+    entry_iterator_free(input.entries);
     manifest_edit_deinit(&edit);
     return status;
 }

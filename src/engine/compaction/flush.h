@@ -26,12 +26,22 @@ struct flush {
  * read-only. */
 MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed);
 
+/* The content of a memtable, or of a part of the log. */
+struct flush_input {
+    struct entry_iterator *entries; /* may be replaced; the caller frees it */
+    struct range_list *ranges;
+    /* Has all older entries, so that small ranges can become point tombstones. May be NULL. */
+    const struct version *version;
+    /* If not empty, it hides entries in place of `ranges`. It has those and newer tombstones. */
+    struct range_view all_ranges;
+    struct snapshots_keep keep;
+};
+
 /* Writes the entries of `input`, except obsolete ones, to a new run of level 0, and adds its
- * tables to `edit`: one, unless the disk is small. Files and names are durable on return. On
- * failure the files are removed. */
+ * tables to `edit`: one, unless the disk is small. Adds the range tombstones too. Files and names
+ * are durable on return. On failure the files are removed. */
 MUST_CHECK enum varve_status flush_write_table(struct version_set *versions,
-                                               struct entry_iterator *input,
-                                               struct snapshots_keep keep,
+                                               struct flush_input *input,
                                                struct manifest_edit *edit);
 
 #endif

@@ -101,6 +101,7 @@ static enum varve_status output_end(struct merge_output *output)
         table.superseded_min = output->superseded_min;
         table.superseded_max = output->superseded_max;
         table.compression = output->compression;
+        table.applied = range_view_newest(output->job->ranges);
         status = manifest_edit_add_table(output->edit, &table);
     }
     sstable_properties_deinit(&properties);
@@ -132,8 +133,10 @@ struct merge_key_state {
 /* An entry that has expired for all readers counts as a tombstone with the same sequence. */
 static bool entry_has_expired(const struct merge_job *job)
 {
-    return entry_tag_kind(entry_key_tag(job->input->key)) == ENTRY_PUT_EXPIRING &&
-           fixed64_decode(job->input->value.data) <= job->keep.time_ms / 1000;
+    struct varve_slice value = job->input->value;
+    struct expiry expiry;
+    return entry_take_expiry(entry_tag_kind(entry_key_tag(job->input->key)), &value, &expiry) &&
+           expiry_has_passed(expiry, job->keep.time_ms);
 }
 
 /* Checks what the merge relies on: the current entry sorts after the previous one, and an expiring
@@ -145,8 +148,7 @@ static bool entry_is_sound(const struct merge_job *job, const struct merge_key_s
     uint64_t tag = entry_key_tag(job->input->key);
     if (order > 0 || (order == 0 && tag >= state->tag))
         return false;
-    return entry_tag_kind(tag) != ENTRY_PUT_EXPIRING ||
-           job->input->value.size >= ENTRY_EXPIRY_BYTES;
+    return !entry_kind_expires(entry_tag_kind(tag)) || job->input->value.size >= ENTRY_EXPIRY_BYTES;
 }
 
 /* Decides whether the input's current entry is written, and updates the state of its key. */
@@ -170,7 +172,7 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
         state->needed_below = false;
     }
     *ret_new_key = new_key;
-    if (state->needed_below) {
+    if (state->needed_below || range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
         *ret_needed = false;
         return VARVE_OK;
     }

@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "engine/core/snapshot.h"
+#include "engine/range/list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
 
@@ -20,6 +21,9 @@ struct merge_job {
     struct version_set *versions; /* assigns the ids of the tables */
     struct entry_iterator *input; /* borrowed */
     struct snapshots_keep keep;   /* what snapshots needed when the job began */
+    /* Entries that these range tombstones hide are dropped. Its sequence is at most keep.sequence,
+     * and it has every tombstone up to its newest one that can hide an entry of the input. */
+    struct range_view ranges;
     uint32_t level;
     uint64_t run_id;
     uint64_t table_bytes; /* a table ends at this size, or at its share of a small disk */

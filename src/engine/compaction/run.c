@@ -14,6 +14,7 @@
 #include "engine/plan/planners.h"
 #include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
+#include "format/index_cursor.h"
 
 /* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
 #define OUTPUT_GROWTH_FRACTION 16u
@@ -192,6 +193,7 @@ static enum varve_status compaction_merge(struct compaction *compaction)
         .core = compaction->all->core,
         .versions = compaction->all->versions,
         .keep = compaction->keep,
+        .ranges = range_view_of(&compaction->version->ranges, compaction->keep.sequence),
         .level = compaction->plan.output_level,
         .run_id = compaction->plan.output_run_id,
         .table_bytes = compaction->plan.output_bytes,
@@ -226,7 +228,8 @@ static enum varve_status edit_remove_inputs(struct compaction *compaction)
                 &compaction->edit, source->level, source->run.tables[t]->meta.file_id);
             if (status != VARVE_OK)
                 return status;
-            compaction->bytes_read += source->run.tables[t]->meta.file_bytes;
+            if (!compaction->plan.drop)
+                compaction->bytes_read += source->run.tables[t]->meta.file_bytes;
         }
     }
     return VARVE_OK;
@@ -301,6 +304,43 @@ static enum varve_status outputs_write(struct compaction *compaction)
     return status;
 }
 
+/* True if the range tombstones that the plan's table needs touch less than a fifth of its blocks.
+ * That is noted in the table, so that it is not planned again for them. */
+static bool is_covered_little(const struct compaction *compaction)
+{
+    struct table_cache *tables = compaction->all->tables;
+    struct table *table = compaction->plan.sources[0].run.tables[0];
+    const struct range_list *list = compaction->version->ranges;
+    struct table_handle *handle = NULL;
+    struct index_cursor index = {0};
+    size_t blocks = 0;
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
+    if (status != VARVE_OK)
+        return false; /* the rewrite meets the failure, and handles it */
+    index_cursor_init(&index, table_handle_reader(handle), table_cache_fetcher(tables), false);
+    for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
+        const struct range_tombstone *tombstone = &list->items[i].tombstone;
+        size_t first = 0, last = index.count;
+        if (tombstone->sequence > compaction->keep.sequence || !table_needs(table, tombstone) ||
+            run_under(&compaction->plan.sources[0].run, tombstone).count == 0)
+            continue;
+        if (tombstone->start.size > 0)
+            status = index_cursor_find(&index, entry_seek_key(target, tombstone->start), &first);
+        if (status == VARVE_OK && tombstone->end.size > 0)
+            status = index_cursor_find(&index, entry_seek_key(target, tombstone->end), &last);
+        blocks += last + 1 - first;
+    }
+    index_cursor_release(&index);
+    table_cache_release(tables, handle);
+    if (status != VARVE_OK || blocks * 100 >= index.count * COMPACTION_IDLE_GARBAGE_PERCENT)
+        return false;
+    atomic_store(
+        &table->ranges_measured,
+        range_view_newest(range_view_of(&compaction->version->ranges, compaction->keep.sequence)));
+    return true;
+}
+
 enum varve_status compaction_execute(struct compaction *compaction)
 {
     uint64_t began_us = env_mono_us(compaction->all->core->env);
@@ -315,9 +355,11 @@ enum varve_status compaction_execute(struct compaction *compaction)
     if (plan->recheck)
         return compaction_damage_recheck(compaction->all, plan);
     compaction->unreadable = plan->inspect;
-    if (plan->inspect)
+    if (plan->inspect || (plan->if_covered && is_covered_little(compaction)))
         return VARVE_OK;
-    if (plan->move) {
+    if (plan->drop) {
+        status = compaction_install(compaction);
+    } else if (plan->move) {
         status = edit_move_inputs(compaction);
         if (status == VARVE_OK)
             status = compaction_install(compaction);

@@ -168,6 +168,8 @@ struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
     struct snapshots_keep keep;
+    struct range_view ranges; /* the durable range tombstones */
+    uint64_t logged_range;    /* the newest of them that is not in the manifest */
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
@@ -262,6 +264,18 @@ static enum varve_status others_open(struct sweep_job *job, size_t memtables, bo
     return status;
 }
 
+static bool needs_ranges(const struct sweep_job *job)
+{
+    for (size_t l = 0; l < job->ranges.count; l++)
+        for (size_t i = 0; i < job->ranges.lists[l]->count; i++) {
+            const struct range_tombstone *tombstone = &job->ranges.lists[l]->items[i].tombstone;
+            if (table_needs(job->table, tombstone) &&
+                run_under(&job->source.run, tombstone).count > 0)
+                return true;
+        }
+    return false;
+}
+
 /* Creates an iterator over the entries of the table that nothing newer hides. It is NULL if the
  * table cannot have garbage. */
 static enum varve_status input_open(struct sweep_job *job, struct entry_iterator **ret_input)
@@ -274,9 +288,13 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
     /* Only what is durable may hide an entry. */
     const bool durable = wal_sync_all(job->sweep->wal) == VARVE_OK;
     job->sweep->last.incomplete |= !durable;
+    job->logged_range = durable ? read_state_logged_range(job->read_state, job->keep.sequence) : 0;
+    job->ranges = durable ? read_state_ranges(job->read_state, job->keep.sequence)
+                          : range_view_of(&job->read_state->version->ranges, job->keep.sequence);
     enum varve_status status =
         others_open(job, durable ? 1 + job->read_state->waiting_count : 0, false, &newer);
-    if (status != VARVE_OK || (newer == NULL && !has_dead && meta->superseded_count == 0))
+    if (status != VARVE_OK ||
+        (newer == NULL && !has_dead && meta->superseded_count == 0 && !needs_ranges(job)))
         return status;
     if (has_dead)
         status = others_open(job, 0, true, &job->older.iterator);
@@ -318,7 +336,7 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
         status = merge_run(merge, &edit);
     if (status != VARVE_OK)
         goto out;
-    edit.needed_sequence = sweep_iterator_needed_sequence(merge->input);
+    edit.needed_sequence = max_u64(sweep_iterator_needed_sequence(merge->input), job->logged_range);
     status = merge_outputs_verify(core, &edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
@@ -349,6 +367,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         .versions = sweep->compactions->versions,
         .input = input,
         .keep = job->keep,
+        .ranges = job->ranges,
         .level = job->source.level,
         .run_id = job->source.run.id,
         .table_bytes = UINT64_MAX,

@@ -149,13 +149,13 @@ uint64_t core_store_time_ms(struct core *core)
     return time_ms;
 }
 
-enum varve_status core_expiry_seen(struct core *core, uint64_t expires_s, bool may_wait)
+enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool may_wait)
 {
     const uint64_t saved_ms =
         atomic_load_explicit(&core->figures.saved_time_ms, memory_order_relaxed);
-    if (expires_s <= saved_ms / 1000 || core_state(core) != VARVE_STATE_OK)
+    if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK)
         return VARVE_OK;
-    if (expires_s > (saved_ms + STORE_CLOCK_LEASE_MS) / 1000) {
+    if (expires_ms > saved_ms + STORE_CLOCK_LEASE_MS) {
         if (!may_wait)
             return VARVE_WOULD_BLOCK;
         core->save_time(core);
@@ -166,8 +166,8 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_s, bool m
     return VARVE_OK;
 }
 
-int64_t core_time_lead_s(struct core *core)
+int64_t core_time_lead_ms(struct core *core)
 {
     (void)core_store_time_ms(core); /* notices a jump of the clock */
-    return store_clock_lead_s(&core->clock);
+    return store_clock_lead_ms(&core->clock);
 }

@@ -171,6 +171,8 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
         set_lead_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
     }
     mutex_unlock(&clock->lock);
+    /* A lead below STEP_MS_MIN is ignored, so the wall clock may still be that far behind. */
+    (void)time_give(clock, clamp_ms(time_ms));
 }
 
 /* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
@@ -220,34 +222,39 @@ int64_t store_clock_lead_ms(const struct store_clock *clock)
     return atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
 }
 
-int64_t store_clock_lead_s(const struct store_clock *clock)
+/* The lead in the unit of an expiry. Seconds are rounded up, so that nothing expires too early. */
+static int64_t lead_in_unit(int64_t lead_ms, bool in_ms)
 {
-    int64_t lead_ms = store_clock_lead_ms(clock) - STEP_MS_MIN;
-    return lead_ms > 0 ? (lead_ms + 999) / 1000
-                       : lead_ms / 1000; /* rounded up, so that nothing expires too early */
+    if (in_ms)
+        return lead_ms;
+    lead_ms -= STEP_MS_MIN;
+    return lead_ms > 0 ? (lead_ms + 999) / 1000 : lead_ms / 1000;
 }
 
-uint64_t expiry_mark(uint64_t store_s)
+uint64_t expiry_mark(uint64_t store_time)
 {
-    return EXPIRY_MARK | (store_s < EXPIRY_MARKED_MAX ? store_s : EXPIRY_MARKED_MAX - 1);
+    return EXPIRY_MARK | (store_time < EXPIRY_MARKED_MAX ? store_time : EXPIRY_MARKED_MAX - 1);
 }
 
 /* Saturating addition. The lower limit is 1, because an expiry of 0 means "never". */
-static uint64_t seconds_add(uint64_t seconds, int64_t by)
+static uint64_t time_add(uint64_t time, int64_t by)
 {
     if (by < 0)
-        return seconds > (uint64_t)-by ? seconds - (uint64_t)-by : 1;
-    return seconds < UINT64_MAX - (uint64_t)by ? seconds + (uint64_t)by : UINT64_MAX;
+        return time > (uint64_t)-by ? time - (uint64_t)-by : 1;
+    return time < UINT64_MAX - (uint64_t)by ? time + (uint64_t)by : UINT64_MAX;
 }
 
-uint64_t expiry_to_store(uint64_t given, int64_t lead_s)
+uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t lead_ms)
 {
     if (given >= EXPIRY_MARK && given - EXPIRY_MARK < EXPIRY_MARKED_MAX)
         return given - EXPIRY_MARK;
-    return lead_s == 0 ? given : seconds_add(given, lead_s);
+    return time_add(given, lead_in_unit(lead_ms, in_ms));
 }
 
-uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s)
+struct expiry expiry_to_unix(struct expiry stored, int64_t lead_ms)
 {
-    return lead_s == 0 || store_s == 0 ? store_s : seconds_add(store_s, -lead_s);
+    if (stored.ms == 0 || lead_ms == 0)
+        return stored;
+    const int64_t lead = lead_in_unit(lead_ms, stored.in_ms);
+    return expiry_of(time_add(stored.in_ms ? stored.ms : stored.s, -lead), stored.in_ms);
 }

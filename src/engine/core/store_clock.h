@@ -9,6 +9,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 
+#include "format/entry.h"
 #include "os/env.h"
 #include "os/log.h"
 #include "os/sync.h"
@@ -46,13 +47,12 @@ void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
 int64_t store_clock_lead_ms(const struct store_clock *clock);
-/* The seconds to add to unix seconds of the wall clock to get store time. */
-int64_t store_clock_lead_s(const struct store_clock *clock);
 
-/* In a batch, an expiry is either in unix seconds or, if flagged by expiry_mark, in store time.
- * Stored entries always contain store time, without the flag. */
-uint64_t expiry_mark(uint64_t store_s);
-uint64_t expiry_to_store(uint64_t given, int64_t lead_s);
-uint64_t expiry_to_unix(uint64_t store_s, int64_t lead_s);
+/* In a batch, an expiry is either in Unix time or, if flagged by expiry_mark, in store time. Stored
+ * entries always contain store time, without the flag. All three keep the unit of the time. An
+ * expiry in seconds is converted by whole seconds. */
+uint64_t expiry_mark(uint64_t store_time);
+uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t lead_ms);
+struct expiry expiry_to_unix(struct expiry stored, int64_t lead_ms);
 
 #endif

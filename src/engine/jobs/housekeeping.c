@@ -197,7 +197,7 @@ static enum varve_status entry_sample(struct sampler *sampler, struct varve_slic
         return VARVE_OK;
     enum varve_status status = lookup_key_state(sampler->env, sampler->read_state, keep->sequence,
                                                 key, false, &newest, &bytes);
-    const bool expired = newest.expires_at != 0 && newest.expires_at <= keep->time_ms / 1000;
+    const bool expired = expiry_has_passed(newest.expiry, keep->time_ms);
     if (status != VARVE_OK || (newest.revision == sequence && !expired))
         return status;
     if (sampler->garbage_points++ == 0 || user_key_compare(key, buf_slice(&sample->first)) < 0)

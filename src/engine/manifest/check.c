@@ -136,6 +136,11 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
     if (*ret_torn_offset != UINT64_MAX && valid_follows)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "a record of the manifest is damaged");
+    /* Such a tombstone would delete future writes. */
+    if (range_view_newest(range_view_of(&replay->state->version->ranges, UINT64_MAX)) >
+        replay->state->last_sequence)
+        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
+                         "a range tombstone is newer than the last revision");
     if (replay->state->last_segment == 0)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "the manifest names no log segment");

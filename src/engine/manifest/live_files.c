@@ -60,7 +60,7 @@ void live_files_follow(struct live_files *live, const struct version *before,
         live_files_forget(live, edit->added[i].file_id);
     }
     live->next_file_id = edit->next_file_id;
-    if (added < removed)
+    if (added < removed || edit->ranges_added.size > 0 || edit->ranges_retired.size > 0)
         atomic_store(&live->due, true);
 }
 
@@ -68,21 +68,25 @@ static enum varve_status list_encode(struct live_files *live, struct manifest *m
                                      struct buf *out)
 {
     const struct manifest_state *state = &manifest->mu.state;
-    struct buf ids = {0};
+    struct buf ids = {0}, ranges = {0};
     mutex_lock(&manifest->mu.lock);
     mutex_lock(&live->mu.lock);
     enum varve_status status = buf_assign(&ids, buf_slice(&live->mu.pending));
     mutex_unlock(&live->mu.lock);
     for (size_t i = 0; status == VARVE_OK && i < state->version->by_id.count; i++)
         status = buf_append_fixed64(&ids, state->version->by_id.tables[i]->meta.file_id);
+    if (status == VARVE_OK)
+        status = range_list_encode(state->version->ranges, &ranges);
     const struct live_list list = {.next_file_id = live->next_file_id,
                                    .first_live_segment = state->first_live_segment,
                                    .last_sequence = state->last_sequence,
-                                   .tables = buf_slice(&ids)};
+                                   .tables = buf_slice(&ids),
+                                   .ranges = buf_slice(&ranges)};
     mutex_unlock(&manifest->mu.lock);
     if (status == VARVE_OK)
         status = live_list_encode(&list, out);
     buf_deinit(&ids);
+    buf_deinit(&ranges);
     return status;
 }
 

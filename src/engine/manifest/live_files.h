@@ -27,8 +27,8 @@ MUST_CHECK enum varve_status live_files_new_table(struct live_files *live,
 void live_files_forget(struct live_files *live, uint64_t file_id);
 
 /* Records a durable edit that was applied to the version `before`: the added tables are no longer
- * pending, and `due` is set if the edit reduces the number of tombstones. The caller holds
- * manifest.lock, unless there is no other thread yet. */
+ * pending, and `due` is set if the edit reduces the number of tombstones or changes the range
+ * tombstones. The caller holds manifest.lock, unless there is no other thread yet. */
 void live_files_follow(struct live_files *live, const struct version *before,
                        const struct manifest_edit *edit);
 

@@ -55,7 +55,8 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
             return status_raise(VARVE_NO_MEMORY);
         state->sealed = sealed;
     }
-    if (edit->added_count == 0 && edit->removed_count == 0) {
+    if (edit->added_count == 0 && edit->removed_count == 0 && edit->ranges_added.size == 0 &&
+        edit->ranges_retired.size == 0) {
         version_ref(state->version);
         *ret_version = state->version;
         return VARVE_OK;

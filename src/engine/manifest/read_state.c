@@ -22,6 +22,35 @@ static void waiting_add(struct read_state *read_state, struct memtable *memtable
     read_state->waiting[read_state->waiting_count++] = memtable;
 }
 
+static void ranges_add(struct read_state *read_state, struct range_list *list)
+{
+    if (list != NULL)
+        read_state->range_lists[read_state->range_list_count++] = range_list_ref(list);
+}
+
+void read_state_gather_ranges(struct read_state *read_state)
+{
+    ranges_add(read_state, memtable_ranges(read_state->active));
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        ranges_add(read_state, memtable_ranges(read_state->waiting[i]));
+    ranges_add(read_state, read_state->version->ranges);
+}
+
+size_t read_state_range_count(const struct read_state *read_state)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < read_state->range_list_count; i++)
+        count += read_state->range_lists[i]->count;
+    return count;
+}
+
+uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence)
+{
+    struct range_view view = read_state_ranges(read_state, sequence);
+    view.count -= read_state->version->ranges != NULL; /* the version's list is the last */
+    return range_view_newest(view);
+}
+
 void read_state_follow(struct read_state *read_state, const struct read_state *before,
                        struct version *version, struct memtable *active,
                        const struct memtable *flushed)
@@ -35,6 +64,7 @@ void read_state_follow(struct read_state *read_state, const struct read_state *b
     memtable_ref(read_state->active);
     read_state->version = version;
     version_ref(version);
+    read_state_gather_ranges(read_state);
 }
 
 void read_state_ref(struct read_state *read_state)
@@ -51,6 +81,8 @@ void read_state_unref(struct read_state *read_state)
     for (size_t i = 0; i < read_state->waiting_count; i++)
         memtable_unref(read_state->waiting[i]);
     version_unref(read_state->version);
+    for (size_t i = 0; i < read_state->range_list_count; i++)
+        range_list_unref(read_state->range_lists[i]);
     free(read_state);
 }
 

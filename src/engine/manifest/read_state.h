@@ -22,8 +22,10 @@ struct read_state {
     struct cache_line_pad pad;
     struct memtable *active;
     struct version *version;
-    size_t waiting_count;
+    size_t waiting_count, range_list_count;
     struct memtable *waiting[READ_STATE_WAITING_MAX]; /* newest first */
+    /* The lists of range tombstones of the version and the memtables, without the empty ones. */
+    struct range_list *range_lists[READ_STATE_WAITING_MAX + 2];
 };
 
 /* Returns an empty read state, to be filled by read_state_follow. The caller owns its one
@@ -36,6 +38,19 @@ MUST_CHECK enum varve_status read_state_new(struct read_state **ret_read_state);
 void read_state_follow(struct read_state *read_state, const struct read_state *before,
                        struct version *version, struct memtable *active,
                        const struct memtable *flushed);
+/* Takes the range tombstones from the version and the memtables. Part of read_state_follow. */
+void read_state_gather_ranges(struct read_state *read_state);
+
+/* What a reader at `sequence` sees of the range tombstones. Borrowed from the read state. */
+static inline struct range_view read_state_ranges(const struct read_state *read_state,
+                                                  uint64_t sequence)
+{
+    return (struct range_view){read_state->range_lists, read_state->range_list_count, sequence};
+}
+
+size_t read_state_range_count(const struct read_state *read_state);
+/* The newest sequence, up to `sequence`, of a range tombstone that only the log has; 0: none. */
+uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence);
 void read_state_ref(struct read_state *read_state);
 void read_state_unref(
     struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */

@@ -132,6 +132,7 @@ static void figures_update(struct version_set *versions, const struct read_state
     atomic_store(&figures->waiting_memtables, read_state->waiting_count);
     atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
     atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
+    atomic_store(&figures->flushed_ranges, range_list_count(read_state->version->ranges));
     atomic_store(&figures->idle_compaction_pays,
                  compaction_idle_pays(read_state->version, &policy));
     atomic_store(&figures->garbage_due_s, compaction_garbage_due_s(read_state->version, 0));
@@ -194,6 +195,18 @@ enum varve_status version_set_activate(struct version_set *versions, struct memt
     return status;
 }
 
+void version_set_publish_ranges(struct version_set *versions, struct read_state *read_state,
+                                struct range_list *ranges)
+{
+    mutex_lock(&versions->read_state.change);
+    const struct read_state *now = versions->read_state.rw.read_state;
+    memtable_set_ranges(now->active, ranges);
+    read_state_follow(read_state, now, now->version, NULL, NULL);
+    struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
+    mutex_unlock(&versions->read_state.change);
+    read_state_unref(before);
+}
+
 void version_set_write_live(struct version_set *versions)
 {
     enum varve_status status = live_files_write(&versions->live, &versions->manifest);
@@ -202,12 +215,16 @@ void version_set_write_live(struct version_set *versions)
                   "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
 }
 
-/* The needed sequence only rises, until a table has an entry that new: the log up to there has then
- * been flushed. */
+/* The needed sequence only rises, until a table or the flushed memtable has an entry that new: the
+ * log up to there has then been flushed. */
 static void needed_sequence_resolve(struct manifest_edit *edit, const struct manifest_state *state,
-                                    const struct version *version)
+                                    const struct version *version, const struct memtable *flushed)
 {
-    uint64_t needed = max_u64(edit->needed_sequence, state->needed_sequence);
+    uint64_t needed = max_u64(edit->needed_sequence, state->needed_sequence), first = 0, last = 0;
+    if (flushed != NULL) /* a range deletion leaves no entry in a table */
+        memtable_sequences(flushed, &first, &last);
+    if (last >= needed)
+        needed = 0;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             if (version->levels[l].runs[r].totals.sequence_max >= needed)
@@ -233,11 +250,13 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     edit->next_run_id = manifest->mu.state.next_run_id;
     enum varve_status status =
         manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, &refusal);
+    if (status == VARVE_OK && version != manifest->mu.state.version)
+        status = version_retire_ranges(version, edit);
     if (status == VARVE_OK)
         status = read_state_new(&read_state);
     if (status == VARVE_OK) {
         bool begun = false;
-        needed_sequence_resolve(edit, &manifest->mu.state, version);
+        needed_sequence_resolve(edit, &manifest->mu.state, version, flushed);
         status = manifest_log_locked(manifest, edit, version, &begun);
         if (status != VARVE_OK)
             status = edit_failed_locked(versions, status, begun);
@@ -253,8 +272,9 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     mutex_unlock(&manifest->mu.lock);
     if (refusal.status == VARVE_CORRUPT)
         edit_refused(versions->core, &refusal);
-    /* Write LIVE while `before` still keeps the files of the removed tables on disk. */
-    if (status == VARVE_OK && edit->removed_count > 0)
+    /* Write LIVE while `before` still keeps the files of the removed tables on disk, and before the
+     * log of a flushed range tombstone is removed. */
+    if (status == VARVE_OK && (edit->removed_count > 0 || edit->ranges_added.size > 0))
         version_set_write_live(versions);
     read_state_unref(read_state);
     version_unref(version);

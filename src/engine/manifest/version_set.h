@@ -12,12 +12,15 @@
 #include "engine/manifest/read_state.h"
 #include "engine/plan/plan.h"
 
+struct table_cache;
+
 struct version_set {
     struct snapshots snapshots;
     struct read_state_slot read_state;
     struct manifest manifest;
     struct live_files live;
     struct core *core;
+    struct table_cache *tables; /* set before recovery */
     /* File ids (fixed64) of the tables added by edits whose outcome is unknown. Guarded by
      * manifest.lock. */
     struct buf undecided_tables;
@@ -39,13 +42,13 @@ static inline struct snapshots_keep version_set_keep(struct version_set *version
 /* Sets the current time in an edit, so that entries that have expired by now stay expired. */
 void version_set_stamp(struct version_set *versions, struct manifest_edit *edit);
 
-/* Sets the next ids and the time in `edit`, makes it durable, and publishes the resulting read
- * state. `flushed`, if not NULL, is removed from the waiting memtables. The caller may hold only
- * wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES: nothing has
- * changed. VARVE_CORRUPT: manifest_state_prepare refuses the edit; the store is read-only.
- * VARVE_OUTCOME_UNKNOWN: the edit may be on
- * disk, so the files that it names must stay until version_set_repair succeeds; the store has been
- * marked as out of space or read-only. */
+/* Sets the next ids, the time and the retired range tombstones in `edit`, makes it durable, and
+ * publishes the resulting read state. `flushed`, if not NULL, is removed from the waiting
+ * memtables. The caller may hold only wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY,
+ * VARVE_NO_FILES: nothing has changed. VARVE_CORRUPT: manifest_state_prepare refuses the edit; the
+ * store is read-only. VARVE_OUTCOME_UNKNOWN: the edit may be on disk, so the files that it names
+ * must stay until version_set_repair succeeds; the store has been marked as out of space or
+ * read-only. */
 MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
                                                  struct manifest_edit *edit,
                                                  struct memtable *flushed);
@@ -63,6 +66,10 @@ void version_set_write_live(struct version_set *versions);
 MUST_CHECK enum varve_status version_set_activate(struct version_set *versions,
                                                   struct memtable *active);
 
+/* Gives the active memtable a new list of range tombstones, and publishes that in `read_state`,
+ * which comes from read_state_new. Takes over both references. The caller holds wal.lock. */
+void version_set_publish_ranges(struct version_set *versions, struct read_state *read_state,
+                                struct range_list *ranges);
 /* Publishes the first read state, which recovery made, and takes over its reference. */
 void version_set_begin(struct version_set *versions, struct read_state *read_state,
                        uint64_t visible);

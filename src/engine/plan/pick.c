@@ -277,9 +277,12 @@ enum varve_status compaction_plan_make(const struct version *version,
                                        struct compaction_plan *ret_plan)
 {
     struct compaction_plan plan = {0};
-    enum varve_status status = version->quarantined_count == 0
-                                   ? compaction_plan_styled(version, policy, &plan)
-                                   : compaction_plan_around(version, policy, &plan);
+    enum varve_status status = plan_range_drop(version, policy, &plan);
+    if (status == VARVE_OK && plan.source_count == 0)
+        status = version->quarantined_count == 0 ? compaction_plan_styled(version, policy, &plan)
+                                                 : compaction_plan_around(version, policy, &plan);
+    if (status == VARVE_OK && plan.source_count == 0)
+        status = plan_range_rewrite(version, policy, &plan);
     if (status != VARVE_OK) {
         compaction_plan_deinit(&plan);
         return status;

@@ -113,8 +113,8 @@ static bool plan_has(const struct compaction_plan *plan, const struct table *tab
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
                       const struct table *table)
 {
-    return source->level == plan->output_level && table->meta.level == plan->output_level &&
-           source->run.id < table->meta.run_id;
+    return !plan->in_place && source->level == plan->output_level &&
+           table->meta.level == plan->output_level && source->run.id < table->meta.run_id;
 }
 
 static bool older_may_hold(const struct version *version, const struct compaction_plan *plan,

@@ -109,9 +109,12 @@ struct compaction_plan {
     size_t boundary_count;
     uint64_t boundary_bytes;
     uint64_t boundary_mask;
-    bool move;    /* a trivial move: nothing overlaps, so the tables only change their level */
-    bool recheck; /* only verifies quarantined tables again */
-    bool inspect; /* only verifies a table in which a read found damage */
+    bool move;       /* a trivial move: nothing overlaps, so the tables only change their level */
+    bool recheck;    /* only verifies quarantined tables again */
+    bool inspect;    /* only verifies a table in which a read found damage */
+    bool drop;       /* range tombstones hide all entries, so the tables are removed unread */
+    bool in_place;   /* rewrites one table in its own run, without what range tombstones hide */
+    bool if_covered; /* with `in_place`: unless they cover little of it */
     enum compaction_reason reason;
 };
 

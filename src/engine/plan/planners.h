@@ -129,4 +129,14 @@ MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);
 
+/* Plans to remove consecutive tables of a run whose entries range tombstones all hide. */
+MUST_CHECK enum varve_status plan_range_drop(const struct version *version,
+                                             const struct compaction_policy *policy,
+                                             struct compaction_plan *plan);
+/* Plans to rewrite a table that needs a range tombstone: for a manual compaction, in an idle store,
+ * or if the list of tombstones is half full. */
+MUST_CHECK enum varve_status plan_range_rewrite(const struct version *version,
+                                                const struct compaction_policy *policy,
+                                                struct compaction_plan *plan);
+
 #endif

@@ -149,7 +149,7 @@ bool compaction_idle_pays(const struct version *version, const struct compaction
                 return true;
             runs++;
         }
-    return runs > 1;
+    return runs > 1 || version->ranges != NULL;
 }
 
 enum varve_status plan_moved(const struct version *version, const struct compaction_policy *policy,

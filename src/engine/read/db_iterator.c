@@ -46,8 +46,8 @@ struct varve_iterator {
     struct entry_iterator *merged; /* entries->merged; do not use it while parked */
     uint64_t sequence;
     uint64_t horizon;
-    uint64_t now_seconds;
-    int64_t lead_seconds;
+    uint64_t now_ms;
+    int64_t lead_ms;
     uint64_t max_hidden; /* 0: no limit */
     struct buf start, end;
     unsigned process; /* the creating process; see core_is_forked */
@@ -65,7 +65,7 @@ struct varve_iterator {
     enum varve_status status; /* a failure remains until the next seek */
     struct varve_slice key, value;
     uint64_t revision;
-    uint64_t expires_at;
+    struct expiry expiry;
 
     struct buf current;   /* the user key whose entries are being read */
     struct buf candidate; /* backward: the value of `current` */
@@ -85,8 +85,8 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     it->merged = source->entries->merged;
     it->sequence = source->sequence;
     it->horizon = source->horizon;
-    it->now_seconds = source->now_seconds;
-    it->lead_seconds = source->lead_seconds;
+    it->now_ms = source->now_ms;
+    it->lead_ms = source->lead_ms;
     it->max_hidden = source->max_hidden;
     it->skips_damage = source->skips_damage;
     it->process = process_generation();
@@ -300,31 +300,27 @@ static enum varve_status newest_check(struct varve_iterator *it, struct varve_sl
     return VARVE_NOT_FOUND;
 }
 
+/* The entry must come from the present merged iterator: a newer read state may lack both the entry
+ * and its range tombstone. */
+static inline bool is_in_deleted_range(const struct varve_iterator *it, struct varve_slice user_key,
+                                       uint64_t tag)
+{
+    return range_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
+}
+
 /* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise moves the expiry
- * time, if any, from the front of *value to it->expires_at. */
+ * time, if any, from the front of *value to it->expiry. */
 static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kind kind,
                                        struct varve_slice *value)
 {
-    it->expires_at = 0;
-    switch (kind) {
-    case ENTRY_DELETE:
+    if (kind > ENTRY_KIND_MAX || !entry_take_expiry(kind, value, &it->expiry))
+        return status_raise(VARVE_CORRUPT);
+    if (kind == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
-    case ENTRY_PUT:
+    if (!expiry_has_passed(it->expiry, it->now_ms))
         return VARVE_OK;
-    case ENTRY_PUT_EXPIRING:
-        if (value->size < ENTRY_EXPIRY_BYTES)
-            break;
-        it->expires_at = fixed64_decode(value->data);
-        if (it->expires_at <= it->now_seconds) {
-            it->entries->ops->found_expired(it->entries, it->expires_at);
-            return VARVE_NOT_FOUND;
-        }
-        *value = varve_slice_of(value->data + ENTRY_EXPIRY_BYTES, value->size - ENTRY_EXPIRY_BYTES);
-        return VARVE_OK;
-    case ENTRY_KIND_SEEK:
-        break;
-    }
-    return status_raise(VARVE_CORRUPT);
+    it->entries->ops->found_expired(it->entries, it->expiry.ms);
+    return VARVE_NOT_FOUND;
 }
 
 /* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
@@ -398,7 +394,9 @@ static enum varve_status find_forward(struct varve_iterator *it)
             continue;
         struct varve_slice user_key = merged_user_key(it), value = merged->value;
         uint64_t tag = entry_key_tag(merged->key);
-        status = entry_resolve(it, entry_tag_kind(tag), &value);
+        status = is_in_deleted_range(it, user_key, tag)
+                     ? VARVE_NOT_FOUND
+                     : entry_resolve(it, entry_tag_kind(tag), &value);
         if (status == VARVE_OK && it->skips_damage)
             status = newest_check(it, user_key, tag);
         if (status == VARVE_OK)
@@ -417,7 +415,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
 
 /* The merged iterator is at the oldest entry of `current`, or at an entry too new to be visible.
  * Finds the newest visible entry, copies its value to `candidate`, and moves before the key.
- * VARVE_NOT_FOUND: no entry is visible. */
+ * VARVE_NOT_FOUND: no entry is visible, or a range tombstone hides it. */
 static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_t *ret_tag)
 {
     struct entry_iterator *merged = it->merged;
@@ -449,6 +447,8 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
         if (!newest)
             merged->ops->prev(merged);
     }
+    if (result == VARVE_OK && is_in_deleted_range(it, buf_slice(&it->current), *ret_tag))
+        result = VARVE_NOT_FOUND;
     status = leave_backward(it);
     return status != VARVE_OK ? status : result;
 }
@@ -657,7 +657,13 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
 uint64_t varve_iterator_expires_at(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expires_at, it->lead_seconds);
+    return expiry_to_unix(it->expiry, it->lead_ms).s;
+}
+
+uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it)
+{
+    assert(it->on_key);
+    return expiry_to_unix(it->expiry, it->lead_ms).ms;
 }
 
 uint64_t varve_iterator_view_revision(const struct varve_iterator *it)

@@ -12,12 +12,14 @@
 
 #include <varve/iterator.h>
 
+#include "engine/range/list.h"
 #include "format/entry.h"
 
 /* The entries that an iterator reads. They may be replaced during the iterator's life, provided
  * that the new set has the newest entry of every key at or below the iterator's sequence. */
 struct entry_source {
     struct entry_iterator *merged; /* NULL: was freed during a pause */
+    struct range_view ranges;      /* the range tombstones that belong to `merged` */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
     uint64_t skipped;              /* blocks, tables and keys that could not be read */
     const struct entry_source_ops *ops;
@@ -35,7 +37,7 @@ struct entry_source_ops {
     enum varve_status (*check)(struct entry_source *source, struct varve_slice user_key,
                                uint64_t sequence, uint64_t *ret_revision);
     /* Called before an entry is passed over as expired; see core_expiry_seen. */
-    void (*found_expired)(struct entry_source *source, uint64_t expires_s);
+    void (*found_expired)(struct entry_source *source, uint64_t expires_ms);
     /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
      * range from `first` to `last` inclusive. */
     void (*found_garbage)(struct entry_source *source, struct varve_slice first,
@@ -46,8 +48,8 @@ struct db_iterator_source {
     struct entry_source *entries;  /* ownership passes to the iterator */
     uint64_t sequence;             /* the highest visible sequence */
     uint64_t horizon;              /* GC horizon: every snapshot sees this sequence */
-    uint64_t now_seconds;          /* snapshot's store time; entries expired by then are hidden */
-    int64_t lead_seconds;          /* store time minus Unix time, to convert expiry times */
+    uint64_t now_ms;               /* snapshot's store time; entries expired by then are hidden */
+    int64_t lead_ms;               /* store time minus Unix time, to convert expiry times */
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t max_hidden;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */

@@ -22,6 +22,7 @@ struct state_source {
     struct iterators *iterators;
     struct read_state *read_state;  /* NULL whenever base.merged is NULL */
     struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
+    uint64_t sequence;              /* of the snapshot, whoever supplied it */
     bool is_registered;
     bool fill;
     bool skips_damage;
@@ -93,21 +94,32 @@ static size_t read_state_source_count(const struct read_state *read_state)
     return count;
 }
 
+/* Entries that the memtable gets later are newer than the snapshot, so they may be skipped too. */
+static enum varve_status memtable_open(struct memtable *memtable, struct range_view ranges,
+                                       struct entry_iterator **ret_iterator)
+{
+    enum varve_status status = memtable_iterator_new(memtable, ret_iterator);
+    return status == VARVE_OK
+               ? range_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator)
+               : status;
+}
+
 /* Opens an iterator for each memtable and run. On failure, frees them all. */
 static enum varve_status children_open(struct state_source *source,
                                        const struct read_state *read_state,
                                        struct entry_iterator **children, size_t *ret_count)
 {
+    const struct range_view ranges = read_state_ranges(read_state, source->sequence);
     size_t count = 0;
     enum varve_status status = VARVE_OK;
     /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
     if (memtable_entry_count(read_state->active) > 0) {
-        status = memtable_iterator_new(read_state->active, &children[count]);
+        status = memtable_open(read_state->active, ranges, &children[count]);
         if (status == VARVE_OK)
             count++;
     }
     for (size_t i = 0; status == VARVE_OK && i < read_state->waiting_count; i++) {
-        status = memtable_iterator_new(read_state->waiting[i], &children[count]);
+        status = memtable_open(read_state->waiting[i], ranges, &children[count]);
         if (status == VARVE_OK)
             count++;
     }
@@ -120,7 +132,7 @@ static enum varve_status children_open(struct state_source *source,
             if (status == VARVE_OK && source->skips_damage)
                 run_iterator_skip_damage(children[count], &source->base.skipped);
             if (status == VARVE_OK)
-                count++;
+                run_iterator_skip_ranges(children[count++], ranges);
         }
     }
     if (status != VARVE_OK)
@@ -184,6 +196,7 @@ static enum varve_status source_renew(struct entry_source *base)
     }
     source_drop(source);
     base->merged = merged;
+    base->ranges = read_state_ranges(read_state, source->sequence);
     base->outdated = read_state_outdated(read_state);
     source->read_state = read_state;
     return VARVE_OK;
@@ -256,10 +269,10 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     return status;
 }
 
-static void source_found_expired(struct entry_source *base, uint64_t expires_s)
+static void source_found_expired(struct entry_source *base, uint64_t expires_ms)
 {
     struct core *core = ((struct state_source *)base)->iterators->versions->core;
-    (void)!core_expiry_seen(core, expires_s, true); /* it only fails if it may not wait */
+    (void)!core_expiry_seen(core, expires_ms, true); /* it only fails if it may not wait */
 }
 
 /* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
@@ -362,6 +375,7 @@ static enum varve_status source_new(struct iterators *iterators,
     /* The snapshot must be registered before the read state is acquired; see README.md. */
     if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
+    source->sequence = (source->is_registered ? &source->snapshot : options->snapshot)->sequence;
     COUNT(iterators->versions->core->counters.iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);
     if (status == VARVE_OK)
@@ -393,8 +407,8 @@ enum varve_status iterators_open(struct iterators *iterators,
         .entries = &source->base,
         .sequence = snapshot->sequence,
         .horizon = snapshot->horizon,
-        .now_seconds = snapshot->time_ms / 1000,
-        .lead_seconds = store_clock_lead_s(&core->clock),
+        .now_ms = snapshot->time_ms,
+        .lead_ms = store_clock_lead_ms(&core->clock),
         .start = options->start,
         .end = options->end,
         .max_hidden = options->max_hidden,

@@ -155,7 +155,7 @@ static enum varve_status lookup_tables(struct lookup *lookup)
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
-            if (table == NULL)
+            if (table == NULL || table->meta.sequence_max < lookup->hidden_below)
                 continue;
             enum varve_status failure = lookup_gather(lookup, table);
             if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
@@ -174,8 +174,20 @@ static enum varve_status lookup_tables(struct lookup *lookup)
 
 enum varve_status lookup_find(struct lookup *lookup)
 {
+    const struct range_view ranges =
+        read_state_ranges(lookup->read_state, entry_tag_sequence(entry_key_tag(lookup->target)));
     enum varve_status status = lookup_memtables(lookup);
-    return status == VARVE_NOT_FOUND ? lookup_tables(lookup) : status;
+    if (ranges.count > 0) {
+        /* Before the tables are searched, so that those with only hidden entries are not read. */
+        const struct range_tombstone *hiding = range_view_hiding(
+            ranges, lookup->user_key, status == VARVE_OK ? entry_tag_sequence(lookup->tag) : 0);
+        lookup->hidden_below = hiding != NULL ? hiding->sequence : 0;
+    }
+    if (status == VARVE_NOT_FOUND)
+        status = lookup_tables(lookup);
+    return status == VARVE_OK && entry_tag_sequence(lookup->tag) < lookup->hidden_below
+               ? VARVE_NOT_FOUND
+               : status;
 }
 
 static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
@@ -184,11 +196,8 @@ static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
     struct key_state state = {.revision = entry_tag_sequence(tag)};
     if (entry_tag_kind(tag) == ENTRY_DELETE)
         state.revision = 0;
-    if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING) {
-        if (value.size < ENTRY_EXPIRY_BYTES)
-            return status_raise(VARVE_CORRUPT);
-        state.expires_at = fixed64_decode(value.data);
-    }
+    if (!entry_take_expiry(entry_tag_kind(tag), &value, &state.expiry))
+        return status_raise(VARVE_CORRUPT);
     *ret_state = state;
     return VARVE_OK;
 }
@@ -211,9 +220,9 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
     else if (status == VARVE_NOT_FOUND)
         *ret_state = (struct key_state){0};
     /* A condition is validated a moment later, so include what is about to expire. */
-    if (status == VARVE_OK && ret_state->expires_at != 0 &&
-        ret_state->expires_at <= (core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4) / 1000)
-        status = core_expiry_seen(env->core, ret_state->expires_at, !must_not_wait);
+    if (status == VARVE_OK && ret_state->expiry.ms != 0 &&
+        ret_state->expiry.ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
+        status = core_expiry_seen(env->core, ret_state->expiry.ms, !must_not_wait);
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
     const bool blocks_count = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += blocks_count && lookup.read_bytes > value_bytes ? lookup.read_bytes : value_bytes;

@@ -22,8 +22,8 @@ struct table_handle;
 
 /* The state of a key, against which conditions are validated. */
 struct key_state {
-    uint64_t revision;   /* 0: absent */
-    uint64_t expires_at; /* 0: never */
+    uint64_t revision; /* 0: absent */
+    struct expiry expiry;
 };
 
 /* The parts of the store that point lookups use. */
@@ -41,6 +41,7 @@ struct lookup {
     struct varve_slice user_key;
     uint64_t hash;
     struct table_handle *gathered[LOOKUP_TABLES_AHEAD]; /* pinned tables to search, newest first */
+    uint64_t hidden_below; /* the sequence of the newest range tombstone over the key, or 0 */
     size_t gathered_count;
     bool must_not_wait; /* never block on the disk */
     /* Statistics: runs searched, filters probed, runs filtered out, blocks read, and filter false
@@ -50,7 +51,7 @@ struct lookup {
     /* The entry that was found. */
     uint64_t tag;
     struct varve_slice value;
-    uint64_t expires_at;
+    struct expiry expiry;
     struct block_ref ref;
 };
 
@@ -66,8 +67,8 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
 
 /* Finds the key's newest entry at or below the sequence in `lookup->target`, and stores it in
  * `lookup`. `lookup->ref` pins the entry; the caller releases the pin even on failure.
- * VARVE_NOT_FOUND, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES; VARVE_WOULD_BLOCK with
- * `must_not_wait`. */
+ * VARVE_NOT_FOUND (also if a range tombstone hides it), VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY,
+ * VARVE_NO_FILES; VARVE_WOULD_BLOCK with `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the

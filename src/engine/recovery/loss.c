@@ -141,12 +141,13 @@ static enum varve_status batch_account(void *context, const struct wal_frame *fr
     loss->rest.last_revision = sequence;
     enum varve_status status = batch_reader_init(&reader, batch);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+        /* An empty bound is open, in a range deletion and in the report. */
+        const struct varve_slice last = op.kind == ENTRY_DELETE_RANGE ? op.value : op.key;
         bool first = loss->dropped++ == 0;
         if (first || varve_slice_compare(op.key, buf_slice(&loss->smallest)) < 0)
             status = buf_assign(&loss->smallest, op.key);
-        if (status == VARVE_OK &&
-            (first || varve_slice_compare(op.key, buf_slice(&loss->largest)) > 0))
-            status = buf_assign(&loss->largest, op.key);
+        if (status == VARVE_OK && (first || !range_end_reaches(buf_slice(&loss->largest), last)))
+            status = buf_assign(&loss->largest, last);
     }
     return status == VARVE_END ? VARVE_OK : status;
 }

@@ -154,6 +154,7 @@ static enum varve_status all_check(struct verify *verify)
     if (status != VARVE_OK)
         return damage_report(verify, status,
                              &what); /* nothing can be verified without a manifest */
+    verify->report.range_tombstones = range_list_count(verify->state.version->ranges);
     status = tables_check(verify);
     return status == VARVE_OK ? log_check(verify) : status;
 }

@@ -96,8 +96,12 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
         return VARVE_OK;
     enum varve_status status = batch_reader_init(&reader, batch);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-        status =
-            replay_buffer_add(&log->buffer, sequence, &op, wal_frame_offset_of(frame, op.value));
+        if (op.kind == ENTRY_DELETE_RANGE)
+            status = range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence},
+                                            &log->job->tables.ranges_added);
+        else
+            status = replay_buffer_add(&log->buffer, sequence, &op,
+                                       wal_frame_offset_of(frame, op.value));
     return status == VARVE_END ? VARVE_OK : status;
 }
 

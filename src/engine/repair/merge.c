@@ -22,6 +22,7 @@ struct merge {
     struct input *open;
     size_t open_count;
     uint64_t run_id;
+    struct range_list *ranges;
     struct buf last_key; /* user key of the previous entry */
 };
 
@@ -63,14 +64,18 @@ static struct input *input_first(const struct merge *merge)
     return first;
 }
 
-/* Writes the newest entry of each key. Tombstones are dropped, because no older data remains. */
+/* Writes the newest entry of each key. Tombstones, also those of ranges, are dropped with what they
+ * hide, because no older data remains. */
 static enum varve_status entry_write(struct merge *merge, const struct entry_iterator *it)
 {
     struct repair_job *job = merge->job;
     if (varve_slice_compare(entry_user_key(it->key), buf_slice(&merge->last_key)) == 0)
         return VARVE_OK;
     enum varve_status status = buf_assign(&merge->last_key, entry_user_key(it->key));
-    if (status != VARVE_OK || entry_tag_kind(entry_key_tag(it->key)) == ENTRY_DELETE)
+    const uint64_t tag = entry_key_tag(it->key);
+    if (status != VARVE_OK || entry_tag_kind(tag) == ENTRY_DELETE ||
+        range_view_hides(range_view_of(&merge->ranges, UINT64_MAX), entry_user_key(it->key),
+                         entry_tag_sequence(tag)))
         return status;
     status = repair_write(job, it);
     if (status == VARVE_OK && sstable_writer_bytes(job->writer) >= TABLE_BYTES)
@@ -104,7 +109,8 @@ enum varve_status repair_merge(struct repair_job *job)
     job->tables = (struct manifest_edit){0};
     qsort(inputs.added, inputs.added_count, sizeof *inputs.added, smallest_compare);
     const struct manifest_table *next = inputs.added, *end = next + inputs.added_count;
-    enum varve_status status = VARVE_OK;
+    enum varve_status status = range_list_apply(NULL, buf_slice(&inputs.ranges_added),
+                                                varve_slice_of(NULL, 0), &merge.ranges);
     while (status == VARVE_OK && (next < end || merge.open_count > 0)) {
         struct input *first = input_first(&merge);
         if (first == NULL ||
@@ -116,6 +122,7 @@ enum varve_status repair_merge(struct repair_job *job)
     while (merge.open_count > 0)
         input_close(&merge, merge.open);
     free(merge.open);
+    range_list_unref(merge.ranges);
     buf_deinit(&merge.last_key);
     manifest_edit_deinit(&inputs);
     return status == VARVE_OK ? repair_write_end(job, LEVEL, merge.run_id) : status;

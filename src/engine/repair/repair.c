@@ -163,6 +163,20 @@ static enum varve_status state_write(struct repair_job *job)
     return status;
 }
 
+/* Keeps the range tombstones of the manifest, and those of LIVE if the manifest may lack some. One
+ * that is obsolete does no harm, because it only hides what it once deleted. */
+static enum varve_status ranges_keep(struct repair_job *job)
+{
+    struct buf *ranges = &job->tables.ranges_added;
+    struct range_tombstone tombstone;
+    enum varve_status status = range_list_encode(job->state.version->ranges, ranges);
+    if (status == VARVE_OK && job->adopts)
+        status = buf_append_slice(ranges, job->live.ranges);
+    for (struct varve_slice rest = buf_slice(ranges); range_tombstone_take(&rest, &tombstone);)
+        repair_saw(job, tombstone.sequence, 0);
+    return status;
+}
+
 static enum varve_status job_run(struct repair_job *job)
 {
     struct buf live = {0};
@@ -177,6 +191,8 @@ static enum varve_status job_run(struct repair_job *job)
         max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
     if (status == VARVE_OK)
         status = repair_tables(job);
+    if (status == VARVE_OK)
+        status = ranges_keep(job);
     if (status == VARVE_OK)
         status = repair_log(job);
     if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)

@@ -32,6 +32,7 @@ static enum varve_status edit_follow(void *context, const struct manifest_edit *
     struct manifest_replay replay = {.state = reading->state};
     struct manifest_edit rest = *edit;
     rest.added_count = rest.removed_count = 0;
+    rest.ranges_retired = (struct buf){0}; /* a table that needed one may be adopted */
     enum varve_status status = manifest_replay_edit(&replay, &rest);
     manifest_replay_deinit(&replay);
     traces->has_first |= edit->has_first_live_segment;

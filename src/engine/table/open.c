@@ -138,10 +138,10 @@ static enum varve_status entry_check(struct table_pass *pass, const struct entry
         return pass_damage(pass, "its sequence is outside the range in the manifest");
     if (!sstable_reader_may_contain(pass->reader, hash_slice(entry_user_key(it->key))))
         return pass_damage(pass, "its key is missing from the Bloom filter");
-    if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING && it->value.size < ENTRY_EXPIRY_BYTES)
+    if (entry_kind_expires(entry_tag_kind(tag)) && it->value.size < ENTRY_EXPIRY_BYTES)
         return pass_damage(pass, "its value is too short to hold its expiry time");
     pass->tombstones += entry_tag_kind(tag) == ENTRY_DELETE;
-    pass->expiring += entry_tag_kind(tag) == ENTRY_PUT_EXPIRING;
+    pass->expiring += entry_kind_expires(entry_tag_kind(tag));
     pass->entries++;
     return buf_assign(&pass->last_key, it->key);
 }

@@ -19,9 +19,10 @@ struct run_iterator {
     const struct run *run;
     bool fill;
     struct varve_slice start, end; /* internal keys; empty: no bound */
-    size_t at;                     /* index of the open table */
-    bool may_leave;                /* the open table has entries outside the bounds */
-    uint64_t *skipped;             /* counts skipped damage; if NULL, damage is an error */
+    struct range_view ranges;
+    size_t at;         /* index of the open table */
+    bool may_leave;    /* the open table has entries outside the bounds */
+    uint64_t *skipped; /* counts skipped damage; if NULL, damage is an error */
     struct table_handle *handle;
     struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
 };
@@ -45,13 +46,16 @@ static bool run_is_behind(const struct run_iterator *it, struct varve_slice key)
     return it->end.size > 0 && entry_key_compare(key, it->end) >= 0;
 }
 
-/* Opens table `at`, unless it is already open. If a damaged table is skipped, `child` is NULL. */
+/* Opens table `at`, unless it is already open. If a deleted or damaged table is skipped, `child` is
+ * NULL. */
 static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 {
     if (it->child != NULL && it->at == at)
         return VARVE_OK;
     run_close_table(it);
     it->at = at;
+    if (table_is_hidden(it->run->tables[at], it->ranges))
+        return VARVE_OK;
     enum varve_status status =
         table_cache_acquire(it->cache, it->run->tables[at], &it->handle, NULL);
     if (status != VARVE_OK) {
@@ -67,12 +71,14 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
                                   it->fill, &it->child);
     if (status == VARVE_OK && it->skipped != NULL)
         sstable_iterator_skip_damage(it->child, it->skipped);
+    if (status == VARVE_OK)
+        status = range_view_skip(it->ranges, it->run->tables[at]->meta.sequence_max, &it->child);
     if (status != VARVE_OK)
         run_close_table(it);
     return status;
 }
 
-/* True if the current table has no further entry, or was skipped as damaged. */
+/* True if the current table has no further entry, or was skipped. */
 static bool run_table_is_over(const struct run_iterator *it)
 {
     return it->child == NULL || (!it->child->valid && it->child->status == VARVE_OK);
@@ -272,4 +278,9 @@ enum varve_status run_iterator_new(struct table_cache *cache, const struct run *
 void run_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
     ((struct run_iterator *)it)->skipped = skipped;
+}
+
+void run_iterator_skip_ranges(struct entry_iterator *it, struct range_view ranges)
+{
+    ((struct run_iterator *)it)->ranges = ranges;
 }

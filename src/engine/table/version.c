@@ -138,6 +138,7 @@ void version_unref(struct version *version)
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         level_deinit(&version->levels[l]);
     free(version->by_id.tables);
+    range_list_unref(version->ranges);
     free(version);
 }
 
@@ -411,6 +412,18 @@ static enum varve_status level_build(struct level *to, const struct level *base,
     }
 }
 
+static enum varve_status ranges_build(struct version *version, const struct version *base,
+                                      const struct manifest_edit *edit,
+                                      struct varve_error *ret_error)
+{
+    enum varve_status status = range_list_apply(base->ranges, buf_slice(&edit->ranges_added),
+                                                buf_slice(&edit->ranges_retired), &version->ranges);
+    if (status == VARVE_CORRUPT)
+        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
+                         "a manifest edit retires a range tombstone that does not exist");
+    return status;
+}
+
 enum varve_status version_apply(const struct version *base, const struct manifest_edit *edit,
                                 struct table_owner *owner, struct version **ret_version,
                                 struct varve_error *ret_error)
@@ -423,6 +436,8 @@ enum varve_status version_apply(const struct version *base, const struct manifes
     status = changes_init(&changes, base, edit, owner, ret_error);
     if (status == VARVE_OK)
         status = by_id_build(version, base, &changes, ret_error);
+    if (status == VARVE_OK)
+        status = ranges_build(version, base, edit, ret_error);
     if (status == VARVE_OK)
         changes_sort(&changes, compare_places);
     struct changes left = changes;
@@ -440,6 +455,36 @@ enum varve_status version_apply(const struct version *base, const struct manifes
     return VARVE_OK;
 }
 
+static bool version_needs(const struct version *version, const struct range_tombstone *tombstone)
+{
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            const struct table_list under = run_under(&version->levels[l].runs[r], tombstone);
+            for (size_t t = 0; t < under.count; t++)
+                if (table_needs(under.tables[t], tombstone))
+                    return true;
+        }
+    return false;
+}
+
+enum varve_status version_retire_ranges(struct version *version, struct manifest_edit *edit)
+{
+    struct range_list *all = version->ranges, *needed = NULL;
+    enum varve_status status = VARVE_OK;
+    assert(edit->ranges_retired.size == 0);
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(all); i++)
+        if (!version_needs(version, &all->items[i].tombstone))
+            status = range_tombstone_encode(&all->items[i].tombstone, &edit->ranges_retired);
+    if (status == VARVE_OK)
+        status = range_list_apply(all, varve_slice_of(NULL, 0), buf_slice(&edit->ranges_retired),
+                                  &needed);
+    if (status != VARVE_OK)
+        return status;
+    version->ranges = needed;
+    range_list_unref(all);
+    return VARVE_OK;
+}
+
 enum varve_status version_to_edit(const struct version *version, struct manifest_edit *edit)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
@@ -451,7 +496,7 @@ enum varve_status version_to_edit(const struct version *version, struct manifest
                     return status;
             }
         }
-    return VARVE_OK;
+    return range_list_encode(version->ranges, &edit->ranges_added);
 }
 
 struct varve_slice version_expected(const struct version *version)
@@ -531,6 +576,16 @@ struct table_list run_overlap(const struct run *run, struct varve_slice smallest
         varve_slice_compare(entry_user_key(table_smallest(run->tables[to])), largest) <= 0)
         to++;
     return (struct table_list){.tables = run->tables + from, .count = to > from ? to - from : 0};
+}
+
+struct table_list run_under(const struct run *run, const struct range_tombstone *tombstone)
+{
+    const size_t from = run_first(run, tombstone->start);
+    size_t to = tombstone->end.size > 0 ? run_first(run, tombstone->end) : run->table_count;
+    if (to < run->table_count &&
+        range_ends_after(tombstone->end, entry_user_key(table_smallest(run->tables[to]))))
+        to++;
+    return (struct table_list){.tables = run->tables + from, .count = to - from};
 }
 
 size_t run_lower_bound(const struct run *run, struct varve_slice internal_key)

@@ -12,6 +12,7 @@
 
 #include <varve/options.h>
 
+#include "engine/range/list.h"
 #include "format/entry.h"
 #include "format/manifest_edit.h"
 
@@ -35,6 +36,9 @@ struct table {
     /* The monotonic time at which verifying the table first failed with an I/O error; 0 if it never
      * did, or has succeeded since. */
     _Atomic uint64_t unreadable_since_us;
+    /* The range tombstones up to this sequence were found to cover too little for an idle rewrite.
+     */
+    _Atomic uint64_t ranges_measured;
     struct manifest_table meta; /* immutable */
 };
 /* Copies `meta`. The caller owns the one reference. */
@@ -57,6 +61,21 @@ static inline struct varve_slice table_largest(const struct table *table)
 static inline bool table_is_quarantined(const struct table *table)
 {
     return table->meta.entry_count == 0;
+}
+
+/* True if the view hides all entries of the table. */
+static inline bool table_is_hidden(const struct table *table, struct range_view view)
+{
+    return view.count > 0 &&
+           range_view_hides_all(view, entry_user_key(table_smallest(table)),
+                                entry_user_key(table_largest(table)), table->meta.sequence_max);
+}
+
+/* True if a table that overlaps the tombstone may have entries that it hides. */
+static inline bool table_needs(const struct table *table, const struct range_tombstone *tombstone)
+{
+    return table->meta.sequence_min < tombstone->sequence &&
+           table->meta.applied < tombstone->sequence;
 }
 
 /* Totals for the tables of a run, computed once so that callers need not visit every table. */
@@ -94,7 +113,8 @@ struct version {
     _Atomic uint32_t references;
     size_t quarantined_count; /* tables in quarantine */
     struct level levels[VARVE_LEVELS_MAX];
-    struct table_list by_id; /* all tables, by file id */
+    struct table_list by_id;   /* all tables, by file id */
+    struct range_list *ranges; /* the range tombstones of flushed memtables */
 };
 
 /* Returns a version without tables. The caller owns the one reference. */
@@ -104,14 +124,18 @@ void version_unref(struct version *version); /* NULL is allowed */
 
 /* Creates a copy of `base` without the tables that `edit` removes and with those that it adds. Does
  * not mark the removed tables as obsolete; the caller does that once the edit is durable.
- * VARVE_CORRUPT if the edit does not match: it removes a missing table, adds an existing one, or
- * makes tables of a run overlap. */
+ * VARVE_CORRUPT if the edit does not match: it removes a missing table, adds an existing one,
+ * makes tables of a run overlap, or retires a missing range tombstone. */
 MUST_CHECK enum varve_status version_apply(const struct version *base,
                                            const struct manifest_edit *edit,
                                            struct table_owner *owner, struct version **ret_version,
                                            struct varve_error *ret_error);
 
-/* Adds every table of the version to the edit. */
+/* Removes the range tombstones that no table needs, and records that in `edit`. The version must
+ * not be published yet. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status version_retire_ranges(struct version *version,
+                                                   struct manifest_edit *edit);
+/* Adds every table and range tombstone of the version to the edit. */
 MUST_CHECK enum varve_status version_to_edit(const struct version *version,
                                              struct manifest_edit *edit);
 
@@ -136,6 +160,8 @@ struct table *run_find(const struct run *run, struct varve_slice user_key);
 struct table_list run_overlap(const struct run *run, struct varve_slice smallest,
                               struct varve_slice largest);
 
+/* The tables of `run` that overlap the tombstone. */
+struct table_list run_under(const struct run *run, const struct range_tombstone *tombstone);
 /* Index of the first table of `run` whose largest key is >= the internal key; table_count if none.
  */
 size_t run_lower_bound(const struct run *run, struct varve_slice internal_key);

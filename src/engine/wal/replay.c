@@ -86,6 +86,9 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
         if (status == VARVE_CORRUPT)
             return error_set(ret_error, status, reader->path, frame.offset,
                              "the content of a frame is damaged");
+        if (status == VARVE_UNSUPPORTED)
+            return error_set(ret_error, status, reader->path, frame.offset,
+                             "a frame has an operation of a newer version of varve");
         if (status != VARVE_OK)
             return status;
     }

@@ -10,6 +10,7 @@
 #include "base/slice.h"
 #include "engine/core/store_clock.h"
 #include "format/batch_codec.h"
+#include "format/range_tombstone.h"
 
 enum varve_status varve_batch_new(struct varve_batch **ret_batch)
 {
@@ -41,6 +42,7 @@ void varve_batch_clear(struct varve_batch *batch)
 {
     buf_clear(&batch->bytes);
     batch->count = 0;
+    batch->ranges = 0;
     batch->value_bytes_max = 0;
     batch->user_bytes = 0;
     batch->distinct = true;
@@ -63,17 +65,17 @@ size_t varve_batch_bytes(const struct varve_batch *batch)
     return batch->bytes.size;
 }
 
-/* `expires_at` is used only for ENTRY_PUT_EXPIRING, and is stored in front of the value. */
+/* `expires_at` is used only for a put with expiry, and is stored in front of the value. */
 static enum varve_status batch_add(struct varve_batch *batch, enum entry_kind kind,
                                    struct varve_slice key, struct varve_slice value,
                                    uint64_t expires_at)
 {
     enum varve_status status = VARVE_OK;
-    const size_t expiry_bytes = kind == ENTRY_PUT_EXPIRING ? ENTRY_EXPIRY_BYTES : 0;
+    const size_t expiry_bytes = entry_kind_expires(kind) ? ENTRY_EXPIRY_BYTES : 0;
     const struct batch_op op = {.kind = kind, .key = key, .value.size = expiry_bytes + value.size};
     uint8_t *at = NULL;
 
-    if (key.size == 0)
+    if (key.size == 0 && kind != ENTRY_DELETE_RANGE)
         return status_raise(VARVE_INVALID);
     if (key.size > VARVE_KEY_BYTES_MAX || value.size > VARVE_VALUE_BYTES_MAX ||
         batch->count == UINT32_MAX)
@@ -90,15 +92,18 @@ static enum varve_status batch_add(struct varve_batch *batch, enum entry_kind ki
     status = batch_op_begin(&batch->bytes, &op, &at);
     if (status != VARVE_OK)
         return status;
-    if (kind == ENTRY_PUT_EXPIRING) {
+    if (entry_kind_expires(kind)) {
         fixed64_encode(at, expires_at);
         batch->has_given_expiries = true;
     }
     slice_copy(at + expiry_bytes, value);
     batch->count++;
     batch->distinct = batch->count == 1;
-    batch->puts = batch->puts || kind != ENTRY_DELETE;
     batch->user_bytes += key.size + value.size;
+    batch->ranges += kind == ENTRY_DELETE_RANGE;
+    if (kind == ENTRY_DELETE || kind == ENTRY_DELETE_RANGE)
+        return VARVE_OK;
+    batch->puts = true;
     if (value.size > batch->value_bytes_max)
         batch->value_bytes_max = value.size;
     return VARVE_OK;
@@ -114,6 +119,23 @@ enum varve_status varve_batch_put_expiring(struct varve_batch *batch, struct var
                                            struct varve_slice value, uint64_t expires_at)
 {
     return batch_add(batch, ENTRY_PUT_EXPIRING, key, value, expires_at);
+}
+
+enum varve_status varve_batch_put_expiring_ms(struct varve_batch *batch, struct varve_slice key,
+                                              struct varve_slice value, uint64_t expires_at_ms)
+{
+    return batch_add(batch, ENTRY_PUT_EXPIRING_MS, key, value, expires_at_ms);
+}
+
+enum varve_status varve_batch_delete_range(struct varve_batch *batch, struct varve_slice start,
+                                           struct varve_slice end)
+{
+    if (start.size > VARVE_KEY_BYTES_MAX || end.size > VARVE_KEY_BYTES_MAX ||
+        batch->ranges == VARVE_BATCH_RANGES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    if (!range_is_valid(start, end))
+        return status_raise(VARVE_INVALID);
+    return batch_add(batch, ENTRY_DELETE_RANGE, start, end, 0);
 }
 
 enum varve_status varve_batch_delete(struct varve_batch *batch, struct varve_slice key)
@@ -132,8 +154,35 @@ enum varve_status varve_batch_delete(struct varve_batch *batch, struct varve_sli
 struct sealed_op {
     struct varve_slice key;
     uint32_t offset, end; /* in the batch's bytes */
-    bool dropped;
+    bool is_range, dropped;
 };
+
+/* Marks the operations that a later range deletion covers. All operations of a batch share a
+ * sequence, so its tombstones hide none of them. Returns the number marked. */
+static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
+{
+    struct range_tombstone later[VARVE_BATCH_RANGES_MAX];
+    size_t later_count = 0, dropped = 0;
+    for (size_t i = batch->count; i-- > 0;) {
+        struct sealed_op *op = &ops[i];
+        struct varve_slice end = {0};
+        if (op->is_range) { /* its end follows its start */
+            struct varve_slice rest =
+                varve_slice_of(op->key.data + op->key.size,
+                               (size_t)(batch->bytes.data + op->end - op->key.data) - op->key.size);
+            (void)slice_take_prefixed(&rest, &end);
+        }
+        for (size_t r = 0; r < later_count && !op->dropped; r++)
+            op->dropped = user_key_compare(later[r].start, op->key) <= 0 &&
+                          (op->is_range ? range_end_reaches(later[r].end, end)
+                                        : range_ends_after(later[r].end, op->key));
+        dropped += op->dropped;
+        if (op->is_range && !op->dropped)
+            later[later_count++] = (struct range_tombstone){.start = op->key, .end = end};
+    }
+    batch->ranges = (uint8_t)later_count;
+    return dropped;
+}
 
 /* Marks all but the last operation on each key as dropped. Returns the number marked. */
 static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table, size_t table_size)
@@ -141,6 +190,8 @@ static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table
     size_t dropped = 0;
 
     for (size_t i = 0; i < count; i++) {
+        if (ops[i].is_range || ops[i].dropped)
+            continue;
         size_t slot = hash_for_table(ops[i].key) & (table_size - 1);
         while (table[slot] != 0 && varve_slice_compare(ops[table[slot] - 1].key, ops[i].key) != 0)
             slot = (slot + 1) & (table_size - 1);
@@ -189,11 +240,13 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
         ops[i].offset = (uint32_t)(reader.rest.data - batch->bytes.data);
         status = batch_reader_next(&reader, &op);
         ops[i].key = op.key;
+        ops[i].is_range = op.kind == ENTRY_DELETE_RANGE;
         ops[i].end = (uint32_t)(reader.rest.data - batch->bytes.data);
     }
     if (status != VARVE_OK)
         return status;
-    size_t dropped = repeated_mark(ops, batch->count, table, table_size);
+    size_t dropped = batch->ranges > 0 ? covered_mark(batch, ops) : 0;
+    dropped += repeated_mark(ops, batch->count, table, table_size);
     if (dropped > 0) {
         marked_remove(batch, ops, batch->count);
         batch->count -= dropped;
@@ -202,7 +255,7 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
     return VARVE_OK;
 }
 
-void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_s)
+void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms)
 {
     size_t begin = batch->given_offset != 0 ? batch->given_offset : BATCH_HEADER_BYTES;
     struct batch_reader reader = {
@@ -211,10 +264,11 @@ void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_s)
     struct batch_op op = {0};
 
     while (reader.rest.size > 0 && batch_reader_next(&reader, &op) == VARVE_OK) {
-        if (op.kind != ENTRY_PUT_EXPIRING)
+        if (!entry_kind_expires(op.kind))
             continue;
         uint8_t *expiry = batch->bytes.data + (op.value.data - batch->bytes.data);
-        fixed64_encode(expiry, expiry_to_store(fixed64_decode(expiry), lead_s));
+        const bool in_ms = op.kind == ENTRY_PUT_EXPIRING_MS;
+        fixed64_encode(expiry, expiry_to_store(fixed64_decode(expiry), in_ms, lead_ms));
     }
     batch->has_given_expiries = false;
     batch->given_offset = batch->bytes.size;
@@ -233,6 +287,7 @@ enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret
     *ret_sealed = (struct batch_sealed){
         .bytes = buf_slice(&batch->bytes),
         .op_count = (uint32_t)batch->count,
+        .ranges = batch->ranges,
         .puts = batch->puts,
         .entry_bytes = batch->bytes.size,
     };

@@ -13,6 +13,7 @@ struct varve_batch {
      * operation count into its header. */
     struct buf bytes;
     size_t count;            /* operations added */
+    uint8_t ranges;          /* range deletions among them */
     size_t value_bytes_max;  /* the largest value's size */
     size_t user_bytes;       /* total size of the keys and values added */
     bool distinct;           /* the batch is known to have no duplicate keys */
@@ -35,16 +36,18 @@ struct varve_batch {
 struct batch_sealed {
     struct varve_slice bytes; /* borrowed until the batch changes */
     uint32_t op_count;
+    uint8_t ranges;     /* range deletions among them */
     bool puts;          /* a put was added to the batch */
     size_t entry_bytes; /* space that its keys and values need in the memtable */
 };
 
-/* Converts expiries to store time, which is ahead of the wall clock by `lead_s`. Each is converted
+/* Converts expiries to store time, which is ahead of the wall clock by `lead_ms`. Each is converted
  * only once, so they remain correct if the batch is written again or extended. */
-void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_s);
+void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms);
 
-/* Drops all but the last operation on each key, and completes the header. The batch must contain
- * operations, and its expiries must be in store time. On VARVE_NO_MEMORY the batch is unchanged. */
+/* Drops all but the last operation on each key, and what later range deletions cover, and completes
+ * the header. The batch must contain operations, and its expiries must be in store time. On
+ * VARVE_NO_MEMORY the batch is unchanged. */
 MUST_CHECK enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret_sealed);
 
 /* Frees the batch's buffers but not the struct, for a batch that does not come from

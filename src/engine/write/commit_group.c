@@ -26,6 +26,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
     size->bytes += pending->sealed.bytes.size;
     size->entries += pending->sealed.op_count;
     size->entry_bytes += pending->sealed.entry_bytes;
+    size->ranges += pending->sealed.ranges;
     size->puts = size->puts || pending->sealed.puts;
     size->sync = size->sync || request_syncs(request, sync_by_default);
 }
@@ -82,11 +83,13 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
     return status;
 }
 
-/* Validates all members in order, each as if the accepted ones before it were committed already. */
+/* Validates all members in order, each as if the accepted ones before it were committed already.
+ * Refuses those whose range deletions do not fit into the list of tombstones. */
 static void group_validate_locked(struct commit_env *env, struct commit_group *group)
 {
-    struct commit_group accepted = {
-        .requests = group->requests, .began_us = group->began_us, .conditional = true};
+    struct commit_group accepted = {.requests = group->requests,
+                                    .began_us = group->began_us,
+                                    .conditional = group->conditional};
     struct key_index pending = {0};
     uint64_t last_sequence = 0;
     struct read_state *read_state = read_state_slot_acquire(env->read_state, &last_sequence);
@@ -96,10 +99,15 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         enum varve_status status = VARVE_OK;
         if (pending_of(r)->verdict == COMMIT_REFUSED)
             continue;
-        if (r->batch->conditions.count > 0)
+        if (pending_of(r)->sealed.ranges > 0 && read_state_range_count(read_state) +
+                                                        accepted.size.ranges +
+                                                        pending_of(r)->sealed.ranges >
+                                                    RANGE_TOMBSTONES_MAX)
+            status = status_raise(VARVE_BUSY);
+        else if (r->batch->conditions.count > 0)
             status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
                                             &verdict);
-        if (status == VARVE_OK && verdict == COMMIT_ACCEPTED)
+        if (status == VARVE_OK && verdict == COMMIT_ACCEPTED && group->conditional)
             status = key_index_set_batch(&pending, pending_of(r)->sealed.bytes,
                                          last_sequence + accepted.size.count + 1);
         if (status == VARVE_OK && verdict == COMMIT_ACCEPTED)
@@ -135,7 +143,7 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
         return;
     atomic_store_explicit(&core->figures.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);
-    if (status == VARVE_OK && group->conditional) {
+    if (status == VARVE_OK && (group->conditional || group->size.ranges > 0)) {
         group_validate_locked(env, group);
         if (group->size.count == 0) {
             results_set(group, VARVE_OK);

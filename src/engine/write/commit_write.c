@@ -9,6 +9,7 @@
 #include <varve/async.h>
 
 #include "engine/core/core.h"
+#include "engine/manifest/version_set.h"
 #include "engine/memtable/memtable.h"
 #include "engine/wal/reserve.h"
 #include "engine/wal/wal.h"
@@ -93,6 +94,24 @@ static enum varve_status frame_sync(struct commit_write *write)
     return VARVE_OK;
 }
 
+/* Allocates what group_publish needs for the group's range deletions. */
+static enum varve_status ranges_prepare(struct commit_write *write,
+                                        const struct commit_group *group)
+{
+    struct buf added = {0};
+    uint64_t sequence = write->wal->last_sequence;
+    enum varve_status status = read_state_new(&write->read_state);
+    for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
+         r = r->next)
+        if (pending_of(r)->verdict == COMMIT_ACCEPTED)
+            status = batch_ranges_encode(pending_of(r)->sealed.bytes, ++sequence, &added);
+    if (status == VARVE_OK)
+        status = range_list_apply(memtable_ranges(write->wal->memtable), buf_slice(&added),
+                                  varve_slice_of(NULL, 0), &write->ranges);
+    buf_deinit(&added);
+    return status;
+}
+
 static enum varve_status group_write(struct commit_env *env, const struct commit_group *group)
 {
     struct commit_write *write = write_of(env);
@@ -100,10 +119,18 @@ static enum varve_status group_write(struct commit_env *env, const struct commit
     write_room_slow_down_locked(write->room, size);
     enum varve_status status =
         memtable_reserve(write->wal->memtable, size->entries, size->entry_bytes);
+    write->ranges = NULL;
+    write->read_state = NULL;
+    if (status == VARVE_OK && size->ranges > 0)
+        status = ranges_prepare(write, group);
     if (status == VARVE_OK)
         status = frame_append(write, group);
     if (status == VARVE_OK && size->sync)
         status = frame_sync(write);
+    if (status != VARVE_OK) {
+        range_list_unref(write->ranges);
+        read_state_unref(write->read_state);
+    }
     return status;
 }
 
@@ -120,7 +147,7 @@ static void batch_insert(struct memtable *memtable, struct counters *counters,
         memtable_add(memtable, sequence, &op);
         if (op.kind == ENTRY_DELETE)
             deletes++;
-        else
+        else if (op.kind != ENTRY_DELETE_RANGE)
             puts++;
         user_bytes += op.key.size + op.value.size;
     }
@@ -141,7 +168,8 @@ static size_t group_size_class(size_t count)
 
 static void group_publish(struct commit_env *env, const struct commit_group *group)
 {
-    struct wal_set *wal = write_of(env)->wal;
+    struct commit_write *write = write_of(env);
+    struct wal_set *wal = write->wal;
     struct counters *counters = &env->core->counters;
     uint64_t sequence = wal->last_sequence;
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
@@ -149,6 +177,10 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
             continue;
         r->revision = ++sequence;
         batch_insert(wal->memtable, counters, pending_of(r)->sealed.bytes, sequence);
+    }
+    if (group->size.ranges > 0) {
+        version_set_publish_ranges(wal->versions, write->read_state, write->ranges);
+        leader_count(&counters->range_deletes, group->size.ranges);
     }
     leader_count(&counters->batches, group->size.count);
     leader_count(&counters->wal_group_sizes[group_size_class(group->size.count)], 1);

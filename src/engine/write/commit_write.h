@@ -9,6 +9,8 @@
 
 struct lookup_env;
 struct reserve;
+struct range_list;
+struct read_state;
 struct wal_set;
 struct write_room;
 
@@ -18,6 +20,10 @@ struct commit_write {
     struct wal_set *wal;
     struct reserve *reserve;
     struct write_room *room;
+    /* For a group with range deletions, from its `write` to its `publish`: the active memtable's
+     * new list, and the read state that will have it. */
+    struct range_list *ranges;
+    struct read_state *read_state;
 };
 
 /* Sets the functions and the lock of `write->env`. The caller has set all other members. */

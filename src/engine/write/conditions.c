@@ -77,9 +77,8 @@ enum varve_status key_index_set_batch(struct key_index *index, struct varve_slic
         status = key_index_reserve(index, reader.count);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
         struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence};
-        if (op.kind == ENTRY_PUT_EXPIRING)
-            state.expires_at = fixed64_decode(op.value.data);
-        key_index_set(index, op.key, state);
+        if (op.kind != ENTRY_DELETE_RANGE && entry_take_expiry(op.kind, &op.value, &state.expiry))
+            key_index_set(index, op.key, state);
     }
     return status == VARVE_END ? VARVE_OK : status;
 }
@@ -161,8 +160,7 @@ bool varve_batch_check_held(const struct varve_batch *batch, size_t index, uint6
 
 static uint64_t state_revision(struct key_state state, uint64_t now_ms)
 {
-    bool expired = state.expires_at != 0 && state.expires_at <= now_ms / 1000;
-    return expired ? 0 : state.revision;
+    return expiry_has_passed(state.expiry, now_ms) ? 0 : state.revision;
 }
 
 /* Validates one condition against a key's `state`, and records the result. */
@@ -270,13 +268,11 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
         *ret_state = *written;
         return VARVE_OK;
     }
-    struct key_state newest = {0};
+    *ret_state = condition->observed;
     enum varve_status status =
-        lookup_memtables_state(read_state, key, batch->conditions.sequence, &newest);
-    if (status == VARVE_OK)
-        *ret_state = newest;
-    else if (status == VARVE_NOT_FOUND)
-        *ret_state = condition->observed;
+        lookup_memtables_state(read_state, key, batch->conditions.sequence, ret_state);
+    if (range_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))
+        *ret_state = (struct key_state){0};
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 

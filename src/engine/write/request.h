@@ -60,8 +60,9 @@ static inline struct pending *pending_of(struct varve_write_request *request)
 struct write_size {
     size_t count, bytes; /* number and encoded size of the batches */
     size_t entries, entry_bytes;
-    bool sync; /* the group must be synced */
-    bool puts; /* the group contains a put, not only deletes */
+    size_t ranges; /* range deletions, which also count as entries */
+    bool sync;     /* the group must be synced */
+    bool puts;     /* the group contains a put, not only deletes */
 };
 
 /* A zeroed list is empty. Iterate from `first` along `next`. */

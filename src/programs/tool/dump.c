@@ -71,13 +71,14 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
 
 struct shown_entry {
     struct varve_slice key, value;
-    uint64_t revision, expires_at;
+    uint64_t revision;
+    struct expiry expiry;
     enum entry_kind kind;
 };
 
 static const char *kind_name(enum entry_kind kind)
 {
-    return kind == ENTRY_DELETE ? "delete" : "put";
+    return kind == ENTRY_DELETE ? "delete" : kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
 }
 
 /*
@@ -95,16 +96,38 @@ static void write_key(struct json_writer *writer, const char *name, struct varve
         json_write_base64url(writer, key);
 }
 
+/* An open bound is left out. */
+static void write_bounds(struct json_writer *writer, struct varve_slice start,
+                         struct varve_slice end)
+{
+    if (start.size > 0)
+        write_key(writer, "start", start);
+    if (end.size > 0)
+        write_key(writer, "end", end);
+}
+
+static void print_range(const char *what, const struct range_tombstone *range)
+{
+    print_line(stdout, "%s from \"%.*s\" to \"%.*s\" at revision %" PRIu64, what,
+               (int)range->start.size, (const char *)range->start.data, (int)range->end.size,
+               (const char *)range->end.data, range->sequence);
+}
+
 static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
 {
     struct json_writer writer;
     begin_json(dump, &writer);
-    write_key(&writer, "key", entry->key);
+    if (entry->kind == ENTRY_DELETE_RANGE)
+        write_bounds(&writer, entry->key, entry->value);
+    else
+        write_key(&writer, "key", entry->key);
     json_member_uint(&writer, "revision", entry->revision);
     json_member_text(&writer, "kind", kind_name(entry->kind));
-    if (entry->expires_at != 0)
-        json_member_uint(&writer, "expires_at", entry->expires_at);
-    if (entry->kind != ENTRY_DELETE && !dump->keys_only) {
+    if (entry->expiry.s != 0)
+        json_member_uint(&writer, "expires_at", entry->expiry.s);
+    if (entry->expiry.in_ms)
+        json_member_uint(&writer, "expires_at_ms", entry->expiry.ms);
+    if (entry->kind != ENTRY_DELETE && entry->kind != ENTRY_DELETE_RANGE && !dump->keys_only) {
         json_write_name(&writer, "value");
         json_write_base64(&writer, entry->value);
     }
@@ -114,7 +137,7 @@ static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
 
 static void show_entry_text(struct dump *dump, const struct shown_entry *entry)
 {
-    char key[4 * VARVE_KEY_BYTES_MAX], value[4 * VALUE_CHARACTERS], expiry[24] = "-";
+    char key[4 * VARVE_KEY_BYTES_MAX], value[4 * VALUE_CHARACTERS], expiry[32] = "-";
     struct varve_slice head = entry->value;
     bool is_cut = head.size > VALUE_CHARACTERS;
     head.size = is_cut ? VALUE_CHARACTERS : head.size;
@@ -125,8 +148,11 @@ static void show_entry_text(struct dump *dump, const struct shown_entry *entry)
         put(dump, "\n", 1);
         return;
     }
-    if (entry->expires_at != 0)
-        snprintf(expiry, sizeof expiry, "%" PRIu64, entry->expires_at);
+    if (entry->expiry.in_ms)
+        snprintf(expiry, sizeof expiry, "%" PRIu64 ".%03" PRIu64, entry->expiry.ms / 1000,
+                 entry->expiry.ms % 1000);
+    else if (entry->expiry.s != 0)
+        snprintf(expiry, sizeof expiry, "%" PRIu64, entry->expiry.s);
     if (printf("%-*.*s | %12" PRIu64 " | %-6s | %-10s | %.*s%s\n", KEY_WIDTH, (int)key_size, key,
                entry->revision, kind_name(entry->kind), expiry, (int)value_size, value,
                is_cut ? "..." : "") < 0)
@@ -138,18 +164,18 @@ static void show_entry(struct dump *dump, struct varve_slice key, uint64_t revis
                        enum entry_kind kind, struct varve_slice value)
 {
     struct shown_entry entry = {.key = key, .value = value, .revision = revision, .kind = kind};
-    if (varve_slice_compare(key, dump->start) < 0 ||
-        (dump->end.size > 0 && varve_slice_compare(key, dump->end) >= 0))
+    const bool is_range = kind == ENTRY_DELETE_RANGE;
+    if ((is_range ? !range_ends_after(value, dump->start)
+                  : varve_slice_compare(key, dump->start) < 0) ||
+        !range_ends_after(dump->end, key))
         return;
-    if (kind == ENTRY_PUT_EXPIRING && value.size >= ENTRY_EXPIRY_BYTES) {
-        entry.expires_at = fixed64_decode(value.data);
-        entry.value =
-            varve_slice_of(value.data + ENTRY_EXPIRY_BYTES, value.size - ENTRY_EXPIRY_BYTES);
-    }
+    (void)entry_take_expiry(kind, &entry.value, &entry.expiry); /* else it is shown as it is */
     if (dump->json)
         show_entry_json(dump, &entry);
-    else
+    else if (!is_range)
         show_entry_text(dump, &entry);
+    else if (!dump->keys_only)
+        print_range("delete range", &(struct range_tombstone){key, value, revision});
 }
 
 static void show_head(const struct dump *dump)
@@ -188,7 +214,9 @@ static enum varve_status dump_entries(struct dump *dump, uint64_t offset, struct
     if (status == VARVE_OK) {
         for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
             if (!entry_key_is_valid(it.base.key)) {
-                show_damage(dump, offset, "an invalid key");
+                show_damage(dump, offset,
+                            entry_key_is_newer(it.base.key) ? "an entry of a newer version of varve"
+                                                            : "an invalid key");
                 continue;
             }
             uint64_t tag = entry_key_tag(it.base.key);
@@ -313,7 +341,9 @@ static void dump_frame(struct dump *dump, const struct wal_frame *frame)
             break;
     }
     if (status != VARVE_END)
-        show_damage(dump, frame->offset, "a batch that cannot be decoded");
+        show_damage(dump, frame->offset,
+                    status == VARVE_UNSUPPORTED ? "an operation of a newer version of varve"
+                                                : "a batch that cannot be decoded");
 }
 
 /* Finds the next valid frame after damage. VARVE_END: there is none. */
@@ -404,6 +434,7 @@ static void show_table(struct dump *dump, struct json_writer *writer,
     show_number(dump, writer, true, "bytes", table->file_bytes);
     show_number(dump, writer, true, "revision_min", table->sequence_min);
     show_number(dump, writer, true, "revision_max", table->sequence_max);
+    show_number(dump, writer, table->applied != 0, "applied", table->applied);
     if (dump->json) {
         write_key(writer, "smallest", smallest);
         write_key(writer, "largest", largest);
@@ -425,6 +456,24 @@ static void end_list(const struct dump *dump, struct json_writer *writer)
 {
     if (dump->json)
         json_write_array_end(writer);
+}
+
+static void show_ranges(struct dump *dump, struct json_writer *writer, bool added,
+                        struct varve_slice ranges)
+{
+    struct range_tombstone range;
+    begin_list(dump, writer, added ? "ranges_added" : "ranges_retired");
+    while (range_tombstone_take(&ranges, &range)) {
+        if (!dump->json) {
+            print_range(added ? "  + range" : "  - range", &range);
+            continue;
+        }
+        json_write_object_begin(writer);
+        write_bounds(writer, range.start, range.end);
+        json_member_uint(writer, "revision", range.sequence);
+        json_write_object_end(writer);
+    }
+    end_list(dump, writer);
 }
 
 static enum varve_status show_edit(void *context, const struct manifest_edit *edit)
@@ -470,6 +519,8 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     for (size_t i = 0; i < edit->added_count; i++)
         show_table(dump, &writer, &edit->added[i]);
     end_list(dump, &writer);
+    show_ranges(dump, &writer, true, buf_slice(&edit->ranges_added));
+    show_ranges(dump, &writer, false, buf_slice(&edit->ranges_retired));
     json_write_object_end(&writer);
     if (dump->json)
         put_json(dump, &writer);

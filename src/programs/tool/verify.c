@@ -127,9 +127,11 @@ static int store_run(const char *path, bool json)
         return tool_fail("cannot verify the store", status, &error);
     }
     const struct figure figures[] = {
-        {"revision", report.revision}, {"tables", report.tables},     {"blocks", report.blocks},
-        {"entries", report.entries},   {"bytes", report.table_bytes}, {"segments", report.segments},
-        {"frames", report.frames},     {"problems", report.problems},
+        {"revision", report.revision}, {"tables", report.tables},
+        {"blocks", report.blocks},     {"entries", report.entries},
+        {"bytes", report.table_bytes}, {"segments", report.segments},
+        {"frames", report.frames},     {"range_tombstones", report.range_tombstones},
+        {"problems", report.problems},
     };
     size_t count = ARRAY_COUNT(figures);
     if (json)

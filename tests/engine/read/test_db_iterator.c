@@ -220,7 +220,7 @@ static void make_iterator(struct fixture *f, bool may_fail)
     struct db_iterator_source source = {.entries = &f->source.base,
                                         .sequence = f->sequence,
                                         .horizon = f->horizon,
-                                        .now_seconds = NOW_SECONDS,
+                                        .now_ms = NOW_SECONDS * 1000,
                                         .start = buf_slice(&f->start),
                                         .end = buf_slice(&f->end),
                                         .max_hidden = f->max_hidden};
@@ -245,7 +245,7 @@ static void fill_random(struct fixture *f)
     for (uint64_t sequence = 1; sequence <= entries; sequence++) {
         if (sequence == 1 || !many_of_one || prng_chance(&f->prng, 5))
             key = random_key(&f->prng, bytes);
-        add(f, key, sequence, (enum entry_kind)prng_below(&f->prng, ENTRY_KIND_MAX + 1));
+        add(f, key, sequence, (enum entry_kind)prng_below(&f->prng, ENTRY_PUT_EXPIRING + 1));
     }
     f->sequence = prng_chance(&f->prng, 50) ? entries : prng_below(&f->prng, entries + 1);
     if (prng_chance(&f->prng, 40))

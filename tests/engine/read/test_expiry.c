@@ -718,3 +718,74 @@ TEST(the_time_is_saved_only_when_a_read_depends_on_it)
     rig_expect(world.db, "session", "valid");
     world_deinit(&world);
 }
+
+static void put_until_ms(struct world *world, const char *key, uint64_t expires_at_ms)
+{
+    struct varve_batch *batch = NULL;
+    ck_ok(varve_batch_new(&batch));
+    ck_ok(varve_batch_put_expiring_ms(batch, varve_slice_str(key), varve_slice_str(key),
+                                      expires_at_ms));
+    ck_ok(varve_write(world->db, batch, VARVE_SYNC_ON, NULL));
+    varve_batch_free(batch);
+}
+
+/* The milliseconds that the key has left; 0 if it is absent. */
+static uint64_t ms_left(struct world *world, const char *key)
+{
+    struct varve_value value = {0};
+    if (varve_get(world->db, varve_slice_str(key), NULL, &value) == VARVE_NOT_FOUND)
+        return 0;
+    const uint64_t expires_at_ms = value.expires_at_ms;
+    ck_assert_uint_eq(value.expires_at, (expires_at_ms + 999) / 1000);
+    varve_value_release(&value);
+    return expires_at_ms - varve_store_time_ms(world->db);
+}
+
+/* In the memtable, in a table, and after a recovery; with a wall clock that was set back or not. */
+TEST_LOOP(milliseconds_are_exact, 0, 6)
+{
+    struct world world;
+    world_init(&world);
+    put(&world, "other", "1");
+    if (_i >= 3)
+        crash_env_set_wall_ms(world.crash, START_S * 1000ull - 12345);
+    put_until_ms(&world, "after", varve_expiry_after_ms(world.db, 1500));
+    put_until_ms(&world, "at", varve_store_time_ms(world.db) + 1500);
+    ck_assert_uint_eq(varve_expiry_unix_ms(world.db, varve_expiry_after_ms(world.db, 7)),
+                      varve_store_time_ms(world.db) + 7);
+    if (_i % 3 == 1)
+        compact(&world);
+    if (_i % 3 == 2) {
+        flush(&world); /* saves the step of the clock */
+        put_until_ms(&world, "at", varve_store_time_ms(world.db) + 1500);
+        process_dies(&world);
+    }
+    crash_env_pass_ms(world.crash, 1499);
+    compact(&world);
+    ck_assert_uint_eq(ms_left(&world, "after"), 1);
+    ck_assert_uint_eq(ms_left(&world, "at"), 1);
+    crash_env_pass_ms(world.crash, 1);
+    expect(&world, NULL, "after", NULL, 0);
+    expect(&world, NULL, "at", NULL, 0);
+    crash_env_pass_ms(world.crash, 1000);
+    compact(&world);
+    ck_assert_uint_eq(rig_stats(world.db).expiring_entries, 0);
+    world_deinit(&world);
+}
+
+/* The step back is too small to count as a step of the clock. */
+TEST(a_key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
+{
+    struct world world;
+    world_init(&world);
+    put_until_ms(&world, "lock", varve_expiry_after_ms(world.db, 40));
+    crash_env_pass_ms(world.crash, 50);
+    ck_assert_uint_eq(ms_left(&world, "lock"), 0);
+    put(&world, "taken over", "1");
+    db_abandon(world.db);
+    crash_env_set_wall_ms(world.crash, START_S * 1000ull + 10);
+    world.db = rig_open(crash_env_env(world.crash), &world.options);
+    ck_assert_uint_ge(core_store_time_ms(&world.db->core), START_S * 1000ull + 50);
+    ck_assert_uint_eq(ms_left(&world, "lock"), 0);
+    world_deinit(&world);
+}

@@ -18,6 +18,10 @@ void small_batch_make(struct buf *out)
         {.kind = ENTRY_PUT_EXPIRING,
          .key = varve_slice_str("session"),
          .value = varve_slice_str("12345678token")},
+        {.kind = ENTRY_PUT_EXPIRING_MS,
+         .key = varve_slice_str("l"),
+         .value = varve_slice_str("12345678")},
+        {.kind = ENTRY_DELETE_RANGE, .key = varve_slice_str("a"), .value = varve_slice_str("b")},
     };
     const uint32_t count = sizeof ops / sizeof ops[0];
     must_ok(buf_append_fixed32(out, count));
@@ -64,7 +68,9 @@ static void table_make(const char *path, enum compression compression, size_t bl
     struct buf key = {0};
     must_ok(sstable_writer_new(env_posix(), path, &options, &writer));
     for (unsigned i = 0; i < entries; i++) {
-        enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE : ENTRY_PUT;
+        enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE
+                               : i == 13  ? ENTRY_PUT_EXPIRING_MS
+                                          : ENTRY_PUT;
         buf_clear(&key);
         must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each key */
         must_ok(buf_append_fixed64(&key, entry_tag(entries + 40 - i, kind)));
@@ -144,6 +150,7 @@ static void table_add(struct manifest_edit *edit, uint64_t file_id)
                                    .tombstone_count = 12,
                                    .sequence_min = 41,
                                    .sequence_max = 100,
+                                   .applied = file_id % 2 * 70,
                                    .time_min_ms = 10,
                                    .time_max_ms = 20};
     must_ok(buf_append_format(&table.smallest, "key/%u", (unsigned)file_id));
@@ -181,6 +188,10 @@ void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_E
             must_ok(manifest_edit_remove_table(&edit, 1, i));
         if (i % 3 == 1)
             must_ok(manifest_edit_add_sealed(&edit, i, 4096 + i * 8));
+        const struct range_tombstone range = {varve_slice_str("key/"), varve_slice_str("key0"), 70};
+        if (i % 3 != 0)
+            must_ok(range_tombstone_encode(&range,
+                                           i % 3 == 1 ? &edit.ranges_added : &edit.ranges_retired));
         ret_offsets[i] = writer.offset;
         must_ok(manifest_writer_append(&writer, &edit, false));
         manifest_edit_deinit(&edit);

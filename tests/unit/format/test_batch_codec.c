@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "format/range_tombstone.h"
 #include "support.h"
 
 static const struct batch_op ops[] = {
@@ -98,10 +99,40 @@ TEST(limits)
     op.kind = ENTRY_PUT_EXPIRING;
     op.value.size = 7;
     ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.kind = (enum entry_kind)(ENTRY_KIND_MAX + 1);
-    op.value.size = 8;
+    op.kind = ENTRY_PUT_EXPIRING_MS;
     ck_status(walk_one(&op), VARVE_CORRUPT);
+    op.value.size = 8;
+    ck_status(walk_one(&op), VARVE_END);
+    op.kind = (enum entry_kind)(ENTRY_DELETE_RANGE + 1);
+    ck_status(walk_one(&op), VARVE_UNSUPPORTED);
     free(big);
+}
+
+TEST(range_deletions)
+{
+    static const uint8_t zeros[VARVE_KEY_BYTES_MAX + 1];
+    static const struct {
+        size_t start, end;
+        enum varve_status status;
+    } cases[] = {{0, 0, VARVE_END},
+                 {0, 1, VARVE_END},
+                 {1, 0, VARVE_END},
+                 {1, VARVE_KEY_BYTES_MAX, VARVE_END},
+                 {1, 1, VARVE_CORRUPT},
+                 {2, 1, VARVE_CORRUPT},
+                 {1, sizeof zeros, VARVE_CORRUPT},
+                 {sizeof zeros, 0, VARVE_CORRUPT}};
+    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
+        const struct batch_op op = {
+            ENTRY_DELETE_RANGE, {zeros, cases[i].start}, {zeros, cases[i].end}};
+        ck_status(walk_one(&op), cases[i].status);
+    }
+    static const uint8_t batch[] = {2, 0, 0, 0, 0, 1, 'k', 4, 1, 'a', 0},
+                         tombstone[] = {1, 'a', 0, 7};
+    struct buf ranges = {0};
+    ck_ok(batch_ranges_encode(varve_slice_of(batch, sizeof batch), 7, &ranges));
+    ck_slice_eq(buf_slice(&ranges), varve_slice_of(tombstone, sizeof tombstone));
+    buf_deinit(&ranges);
 }
 
 TEST(counts)

@@ -6,6 +6,7 @@
 
 #include "base/crc32c.h"
 #include "fault_env.h"
+#include "format/live_list.h"
 #include "support.h"
 
 #define MANIFEST_ID 12u
@@ -185,6 +186,68 @@ TEST(invalid_edits_are_rejected)
                   cases[i].status);
         manifest_edit_deinit(&got);
     }
+}
+
+static enum varve_status bytes_decode(const uint8_t *bytes, size_t size)
+{
+    struct manifest_edit edit = {0};
+    struct buf again = {0};
+    enum varve_status status = manifest_edit_decode(varve_slice_of(bytes, size), &edit);
+    if (status == VARVE_OK) {
+        ck_ok(manifest_edit_encode(&edit, &again));
+        ck_slice_eq(buf_slice(&again), varve_slice_of(bytes, size));
+    }
+    buf_deinit(&again);
+    manifest_edit_deinit(&edit);
+    return status;
+}
+
+#define BYTES_DECODE(...)                                                                          \
+    bytes_decode((const uint8_t[]){__VA_ARGS__}, sizeof((const uint8_t[]){__VA_ARGS__}))
+/* An added table with the id 5 and one entry of this kind. */
+#define TABLE(kind) 10, 0, 1, 5, 99, 1, 0, 0, 0, 0, 1, 1, 0, 0, KEY(kind), KEY(kind)
+#define KEY(kind) 9, 'k', kind, 1, 0, 0, 0, 0, 0, 0
+
+TEST(fields_of_format_2)
+{
+    ck_ok(BYTES_DECODE(17, 1, 'a', 1, 'b', 7, 17, 0, 0, 8, 18, 1, 'a', 1, 'b', 7));
+    ck_status(BYTES_DECODE(17, 1, 'b', 1, 'a', 7), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(17, 0, 0, 0), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(18, 1, 'a', 1, 'b'), VARVE_CORRUPT);
+    ck_ok(BYTES_DECODE(TABLE(3), 19, 5, 7));
+    ck_status(BYTES_DECODE(TABLE(3), 19, 6, 7), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(3), 19, 5, 0), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(4)), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(5)), VARVE_UNSUPPORTED);
+}
+
+/* Decodes a LIVE file with this magic and body. Its numbers are 0. */
+static enum varve_status live_decode(const char *magic, struct varve_slice body, size_t tables,
+                                     size_t range_bytes)
+{
+    struct buf file = {0};
+    struct live_list list = {0};
+    ck_ok(buf_append(&file, magic, 8));
+    ck_ok(buf_append_zeros(&file, 24));
+    ck_ok(buf_append_slice(&file, body));
+    ck_ok(buf_append_fixed32(&file, crc32c_mask(crc32c_extend(0, file.data, file.size))));
+    enum varve_status status = live_list_decode(buf_slice(&file), &list);
+    ck_assert_uint_eq(list.tables.size, 8 * tables);
+    ck_assert_uint_eq(list.ranges.size, range_bytes);
+    buf_deinit(&file);
+    return status;
+}
+
+TEST(live_lists_of_both_formats)
+{
+    static const uint8_t body[] = {1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 1, 'a', 0, 7};
+    ck_ok(live_decode("varvelv2", varve_slice_of(body, 20), 1, 4));
+    ck_ok(live_decode("varvelv2", varve_slice_of(body, 16), 1, 0));
+    ck_ok(live_decode("varvelv1", varve_slice_of(body, 16), 2, 0));
+    ck_status(live_decode("varvelv1", varve_slice_of(body, 20), 0, 0), VARVE_CORRUPT);
+    ck_status(live_decode("varvelv2", varve_slice_of(body, 19), 0, 0), VARVE_CORRUPT);
+    ck_status(live_decode("varvelv2", varve_slice_of(body, 15), 0, 0), VARVE_CORRUPT);
+    ck_status(live_decode("varvelv3", varve_slice_of(body, 20), 0, 0), VARVE_CORRUPT);
 }
 
 static enum varve_status table_decode(const struct manifest_table *table)

@@ -1,0 +1,205 @@
+/*
+ * The keys under each tombstone are collected from the input and from every run, one source after
+ * the other, and sorted once at the end. A key gets a point tombstone whatever its entry is: a
+ * sweep may drop an older point tombstone meanwhile, because the range hides it.
+ */
+#include "engine/compaction/small_ranges.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+
+#include "engine/table/merge_iterator.h"
+
+/* A range is small if it covers at most this many entries, and reading it takes at most this many
+ * bytes. One range gets at most a tenth of the point tombstones of a flush. */
+#define SMALL_ENTRIES_MAX 10000u
+#define SMALL_FRACTION 10u
+#define SMALL_BYTES_MAX ((size_t)16 << 20)
+/* A flush reads at most this much for all its ranges. */
+#define FLUSH_BYTES_MAX ((size_t)256 << 20)
+
+struct point {
+    union {
+        size_t offset; /* in points.keys, while that grows */
+        const uint8_t *data;
+    };
+    uint32_t size;   /* of the internal key */
+    bool is_written; /* the tombstone's own batch wrote the key, so it gets no point tombstone */
+};
+
+struct points {
+    struct entry_iterator base;
+    struct buf keys, array; /* internal keys; a struct point for each */
+    size_t count, at;
+    size_t bytes_read;
+};
+
+static struct point *point_at(const struct points *points, size_t index)
+{
+    return (struct point *)(void *)points->array.data + index;
+}
+
+static struct varve_slice point_key(const struct point *point)
+{
+    return varve_slice_of(point->data, point->size);
+}
+
+static enum varve_status point_add(struct points *points, struct varve_slice user_key,
+                                   uint64_t sequence, bool is_written)
+{
+    const struct point point = {.offset = points->keys.size,
+                                .size = (uint32_t)(user_key.size + ENTRY_TAG_BYTES),
+                                .is_written = is_written};
+    enum varve_status status = buf_append_slice(&points->keys, user_key);
+    if (status == VARVE_OK)
+        status = buf_append_fixed64(&points->keys, entry_tag(sequence, ENTRY_DELETE));
+    if (status == VARVE_OK)
+        status = buf_append(&points->array, &point, sizeof point);
+    points->count += status == VARVE_OK;
+    return status;
+}
+
+/* What is left for one range. */
+struct allowance {
+    size_t entries, bytes;
+};
+
+/* Collects the keys of `source` under the tombstone. VARVE_TOO_LARGE: the range is not small. */
+static enum varve_status source_collect(const struct small_ranges *job,
+                                        const struct range_tombstone *tombstone,
+                                        struct entry_iterator *source, struct allowance *left,
+                                        struct points *points)
+{
+    /* What an earlier tombstone of this flush hides, that one takes care of. */
+    const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    source->ops->seek(source, entry_seek_key(target, tombstone->start));
+    for (; source->valid; source->ops->next(source)) {
+        const struct varve_slice key = entry_user_key(source->key);
+        const uint64_t sequence = entry_tag_sequence(entry_key_tag(source->key));
+        const size_t bytes = source->key.size + source->value.size;
+        const bool is_covered = sequence < tombstone->sequence;
+        if (!range_ends_after(tombstone->end, key))
+            break;
+        points->bytes_read += bytes;
+        if (bytes > left->bytes || is_covered > left->entries)
+            return VARVE_TOO_LARGE;
+        left->bytes -= bytes;
+        left->entries -= is_covered;
+        if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
+            continue;
+        enum varve_status status = point_add(points, key, tombstone->sequence, !is_covered);
+        if (status != VARVE_OK)
+            return status;
+    }
+    return source->status;
+}
+
+/* Collects the keys under the tombstone. Returns false, and collects none, if it remains a range.
+ */
+static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone,
+                          struct entry_iterator *input, struct points *points)
+{
+    const size_t count = points->count, key_bytes = points->keys.size;
+    struct allowance left = {min_u64(SMALL_ENTRIES_MAX, job->points_max / SMALL_FRACTION),
+                             SMALL_BYTES_MAX};
+    if (points->bytes_read > FLUSH_BYTES_MAX)
+        return false;
+    enum varve_status status = source_collect(job, tombstone, input, &left, points);
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; status == VARVE_OK && r < job->version->levels[l].run_count; r++) {
+            const struct table_list under = run_under(&job->version->levels[l].runs[r], tombstone);
+            const struct run run = {.tables = under.tables, .table_count = under.count};
+            struct entry_iterator *source = NULL;
+            if (under.count == 0)
+                continue;
+            status = run_iterator_new(job->tables, &run, false, &source);
+            if (status == VARVE_OK)
+                status = source_collect(job, tombstone, source, &left, points);
+            entry_iterator_free(source);
+        }
+    if (status == VARVE_OK && points->count <= job->points_max)
+        return true;
+    points->count = count;
+    points->array.size = count * sizeof(struct point);
+    points->keys.size = key_bytes;
+    return false;
+}
+
+/* Of equal keys, the written one comes first. */
+static int point_compare(const void *a, const void *b)
+{
+    const struct point *x = a, *y = b;
+    const int order = entry_key_compare(point_key(x), point_key(y));
+    return order != 0 ? order : y->is_written - x->is_written;
+}
+
+/* Sorts the points, and keeps each once, unless it is written. */
+static void points_sort(struct points *points)
+{
+    struct varve_slice last = {0};
+    size_t kept = 0;
+    for (size_t i = 0; i < points->count; i++)
+        point_at(points, i)->data = points->keys.data + point_at(points, i)->offset;
+    if (points->count > 0)
+        qsort(points->array.data, points->count, sizeof(struct point), point_compare);
+    for (size_t i = 0; i < points->count; i++) {
+        const struct point point = *point_at(points, i);
+        if (!point.is_written && varve_slice_compare(point_key(&point), last) != 0)
+            *point_at(points, kept++) = point;
+        last = point_key(&point);
+    }
+    points->count = kept;
+}
+
+static void points_show(struct points *points, size_t at)
+{
+    points->at = at;
+    points->base.valid = at < points->count;
+    if (points->base.valid)
+        points->base.key = point_key(point_at(points, at));
+}
+
+static void points_seek_first(struct entry_iterator *base)
+{
+    points_show(container_of(base, struct points, base), 0);
+}
+
+static void points_next(struct entry_iterator *base)
+{
+    struct points *points = container_of(base, struct points, base);
+    points_show(points, points->at + 1);
+}
+
+static void points_free(struct entry_iterator *base)
+{
+    struct points *points = container_of(base, struct points, base);
+    buf_deinit(&points->keys);
+    buf_deinit(&points->array);
+    free(points);
+}
+
+static const struct entry_iterator_ops points_ops = {
+    .seek_first = points_seek_first, .next = points_next, .free = points_free};
+
+enum varve_status small_ranges_convert(const struct small_ranges *job,
+                                       struct entry_iterator **input, struct buf *rest)
+{
+    enum varve_status status = VARVE_OK;
+    struct points *points = calloc(1, sizeof *points);
+    if (points == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    points->base.ops = &points_ops;
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(job->ranges); i++)
+        if (!range_collect(job, &job->ranges->items[i].tombstone, *input, points))
+            status = range_tombstone_encode(&job->ranges->items[i].tombstone, rest);
+    if (status != VARVE_OK) {
+        points_free(&points->base);
+        return status;
+    }
+    points_sort(points);
+    struct entry_iterator *children[] = {*input, &points->base};
+    *input = NULL;
+    return merge_iterator_new(children, ARRAY_COUNT(children), input);
+}

@@ -1,0 +1,331 @@
+/*
+ * Tombstones may overlap, and are not split into fragments. A search finds the last one that starts
+ * at or before the key, and walks back from there. If a tombstone ends before the key, so do all
+ * between it and the nearest one that is wider. So the walk is as long as ranges are nested, not as
+ * long as the list.
+ */
+#include "engine/range/list.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+
+/* The keys of a tombstone. Lists share them, so that a commit copies no keys but its own. */
+struct range_bounds {
+    _Atomic uint32_t references;
+    uint8_t bytes[];
+};
+
+static void bounds_unref(struct range_bounds *bounds)
+{
+    if (atomic_fetch_sub_explicit(&bounds->references, 1, memory_order_acq_rel) == 1)
+        free(bounds);
+}
+
+struct range_list *range_list_ref(struct range_list *list)
+{
+    if (list != NULL)
+        atomic_fetch_add_explicit(&list->references, 1, memory_order_relaxed);
+    return list;
+}
+
+void range_list_unref(struct range_list *list)
+{
+    if (list == NULL || atomic_fetch_sub_explicit(&list->references, 1, memory_order_acq_rel) != 1)
+        return;
+    for (size_t i = 0; i < list->count; i++)
+        bounds_unref(list->items[i].bounds);
+    free(list);
+}
+
+/* The number of tombstones that start at or before the key. */
+static size_t starts_count(const struct range_list *list, struct varve_slice user_key)
+{
+    size_t low = 0, high = list->count;
+    while (low < high) {
+        const size_t middle = low + (high - low) / 2;
+        if (user_key_compare(list->items[middle].tombstone.start, user_key) <= 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+static struct range_item *item_find(struct range_list *list, const struct range_tombstone *wanted)
+{
+    for (size_t at = starts_count(list, wanted->start); at-- > 0;) {
+        const struct range_tombstone *found = &list->items[at].tombstone;
+        if (varve_slice_compare(found->start, wanted->start) != 0)
+            break;
+        if (found->sequence == wanted->sequence &&
+            varve_slice_compare(found->end, wanted->end) == 0)
+            return &list->items[at];
+    }
+    return NULL;
+}
+
+/* The list must have room for one more item. */
+static enum varve_status item_add(struct range_list *list, const struct range_tombstone *tombstone)
+{
+    const struct varve_slice start = tombstone->start, end = tombstone->end;
+    if (item_find(list, tombstone) != NULL)
+        return VARVE_OK;
+    struct range_bounds *bounds = malloc(sizeof *bounds + start.size + end.size);
+    if (bounds == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    atomic_init(&bounds->references, 1);
+    slice_copy(slice_copy(bounds->bytes, start), end);
+    struct range_item *item = &list->items[starts_count(list, start)];
+    memmove(item + 1, item, (size_t)(list->items + list->count - item) * sizeof *item);
+    list->count++;
+    *item = (struct range_item){.tombstone = *tombstone, .bounds = bounds};
+    item->tombstone.start.data = bounds->bytes;
+    item->tombstone.end.data = bounds->bytes + start.size;
+    return VARVE_OK;
+}
+
+static enum varve_status item_remove(struct range_list *list,
+                                     const struct range_tombstone *tombstone)
+{
+    struct range_item *item = item_find(list, tombstone);
+    if (item == NULL)
+        return status_raise(VARVE_CORRUPT);
+    bounds_unref(item->bounds);
+    list->count--;
+    memmove(item, item + 1, (size_t)(list->items + list->count - item) * sizeof *item);
+    return VARVE_OK;
+}
+
+static void list_index(struct range_list *list)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        struct range_item *item = &list->items[i];
+        item->wider = i;
+        while (item->wider > 0 &&
+               range_end_reaches(item->tombstone.end, list->items[item->wider - 1].tombstone.end))
+            item->wider = list->items[item->wider - 1].wider;
+        list->sequence_max = max_u64(list->sequence_max, item->tombstone.sequence);
+    }
+}
+
+enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
+                                   struct varve_slice retired, struct range_list **ret_list)
+{
+    struct range_tombstone tombstone;
+    size_t room = range_list_count(base);
+    if (added.size == 0 && retired.size == 0) {
+        *ret_list = range_list_ref(base);
+        return VARVE_OK;
+    }
+    for (struct varve_slice rest = added; range_tombstone_take(&rest, &tombstone);)
+        room++;
+    struct range_list *list = calloc(1, sizeof *list + room * sizeof *list->items);
+    if (list == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    atomic_init(&list->references, 1);
+    for (; list->count < range_list_count(base); list->count++) {
+        list->items[list->count] = base->items[list->count];
+        atomic_fetch_add_explicit(&base->items[list->count].bounds->references, 1,
+                                  memory_order_relaxed);
+    }
+
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && range_tombstone_take(&added, &tombstone))
+        status = item_add(list, &tombstone);
+    while (status == VARVE_OK && range_tombstone_take(&retired, &tombstone))
+        status = item_remove(list, &tombstone);
+    list_index(list);
+    if (status != VARVE_OK || list->count == 0) {
+        range_list_unref(list);
+        list = NULL;
+    }
+    *ret_list = list;
+    return status;
+}
+
+enum varve_status range_list_encode(const struct range_list *list, struct buf *out)
+{
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(list); i++)
+        status = range_tombstone_encode(&list->items[i].tombstone, out);
+    return status;
+}
+
+const struct range_tombstone *range_view_hiding(struct range_view view, struct varve_slice user_key,
+                                                uint64_t sequence)
+{
+    const struct range_tombstone *newest = NULL;
+    for (size_t l = 0; l < view.count; l++) {
+        const struct range_list *list = view.lists[l];
+        if (list->sequence_max <= sequence)
+            continue;
+        for (size_t at = starts_count(list, user_key); at > 0;) {
+            const struct range_item *item = &list->items[--at];
+            if (!range_ends_after(item->tombstone.end, user_key)) {
+                at = item->wider;
+            } else if (item->tombstone.sequence > sequence &&
+                       item->tombstone.sequence <= view.sequence) {
+                newest = &item->tombstone;
+                sequence = newest->sequence;
+            }
+        }
+    }
+    return newest;
+}
+
+/* Follows the ranges that touch or overlap, until one ends after `last`. */
+bool range_view_hides_all(struct range_view view, struct varve_slice first, struct varve_slice last,
+                          uint64_t sequence)
+{
+    const struct range_tombstone *hiding = range_view_hiding(view, first, sequence);
+    while (hiding != NULL && !range_ends_after(hiding->end, last))
+        hiding = range_view_hiding(view, hiding->end, sequence);
+    return hiding != NULL;
+}
+
+uint64_t range_view_newest(struct range_view view)
+{
+    uint64_t newest = 0;
+    for (size_t l = 0; l < view.count; l++) {
+        const struct range_list *list = view.lists[l];
+        if (list->sequence_max <= view.sequence)
+            newest = max_u64(newest, list->sequence_max);
+        for (size_t i = 0; newest < list->sequence_max && i < list->count; i++)
+            if (list->items[i].tombstone.sequence <= view.sequence)
+                newest = max_u64(newest, list->items[i].tombstone.sequence);
+    }
+    return newest;
+}
+
+struct skip_iterator {
+    struct entry_iterator base;
+    struct entry_iterator *child;
+    struct range_view view;
+    uint64_t sequence; /* of the child's newest entry */
+    /* The last bound that was sought since a seek or a turn; empty: none. */
+    struct varve_slice passed;
+    bool backward;
+};
+
+static const struct range_tombstone *skip_range_at(const struct skip_iterator *it,
+                                                   struct varve_slice internal_key)
+{
+    return range_view_hiding(it->view, entry_user_key(internal_key), it->sequence);
+}
+
+/* Moves to the first entry at or after the bound, or to the last one before it. */
+static void child_pass(struct entry_iterator *child, struct varve_slice bound, bool backward)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    child->ops->seek(child, entry_seek_key(target, bound));
+    if (backward && !child->valid && child->status == VARVE_OK)
+        child->ops->seek_last(child);
+    while (backward && child->valid && user_key_compare(entry_user_key(child->key), bound) >= 0)
+        child->ops->prev(child); /* more than once if a memtable has grown */
+}
+
+/* Moves the child past `range`, if that is not NULL, and past all hidden ranges that it then meets.
+ * A range that is open in the direction of the move ends the iteration. If the keys of a table are
+ * out of order, seeks could go round in a circle, so each must get further. */
+static void skip_ranges(struct skip_iterator *it, const struct range_tombstone *range,
+                        bool backward)
+{
+    struct entry_iterator *child = it->child;
+    if (backward != it->backward)
+        it->passed.size = 0;
+    it->backward = backward;
+    while (range != NULL || (child->valid && (range = skip_range_at(it, child->key)) != NULL)) {
+        const struct varve_slice bound = backward ? range->start : range->end;
+        const int order = user_key_compare(bound, it->passed);
+        if (bound.size == 0 || (it->passed.size > 0 && (backward ? order >= 0 : order <= 0))) {
+            it->base.valid = false;
+            it->base.status = bound.size == 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
+            return;
+        }
+        child_pass(child, bound, backward);
+        it->passed = bound;
+        range = NULL;
+    }
+    it->base.valid = child->valid;
+    it->base.status = child->status;
+    it->base.key = child->key;
+    it->base.value = child->value;
+}
+
+static void skip_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    const struct range_tombstone *range = skip_range_at(it, internal_key);
+    it->passed.size = 0;
+    if (range == NULL)
+        it->child->ops->seek(it->child, internal_key);
+    skip_ranges(it, range, false);
+}
+
+static void skip_seek_first(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->passed.size = 0;
+    it->child->ops->seek_first(it->child);
+    skip_ranges(it, NULL, false);
+}
+
+static void skip_seek_last(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->passed.size = 0;
+    it->child->ops->seek_last(it->child);
+    skip_ranges(it, NULL, true);
+}
+
+static void skip_next(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->child->ops->next(it->child);
+    skip_ranges(it, NULL, false);
+}
+
+static void skip_prev(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    it->child->ops->prev(it->child);
+    skip_ranges(it, NULL, true);
+}
+
+static void skip_free(struct entry_iterator *base)
+{
+    struct skip_iterator *it = container_of(base, struct skip_iterator, base);
+    entry_iterator_free(it->child);
+    free(it);
+}
+
+static const struct entry_iterator_ops skip_ops = {
+    .seek_first = skip_seek_first,
+    .seek_last = skip_seek_last,
+    .seek = skip_seek,
+    .next = skip_next,
+    .prev = skip_prev,
+    .free = skip_free,
+};
+
+enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
+                                  struct entry_iterator **it)
+{
+    bool may_hide = false;
+    for (size_t l = 0; l < view.count; l++)
+        may_hide = may_hide || view.lists[l]->sequence_max > sequence;
+    if (!may_hide)
+        return VARVE_OK;
+    struct skip_iterator *skip = malloc(sizeof *skip);
+    if (skip == NULL) {
+        entry_iterator_free(*it);
+        *it = NULL;
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    *skip = (struct skip_iterator){
+        .base.ops = &skip_ops, .child = *it, .view = view, .sequence = sequence};
+    *it = &skip->base;
+    return VARVE_OK;
+}

@@ -1,0 +1,83 @@
+/*
+ * engine/range/list.h: immutable, reference-counted lists of range tombstones, and what they hide
+ * from a reader. README.md has the argument. Thread safe.
+ */
+#ifndef ENGINE_RANGE_LIST_H
+#define ENGINE_RANGE_LIST_H
+
+#include <stdatomic.h>
+
+#include "format/range_tombstone.h"
+
+/* Range deletions are refused if a store would have more tombstones than this. */
+#define RANGE_TOMBSTONES_MAX 1024u
+
+struct range_item {
+    struct range_tombstone tombstone; /* its bounds point into `bounds` */
+    struct range_bounds *bounds;      /* shared by lists */
+    size_t wider; /* 1 + the index of the nearest earlier item that ends later; 0: none */
+};
+
+/* NULL is the empty list. */
+struct range_list {
+    _Atomic uint32_t references;
+    uint64_t sequence_max;
+    size_t count;
+    struct range_item items[]; /* sorted by start */
+};
+
+/* Creates the list that has the tombstones of `base` and `added`, each once, but not those of
+ * `retired`. Both slices hold encoded tombstones. The caller owns one reference. VARVE_CORRUPT: a
+ * retired tombstone is not there. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
+                                              struct varve_slice retired,
+                                              struct range_list **ret_list);
+/* Appends the encodings of all tombstones. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_list_encode(const struct range_list *list, struct buf *out);
+struct range_list *range_list_ref(struct range_list *list); /* returns `list` */
+void range_list_unref(struct range_list *list);
+
+static inline size_t range_list_count(const struct range_list *list)
+{
+    return list != NULL ? list->count : 0;
+}
+
+/* The tombstones of some lists that a reader at `sequence` sees. A zeroed view hides nothing. */
+struct range_view {
+    struct range_list *const *lists; /* borrowed; none is empty */
+    size_t count;
+    uint64_t sequence;
+};
+
+/* The view of one list, which may be empty. It borrows the pointer at `list`. */
+static inline struct range_view range_view_of(struct range_list *const *list, uint64_t sequence)
+{
+    return (struct range_view){.lists = list, .count = *list != NULL, .sequence = sequence};
+}
+
+/* Returns the newest tombstone that hides an entry with this user key and sequence, or NULL if the
+ * entry is not hidden. All readers, flushes, compactions and repairs decide by this function. */
+const struct range_tombstone *range_view_hiding(struct range_view view, struct varve_slice user_key,
+                                                uint64_t sequence);
+
+/* The same test, for loops over entries: it costs no call if there are no tombstones. */
+static inline bool range_view_hides(struct range_view view, struct varve_slice user_key,
+                                    uint64_t sequence)
+{
+    return view.count > 0 && range_view_hiding(view, user_key, sequence) != NULL;
+}
+
+/* True if all entries from the user key `first` to `last`, inclusive, with sequences up to
+ * `sequence` are hidden. */
+bool range_view_hides_all(struct range_view view, struct varve_slice first, struct varve_slice last,
+                          uint64_t sequence);
+/* The greatest sequence of a tombstone in the view; 0 if there is none. */
+uint64_t range_view_newest(struct range_view view);
+
+/* Replaces `*it`, whose entries have sequences up to `sequence`, by an iterator that owns it and
+ * seeks past each range that the view hides up to that sequence. Leaves `*it` as it is if no
+ * tombstone is new enough. VARVE_NO_MEMORY: `*it` is freed and NULL. */
+MUST_CHECK enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
+                                             struct entry_iterator **it);
+
+#endif
