@@ -1,12 +1,12 @@
 /*
  * Cuts the power at every file operation of a script.
  *
- * The script runs once on the crash environment: synced and unsynced puts, deletes and batches,
- * flushes, compactions, idle periods and reopenings. Before each file operation it makes images of
- * what a power cut can leave: no unsynced data, all of it, random parts of it. Each image must open
- * and contain the state after the first n commits. n includes at least all durable commits (in an
- * image with all unsynced data: all finished ones), and at most the commit in progress. For some
- * images the power is cut again, at every operation of the recovery.
+ * The script runs once on the crash environment: synced and unsynced puts, deletes, range deletions
+ * and batches, flushes, compactions, idle periods and reopenings. Before each file operation it
+ * makes images of what a power cut can leave: no unsynced data, all of it, random parts of it. Each
+ * image must open and contain the state after the first n commits. n includes at least all durable
+ * commits (in an image with all unsynced data: all finished ones), and at most the commit in
+ * progress. For some images the power is cut again, at every operation of the recovery.
  *
  * Every batch also writes its own number to one key, from which the test reads n.
  */
@@ -17,6 +17,7 @@
 
 #include <varve/varve.h>
 
+#include "base/minmax.h"
 #include "budget.h"
 #include "crash_env.h"
 #include "engine/db.h"
@@ -31,6 +32,7 @@
 #define COUNTER_KEY "counter"
 #define KEYS 120
 #define OPS_MAX 6
+#define NOW_MS UINT64_C(1700000000000) /* the clock stands still */
 #define VALUE_BYTES_MAX 700
 #define CHANGES                                                                                    \
     (FAULT_OPEN | FAULT_WRITE | FAULT_SYNC | FAULT_TRUNCATE | FAULT_MAKE_DIR | FAULT_SYNC_DIR |    \
@@ -38,6 +40,8 @@
 
 struct op {
     bool is_delete;
+    uint32_t range; /* if not 0: deletes the keys from its own on, this far in their names */
+    uint64_t expires_at_ms; /* 0: never */
     uint32_t key;
     uint32_t value_bytes;
     uint64_t value_seed;
@@ -70,6 +74,11 @@ static void key_make(char key[32], uint32_t number)
     snprintf(key, 32, "key-%05u", number * 7919u % 100000u);
 }
 
+static void end_make(char end[32], const struct op *op)
+{
+    snprintf(end, 32, "key-%05u", (unsigned)min_u64(op->key * 7919u % 100000u + op->range, 99999));
+}
+
 static void value_make(uint8_t *value, const struct op *op)
 {
     struct prng prng = prng_make(op->value_seed);
@@ -80,12 +89,15 @@ static void value_make(uint8_t *value, const struct op *op)
 static void model_advance(const struct script *script, size_t from, size_t to, struct model *model)
 {
     uint8_t value[VALUE_BYTES_MAX];
-    char key[32];
+    char key[32], end[32];
     for (size_t c = from; c < to; c++) {
         const struct commit_record *commit = &script->commits[c];
         for (size_t i = 0; i < commit->op_count; i++) {
             key_make(key, commit->ops[i].key);
-            if (commit->ops[i].is_delete) {
+            end_make(end, &commit->ops[i]);
+            if (commit->ops[i].range != 0) {
+                model_delete_range(model, varve_slice_str(key), varve_slice_str(end));
+            } else if (commit->ops[i].is_delete || commit->ops[i].expires_at_ms == NOW_MS) {
                 (void)model_delete(model, varve_slice_str(key));
             } else {
                 value_make(value, &commit->ops[i]);
@@ -259,10 +271,25 @@ static void image_hook(void *context)
         image_check(script, CRASH_CUT_RANDOM, script->durable);
 }
 
+static enum varve_status op_add(struct varve_batch *batch, const struct op *op)
+{
+    uint8_t bytes[VALUE_BYTES_MAX];
+    char key[32], end[32];
+    key_make(key, op->key);
+    end_make(end, op);
+    value_make(bytes, op);
+    const struct varve_slice value = varve_slice_of(bytes, op->value_bytes);
+    if (op->range != 0)
+        return varve_batch_delete_range(batch, varve_slice_str(key), varve_slice_str(end));
+    if (op->is_delete)
+        return varve_batch_delete(batch, varve_slice_str(key));
+    if (op->expires_at_ms != 0)
+        return varve_batch_put_expiring_ms(batch, varve_slice_str(key), value, op->expires_at_ms);
+    return varve_batch_put(batch, varve_slice_str(key), value);
+}
+
 static void script_commit(struct script *script, struct varve_batch *batch)
 {
-    uint8_t value[VALUE_BYTES_MAX];
-    char key[32];
     uint64_t number = ++script->issued;
     struct commit_record *commit = &script->commits[number - 1];
 
@@ -275,12 +302,11 @@ static void script_commit(struct script *script, struct varve_batch *batch)
         op->key = (uint32_t)prng_below(&script->prng, KEYS);
         op->value_bytes = (uint32_t)prng_below(&script->prng, VALUE_BYTES_MAX + 1);
         op->value_seed = prng_next(&script->prng);
-        key_make(key, op->key);
-        value_make(value, op);
-        ck_assert_int_eq(op->is_delete ? varve_batch_delete(batch, varve_slice_str(key))
-                                       : varve_batch_put(batch, varve_slice_str(key),
-                                                         varve_slice_of(value, op->value_bytes)),
-                         VARVE_OK);
+        if (prng_chance(&script->prng, 2))
+            op->range = prng_chance(&script->prng, 50) ? 4000 : 70000;
+        if (prng_chance(&script->prng, 20)) /* has just expired, or lives a millisecond longer */
+            op->expires_at_ms = NOW_MS + prng_below(&script->prng, 2);
+        ck_assert_int_eq(op_add(batch, op), VARVE_OK);
     }
     ck_assert_int_eq(varve_batch_put(batch, varve_slice_str(COUNTER_KEY),
                                      varve_slice_of(&number, sizeof number)),
@@ -359,7 +385,7 @@ static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
     struct varve_stats stats = {0};
     script.commits = must_calloc(commits, sizeof *script.commits);
     script.fault = fault_env_new(crash_env_env(script.crash));
-    crash_env_set_wall_ms(script.crash, 1700000000000);
+    crash_env_set_wall_ms(script.crash, NOW_MS);
     script_run(&script, &stats);
     uint64_t operations = crash_env_operations(script.crash);
     printf("seed %" PRIu64 ": %" PRIu64 " operations, %" PRIu64 " images, %" PRIu64

@@ -54,8 +54,8 @@ static void options_make(struct varve_options *options)
     options->wal_segments_spare = 0;
 }
 
-/* Creates a store with tables on two levels, tombstones, and a log with synced frames and an
- * unsynced one. */
+/* Creates a store with tables on two levels, tombstones of keys and ranges, and a log with synced
+ * frames and an unsynced one. */
 static void template_make(void)
 {
     struct varve_options options;
@@ -70,6 +70,9 @@ static void template_make(void)
             rig_put(db, key, value, VARVE_SYNC_ON);
         }
         must_ok(varve_delete(db, varve_slice_str("key/003"), VARVE_SYNC_ON, NULL));
+        db->core.options.memtable_entries = 40; /* so that the range stays a range */
+        if (round >= 2)
+            must_ok(rig_delete_range(db, "key/010", "key/020", VARVE_SYNC_ON, NULL));
         if (round < 3)
             must_ok(varve_flush(db, true));
         if (round == 1)

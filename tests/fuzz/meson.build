@@ -7,7 +7,7 @@ fuzz_deps = [service_dep, format_dep, testlib_dep]
 fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'responses.c', 'fuzz.c',
   'fix_checksums.c', '../unit/format/small_files.c',
   include_directories: fuzz_inc, dependencies: fuzz_deps)
-foreach name : ['batch', 'block', 'current', 'manifest', 'sstable', 'wal', 'store', 'body',
+foreach name : ['batch', 'block', 'current', 'live', 'manifest', 'sstable', 'wal', 'store', 'body',
     'target', 'headers', 'settings', 'commands']
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',

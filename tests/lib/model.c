@@ -72,6 +72,38 @@ void model_put(struct model *model, struct varve_slice key, struct varve_slice v
     model->count++;
 }
 
+void model_put_expiring(struct model *model, struct varve_slice key, struct varve_slice value,
+                        uint64_t revision, uint64_t expires_at_ms)
+{
+    model_put(model, key, value, revision);
+    model->entries[model_seek(model, key)]->expires_at_ms = expires_at_ms;
+}
+
+void model_expire(struct model *model, uint64_t now_ms)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < model->count; i++) {
+        struct model_entry *entry = model->entries[i];
+        if (entry->expires_at_ms != 0 && entry->expires_at_ms <= now_ms)
+            free(entry);
+        else
+            model->entries[kept++] = entry;
+    }
+    model->count = kept;
+}
+
+void model_delete_range(struct model *model, struct varve_slice start, struct varve_slice end)
+{
+    const size_t from = model_seek(model, start);
+    const size_t to = end.size > 0 ? model_seek(model, end) : model->count;
+    if (from >= to)
+        return;
+    for (size_t i = from; i < to; i++)
+        free(model->entries[i]);
+    memmove(&model->entries[from], &model->entries[to], (model->count - to) * sizeof(void *));
+    model->count -= to - from;
+}
+
 bool model_delete(struct model *model, struct varve_slice key)
 {
     size_t i = model_seek(model, key);
@@ -98,6 +130,7 @@ void model_clone(const struct model *model, struct model *ret)
     for (size_t i = 0; i < model->count; i++) {
         const struct model_entry *entry = model->entries[i];
         ret->entries[i] = entry_new(entry->key, entry->value, entry->revision);
+        ret->entries[i]->expires_at_ms = entry->expires_at_ms;
     }
 }
 

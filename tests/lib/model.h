@@ -14,6 +14,7 @@
 struct model_entry {
     struct varve_slice key, value; /* owned by the model */
     uint64_t revision;
+    uint64_t expires_at_ms; /* 0: never; see model_put_expiring */
 };
 
 /* A zeroed struct is an empty model. `entries` is sorted by key and can be iterated directly. */
@@ -27,6 +28,12 @@ void model_deinit(struct model *model);
 /* Adds or replaces an entry. Copies key and value. */
 void model_put(struct model *model, struct varve_slice key, struct varve_slice value,
                uint64_t revision);
+/* Like model_put, for an entry that model_expire removes. */
+void model_put_expiring(struct model *model, struct varve_slice key, struct varve_slice value,
+                        uint64_t revision, uint64_t expires_at_ms);
+void model_expire(struct model *model, uint64_t now_ms);
+/* Deletes the keys from `start` to before `end`. An empty bound is open. */
+void model_delete_range(struct model *model, struct varve_slice start, struct varve_slice end);
 /* False if the key was missing. */
 bool model_delete(struct model *model, struct varve_slice key);
 

@@ -130,6 +130,9 @@ static void script_batch(struct script *script, unsigned number)
             model_put(&script->model, k, varve_slice_str("of a batch"), 0);
         }
     }
+    const struct varve_slice start = varve_slice_str("key-01"), end = varve_slice_str("key-013");
+    TRY(varve_batch_delete_range(batch, start, end));
+    model_delete_range(&script->model, start, end);
     TRY(varve_write(script->db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
 }

@@ -36,7 +36,7 @@ struct habits {
     uint64_t disk_bytes;
     uint32_t value_min, value_max;
     unsigned put_batch, delete_batch, overwrite_percent;
-    bool compressible, random_keys, scattered, expires;
+    bool compressible, random_keys, scattered, expires, by_range;
 };
 
 struct key {
@@ -98,6 +98,7 @@ static void habits_choose(struct history *h)
     habits->random_keys = prng_chance(&h->prng, 60);
     habits->scattered = prng_chance(&h->prng, 60);
     habits->expires = prng_chance(&h->prng, 30);
+    habits->by_range = h->seed % 3 == 2;
     h->survivor_percent = PICK(h, 2, 10, 30, 45);
 }
 
@@ -353,11 +354,26 @@ static void expect_rest(struct history *h)
     EXPECT(h, written <= NEXT_TO_NOTHING_BYTES, "the store keeps writing without progress");
 }
 
+/* Adds a range deletion of the keys from number `first` to `last`, inclusive. */
+static void range_add(struct history *h, uint32_t first, uint32_t last)
+{
+    uint8_t start[KEY_BYTES], end[KEY_BYTES + 1] = {0};
+    memcpy(start, key_of(h, first).data, KEY_BYTES);
+    memcpy(end, key_of(h, last).data, KEY_BYTES);
+    must_ok(varve_batch_delete_range(h->batch, varve_slice_of(start, sizeof start),
+                                     varve_slice_of(end, sizeof end)));
+}
+
 /* Deletes are refused only while something is in the way, and at most 30 seconds longer. */
 static void deletes_write(struct history *h, const uint32_t *numbers, size_t count)
 {
     varve_batch_clear(h->batch);
-    for (size_t i = 0; i < count; i++)
+    const size_t in_range = !h->habits.by_range                            ? 0
+                            : h->habits.random_keys || h->habits.scattered ? 1
+                                                                           : count;
+    if (in_range > 0)
+        range_add(h, numbers[0], numbers[in_range - 1]);
+    for (size_t i = in_range; i < count; i++)
         must_ok(varve_batch_delete(h->batch, key_of(h, numbers[i])));
     for (unsigned ms = 0; !batch_write(h); ms += TICK_MS) {
         if (ms == 2000 && obstacles_leave(h))

@@ -25,7 +25,9 @@
 #define WRITERS (BLOCKING + ASYNC)
 #define KEYS 40u /* per writer; the first two keys are always written together */
 #define WINDOW 16u
+#define WIPED_KEYS 150u /* too many to become point tombstones */
 #define PADDING_BYTES 180u
+#define HOUR_MS 3600001u
 
 struct value_form {
     uint64_t writer, count;
@@ -36,6 +38,7 @@ struct storm {
     struct varve_db *db;
     uint64_t writes; /* per writer */
     uint64_t *revisions[WRITERS];
+    uint64_t wiper_writes;
     uint64_t last[WRITERS][KEYS];           /* the last number written to each key */
     _Atomic uint64_t acknowledged[WRITERS]; /* per writer: last acknowledged value of key 0 */
     _Atomic unsigned writers_left;
@@ -71,17 +74,29 @@ static uint64_t value_count(struct varve_slice data, unsigned writer)
     return value.count;
 }
 
-/* Builds the writer's batch number `count`. It writes keys 0 and 1 together, or one other key. */
+/* Builds the writer's batch number `count`. It writes keys 0 and 1 together, or one other key. Some
+ * batches first delete a range, and write all its keys again. No reader may then miss one of them.
+ */
 static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned writer,
                        uint64_t count)
 {
     char key[32];
     struct value_form value = value_make(writer, count);
     unsigned number = count % 3 == 0 ? 0 : 2 + (unsigned)(count * 7 % (KEYS - 2));
+    unsigned keys = number == 0 ? 2 : 1;
     varve_batch_clear(batch);
-    for (unsigned i = 0; i < (number == 0 ? 2 : 1); i++) {
-        must_ok(varve_batch_put(batch, key_make(key, writer, number + i),
-                                varve_slice_of(&value, sizeof value)));
+    if (count % 15 == 0) {
+        char end[32];
+        keys = count % 300 == 0 ? KEYS : 2;
+        must_ok(
+            varve_batch_delete_range(batch, key_make(key, writer, 0), key_make(end, writer, keys)));
+    }
+    for (unsigned i = 0; i < keys; i++) {
+        const struct varve_slice name = key_make(key, writer, number + i),
+                                 bytes = varve_slice_of(&value, sizeof value);
+        must_ok(count % 5 == 1 ? varve_batch_put_expiring_ms(
+                                     batch, name, bytes, varve_expiry_after_ms(storm->db, HOUR_MS))
+                               : varve_batch_put(batch, name, bytes));
         storm->last[writer][number + i] = count;
     }
 }
@@ -256,7 +271,7 @@ static unsigned scan_once(struct varve_iterator *it, bool backwards)
 {
     uint64_t pair[WRITERS][2] = {{0}};
     char before[32] = {0};
-    unsigned keys = 0;
+    unsigned keys = 0, wiped = 0;
     enum varve_status status =
         backwards ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     for (; status == VARVE_OK;
@@ -265,11 +280,13 @@ static unsigned scan_once(struct varve_iterator *it, bool backwards)
         unsigned writer = 0, number = 0;
         must(varve_iterator_key(it).size < sizeof key);
         memcpy(key, varve_iterator_key(it).data, varve_iterator_key(it).size);
-        must(sscanf(key, "w%u-%u", &writer, &number) == 2 && writer < WRITERS && number < KEYS);
+        must(sscanf(key, "w%u-%u", &writer, &number) == 2 &&
+             (writer < WRITERS ? number < KEYS : writer == WRITERS));
         must(keys == 0 || (backwards ? strcmp(key, before) < 0 : strcmp(key, before) > 0));
         memcpy(before, key, sizeof key);
-        uint64_t count = value_count(varve_iterator_value(it), writer);
-        if (number < 2)
+        uint64_t count = writer < WRITERS ? value_count(varve_iterator_value(it), writer) : 0;
+        wiped += writer == WRITERS;
+        if (writer < WRITERS && number < 2)
             pair[writer][number] = count;
         must(varve_iterator_revision(it) <= varve_iterator_view_revision(it));
         if (keys++ % 16 == 0) { /* gives a flush time to replace the memtable */
@@ -280,6 +297,7 @@ static unsigned scan_once(struct varve_iterator *it, bool backwards)
         }
     }
     must(status == VARVE_END);
+    must(wiped == 0 || wiped == WIPED_KEYS);
     for (unsigned w = 0; w < WRITERS; w++)
         must(pair[w][0] == pair[w][1]);
     return keys;
@@ -346,6 +364,44 @@ static void *keeper(void *context)
     return NULL;
 }
 
+static void write_until_taken(struct storm *storm, struct varve_batch *batch)
+{
+    enum varve_status status = VARVE_BUSY;
+    while (status == VARVE_BUSY)
+        status = varve_write(storm->db, batch, VARVE_SYNC_OFF, NULL);
+    must_ok(status);
+    storm->wiper_writes++;
+}
+
+/* Fills a range of keys that no other thread uses, and deletes it. Scans see all of it or nothing.
+ */
+static void *wiper(void *context)
+{
+    struct storm *storm = ((struct task *)context)->storm;
+    struct varve_batch *batch = NULL;
+    struct varve_value value = {0};
+    char key[32];
+    must_ok(varve_batch_new(&batch));
+    for (unsigned round = 0; goes_on(storm); round++) {
+        varve_batch_clear(batch);
+        for (unsigned i = 0; i < WIPED_KEYS; i++)
+            must_ok(varve_batch_put(batch, key_make(key, WRITERS, i), varve_slice_str("wiped")));
+        write_until_taken(storm, batch);
+        if (round % 2 == 0) {
+            enum varve_status status = varve_flush(storm->db, true);
+            must(status == VARVE_OK || status == VARVE_BUSY);
+        }
+        varve_batch_clear(batch);
+        must_ok(
+            varve_batch_delete_range(batch, key_make(key, WRITERS, 0), varve_slice_of(NULL, 0)));
+        write_until_taken(storm, batch);
+        must(varve_get(storm->db, key_make(key, WRITERS, round % WIPED_KEYS), NULL, &value) ==
+             VARVE_NOT_FOUND);
+    }
+    varve_batch_free(batch);
+    return NULL;
+}
+
 static void storm_verify(struct storm *storm)
 {
     uint64_t present = 0, found = 0;
@@ -367,19 +423,21 @@ static int number_compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Each write has its own revision, without gaps. */
+/* Each write has its own revision, and the only gaps are the writes of the wiper. */
 static void revisions_verify(struct storm *storm)
 {
     uint64_t *all = must_calloc(WRITERS * storm->writes, sizeof *all);
     for (unsigned w = 0; w < WRITERS; w++)
         memcpy(all + w * storm->writes, storm->revisions[w] + 1, storm->writes * sizeof *all);
     qsort(all, WRITERS * storm->writes, sizeof *all, number_compare);
-    for (uint64_t i = 0; i < WRITERS * storm->writes; i++)
-        ck_assert_uint_eq(all[i], i + 1);
+    for (uint64_t i = 1; i < WRITERS * storm->writes; i++)
+        ck_assert_uint_gt(all[i], all[i - 1]);
+    ck_assert_uint_eq(rig_stats(storm->db).revision, WRITERS * storm->writes + storm->wiper_writes);
     free(all);
 }
 
-static void *(*const roles[])(void *) = {reader, reader, scanner, scanner, snapshotter, keeper};
+static void *(*const roles[])(void *) = {reader,      reader, scanner, scanner,
+                                         snapshotter, keeper, wiper};
 #define ROLES (sizeof roles / sizeof roles[0])
 
 static void storm_run(uint64_t writes, enum varve_compaction style)
@@ -416,7 +474,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
            " waits\n",
            stats.batches, stats.wal_groups, storm->reads, storm->scans, storm->snapshots,
            stats.flushes, stats.compactions, stats.stalls);
-    ck_assert_uint_eq(stats.batches, WRITERS * writes);
+    ck_assert_uint_eq(stats.batches, WRITERS * writes + storm->wiper_writes);
     ck_assert_uint_gt(stats.flushes, 3);
     ck_assert_uint_gt(storm->scans, 0);
     ck_assert_uint_gt(storm->snapshots, 0);

@@ -92,6 +92,7 @@ static void store_open(struct history *h)
     /* Below the limits of the options, so that few keys make many tables and levels. */
     h->db->core.options.table_bytes = 2048u << pick(h, 4);
     h->db->core.options.memtable_bytes = 8192;
+    h->db->core.options.memtable_entries = 300; /* a range of over 30 entries is not small */
 }
 
 static void store_leave(struct history *h)
@@ -136,6 +137,19 @@ static void do_write_wide(struct history *h)
 static void do_write_narrow(struct history *h)
 {
     keys_write(h, pick(h, KEYS - 2), 3, prng_chance(&h->prng, 15) ? 40 : 0);
+}
+
+/* Deletes a few keys or many. The tombstone often stays in the memtable. */
+static void do_delete_range(struct history *h)
+{
+    const unsigned first = pick(h, KEYS),
+                   end = first + 1 + pick(h, prng_chance(&h->prng, 50) ? 5 : KEYS / 3);
+    char start_text[8], end_text[8];
+    (void)key_of(first, start_text);
+    (void)key_of(end, end_text);
+    EXPECT(h, rig_delete_range(h->db, start_text, end_text, VARVE_SYNC_OFF, NULL) == VARVE_OK);
+    for (unsigned k = first; k < end && k < KEYS; k++)
+        h->now.revisions[k] = 0;
 }
 
 /* Returns false if the key cannot be read. */
@@ -376,9 +390,10 @@ static const struct action {
     void (*run)(struct history *h);
     unsigned weight;
 } actions[] = {
-    {do_write_wide, 15}, {do_write_narrow, 30}, {do_jobs, 10},    {do_idle, 12},
-    {do_compact, 7},     {do_damage, 7},        {do_put_back, 3}, {do_read, 6},
-    {do_snapshot, 3},    {do_reopen, 2},        {do_backup, 1},   {do_read_unsteadily, 4},
+    {do_write_wide, 15},  {do_write_narrow, 30}, {do_jobs, 10},    {do_idle, 12},
+    {do_compact, 7},      {do_damage, 7},        {do_put_back, 3}, {do_read, 6},
+    {do_snapshot, 3},     {do_reopen, 2},        {do_backup, 1},   {do_read_unsteadily, 4},
+    {do_delete_range, 5},
 };
 
 static void action_run(struct history *h)

@@ -2,7 +2,8 @@
  * Random operations on a store and on a simple model. One run executes thousands of operations: all
  * kinds of writes and reads, snapshots and iterators that must not change, flushes, compactions,
  * and reopenings after a close or a crash, each time with other options. Revisions are compared
- * too. A failure prints the seed; set VARVE_SEED to repeat the run.
+ * too. In memory the clock moves only by the walk, and keys expire. A failure prints the seed; set
+ * VARVE_SEED to repeat the run.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -38,6 +39,7 @@ struct cursor {
 struct walk {
     uint64_t seed;
     struct prng prng;
+    struct crash_env *crash; /* NULL on a real file system */
     struct env *env;
     const char *path;
     bool stepped;
@@ -187,43 +189,90 @@ static void do_delete(struct walk *walk)
     (void)model_delete(&walk->model, key);
 }
 
-/* Writes a random batch. Its keys come from a small set, so that some occur twice. */
+/* The bounds of a range deletion, in the arrays. */
+struct bounds {
+    uint8_t bytes[2][VARVE_KEY_BYTES_MAX];
+    struct varve_slice start, end;
+};
+
+/* Most ranges have a few keys, from `key` on. Some are wide, and some of these are open. */
+static void bounds_pick(struct walk *walk, struct varve_slice key, struct bounds *b)
+{
+    const size_t after = model_seek(&walk->model, key) + 1 + prng_below(&walk->prng, 8);
+    const bool is_wide = prng_chance(&walk->prng, 6);
+    struct varve_slice other = key_pick(walk, b->bytes[1]);
+    if (!is_wide && after < walk->model.count)
+        other = walk->model.entries[after]->key;
+    memmove(b->bytes[1], other.data, other.size);
+    memcpy(b->bytes[0], key.data, key.size);
+    const int order = varve_slice_compare(key, other);
+    b->start = varve_slice_of(b->bytes[order > 0], order > 0 ? other.size : key.size);
+    b->end = varve_slice_of(b->bytes[order <= 0], order > 0 ? key.size : other.size);
+    if (order == 0 || (is_wide && prng_chance(&walk->prng, 10)))
+        b->end.size = 0;
+    if (is_wide && prng_chance(&walk->prng, 10))
+        b->start.size = 0;
+}
+
+/* Adds an operation on or from `key` to the batch and to the model. A put has revision 0 there. */
+static void operation_add(struct walk *walk, struct varve_slice key)
+{
+    const uint64_t roll = prng_below(&walk->prng, 100);
+    const struct varve_slice value = value_pick(walk);
+    if (roll < 4) {
+        struct bounds b;
+        bounds_pick(walk, key, &b);
+        WALK_STATUS(walk, varve_batch_delete_range(walk->batch, b.start, b.end), VARVE_OK);
+        model_delete_range(&walk->model, b.start, b.end);
+    } else if (roll < 25) {
+        WALK_STATUS(walk, varve_batch_delete(walk->batch, key), VARVE_OK);
+        (void)model_delete(&walk->model, key);
+    } else if (roll < 50 && walk->crash != NULL) {
+        const uint64_t ms = prng_between(&walk->prng, 1, 3000);
+        WALK_STATUS(walk,
+                    varve_batch_put_expiring_ms(walk->batch, key, value,
+                                                varve_expiry_after_ms(walk->db, ms)),
+                    VARVE_OK);
+        model_put_expiring(&walk->model, key, value, 0, varve_store_time_ms(walk->db) + ms);
+    } else {
+        WALK_STATUS(walk, varve_batch_put(walk->batch, key, value), VARVE_OK);
+        model_put(&walk->model, key, value, 0);
+    }
+}
+
+/* Writes a random batch, on the condition that a key has the revision that it has in the model. Its
+ * keys come from a small set, so that some occur twice. */
 static void do_batch(struct walk *walk)
 {
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
-    uint64_t revision = 0;
-    size_t count = prng_below(&walk->prng, BATCH_OPS_MAX + 1);
-    uint64_t base = prng_below(&walk->prng, walk->keys), next = walk->revision + 1;
-    struct prng replay = {0};
-
+    const size_t count = prng_below(&walk->prng, BATCH_OPS_MAX + 1);
+    const uint64_t base = prng_below(&walk->prng, walk->keys);
+    const struct varve_slice checked = key_pick(walk, bytes);
+    const struct model_entry *entry = model_get(&walk->model, checked);
+    uint64_t revision = entry != NULL ? entry->revision : 0;
+    const struct varve_check check = {checked, VARVE_CHECK_IS, &revision, 1};
     varve_batch_clear(walk->batch);
-    replay = walk->prng;
-    for (size_t i = 0; i < count; i++) {
-        struct varve_slice key = key_make(bytes, (base + prng_below(&walk->prng, 9)) % walk->keys);
-        WALK_STATUS(walk,
-                    prng_chance(&walk->prng, 25)
-                        ? varve_batch_delete(walk->batch, key)
-                        : varve_batch_put(walk->batch, key, value_pick(walk)),
-                    VARVE_OK);
-    }
+    WALK_STATUS(walk, varve_batch_check(walk->batch, &check), VARVE_OK);
+    for (size_t i = 0; i < count; i++)
+        operation_add(walk, key_make(bytes, (base + prng_below(&walk->prng, 9)) % walk->keys));
     WALK_ASSERT(walk, varve_batch_count(walk->batch) == count);
     WALK_STATUS(walk, varve_write(walk->db, walk->batch, sync_pick(walk), &revision), VARVE_OK);
     if (count == 0) {
         WALK_ASSERT(walk, walk->revision_may_skip || revision == walk->revision);
         return;
     }
-    WALK_ASSERT(walk, revision >= next);
     revision_check(walk, revision);
-    struct prng after = walk->prng;
-    walk->prng = replay;
-    for (size_t i = 0; i < count; i++) {
-        struct varve_slice key = key_make(bytes, (base + prng_below(&walk->prng, 9)) % walk->keys);
-        if (prng_chance(&walk->prng, 25))
-            (void)model_delete(&walk->model, key);
-        else
-            model_put(&walk->model, key, value_pick(walk), revision);
-    }
-    walk->prng = after;
+    for (size_t i = 0; i < walk->model.count; i++)
+        if (walk->model.entries[i]->revision == 0)
+            walk->model.entries[i]->revision = revision;
+}
+
+static void do_pass_time(struct walk *walk)
+{
+    if (walk->crash == NULL)
+        return;
+    crash_env_pass_ms(walk->crash, prng_below(&walk->prng, 40));
+    model_expire(&walk->model, varve_store_time_ms(walk->db));
 }
 
 static void get_compare(struct walk *walk, const struct model *model,
@@ -239,6 +288,8 @@ static void get_compare(struct walk *walk, const struct model *model,
         return;
     WALK_ASSERT(walk, varve_slice_compare(value.data, entry->value) == 0);
     WALK_ASSERT(walk, value.revision == entry->revision);
+    WALK_ASSERT(walk, value.expires_at_ms == entry->expires_at_ms);
+    WALK_ASSERT(walk, value.expires_at == (entry->expires_at_ms + 999) / 1000);
     varve_value_release(&value);
 }
 
@@ -334,6 +385,7 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_key(cursor->it), entry->key) == 0);
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_value(cursor->it), entry->value) == 0);
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
+    WALK_ASSERT(walk, varve_iterator_expires_at_ms(cursor->it) == entry->expires_at_ms);
 }
 
 /*
@@ -433,6 +485,7 @@ static void stats_gather(struct walk *walk)
     walk->stats.wal_segments_recycled += now.wal_segments_recycled;
     walk->stats.bloom_useful += now.bloom_useful;
     walk->stats.stalls += now.stalls;
+    walk->stats.range_deletes += now.range_deletes;
     walk->stats.recovery_frames += now.recovery_frames;
 }
 
@@ -490,6 +543,8 @@ static void walk_step(struct walk *walk)
         do_delete(walk);
     else if (roll < 490)
         do_batch(walk);
+    else if (roll < 510)
+        do_pass_time(walk);
     else if (roll < 690)
         get_compare(walk, &walk->model, NULL);
     else if (roll < 692)
@@ -504,11 +559,15 @@ static void walk_step(struct walk *walk)
         do_rarely(walk);
 }
 
-static void walk_run(uint64_t seed, struct env *env, const char *path, bool stepped,
+static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, bool stepped,
                      size_t operations)
 {
-    struct walk walk = {
-        .seed = seed, .prng = prng_make(seed), .env = env, .path = path, .stepped = stepped};
+    struct walk walk = {.seed = seed,
+                        .prng = prng_make(seed),
+                        .crash = crash,
+                        .env = crash != NULL ? crash_env_env(crash) : env_posix(),
+                        .path = path,
+                        .stepped = stepped};
     walk.keys = seed % 2 == 0 ? KEYS_FEW : KEYS_MANY;
     walk.value = must_calloc(1, VALUE_BYTES_MAX);
     ck_assert_int_eq(varve_batch_new(&walk.batch), VARVE_OK);
@@ -524,9 +583,9 @@ static void walk_run(uint64_t seed, struct env *env, const char *path, bool step
            " replayed frames, %" PRIu64 " waits\n",
            seed, operations, walk.stats.flushes, walk.stats.compactions, walk.stats.trivial_moves,
            walk.stats.wal_segments_recycled, walk.stats.recovery_frames, walk.stats.stalls);
-    WALK_ASSERT(&walk,
-                operations < 10000 || (walk.stats.flushes > 3 && walk.stats.compactions > 1 &&
-                                       walk.stats.bloom_useful > 0));
+    WALK_ASSERT(&walk, operations < 10000 ||
+                           (walk.stats.flushes > 3 && walk.stats.compactions > 1 &&
+                            walk.stats.bloom_useful > 0 && walk.stats.range_deletes > 50));
     varve_batch_free(walk.batch);
     model_deinit(&walk.model);
     free(walk.value);
@@ -535,7 +594,8 @@ static void walk_run(uint64_t seed, struct env *env, const char *path, bool step
 static void walk_in_memory(uint64_t seed, bool stepped, size_t operations)
 {
     struct crash_env *crash = crash_env_new(seed);
-    walk_run(seed, crash_env_env(crash), RIG_STORE, stepped, operations);
+    crash_env_set_wall_ms(crash, 1700000000123);
+    walk_run(seed, crash, RIG_STORE, stepped, operations);
     ck_assert_uint_eq(crash_env_handles(crash), 0);
     crash_env_free(crash);
 }
@@ -563,7 +623,7 @@ TEST(random_walk_on_a_real_file_system)
 {
     struct tmpdir dir = {0};
     tmpdir_make(&dir);
-    walk_run(seed_first() + 2000, env_posix(), tmpdir_path(&dir, "store"), false,
+    walk_run(seed_first() + 2000, NULL, tmpdir_path(&dir, "store"), false,
              budget_choose(2000, 4000, 50000));
     tmpdir_remove(&dir);
 }

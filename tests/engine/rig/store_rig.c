@@ -42,6 +42,20 @@ void rig_put(struct varve_db *db, const char *key, const char *value, enum varve
                      VARVE_OK);
 }
 
+enum varve_status rig_delete_range(struct varve_db *db, const char *start, const char *end,
+                                   enum varve_sync sync, struct model *model)
+{
+    struct varve_batch *batch = NULL;
+    ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
+    ck_assert_int_eq(varve_batch_delete_range(batch, varve_slice_str(start), varve_slice_str(end)),
+                     VARVE_OK);
+    enum varve_status status = varve_write(db, batch, sync, NULL);
+    varve_batch_free(batch);
+    if (status == VARVE_OK && model != NULL)
+        model_delete_range(model, varve_slice_str(start), varve_slice_str(end));
+    return status;
+}
+
 void rig_expect(struct varve_db *db, const char *key, const char *value)
 {
     struct varve_value found = {0};

@@ -30,6 +30,11 @@ enum varve_status rig_try_open(struct env *env, const struct varve_options *opti
                                struct varve_db **ret_db, struct varve_error *ret_error);
 
 void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync);
+/* Commits one range deletion, and applies it to `model` if that succeeds and `model` is not NULL.
+ */
+enum varve_status rig_delete_range(struct varve_db *db, const char *start, const char *end,
+                                   enum varve_sync sync, struct model *model);
+
 /* Checks that the key has this value, or that it is absent if `value` is NULL. */
 void rig_expect(struct varve_db *db, const char *key, const char *value);
 
