@@ -62,7 +62,8 @@ one_loop_lib = static_library('one-loop', 'loop/one_loop.c', link_with: http_cli
   dependencies: [service_dep, engine_dep, testlib_dep])
 wrapped_calls = {
   'loop': ['malloc', 'calloc', 'realloc'],
-  'work': ['mailbox_take', 'memcmp', 'varve_get', 'varve_get_cached', 'varve_iterator_next',
+  'work': ['command_input_next', 'MHD_queue_response', 'transport_send',
+    'mailbox_take', 'memcmp', 'varve_get', 'varve_get_cached', 'varve_iterator_next',
     'varve_iterator_prev', 'varve_write_async_list'],
 }
 foreach name : ['loop', 'commit_wait', 'leave', 'work']

@@ -133,6 +133,39 @@ TEST_LOOP(read_from_disk_does_not_block_the_loop, 0, COUNT_OF(cold_requests))
     ck_assert_uint_eq(deferred(request->op), 1);
 }
 
+/* Replaces the settings by ones with a single token, "one" or "two". */
+static void allow_only(bool is_two)
+{
+    static const char *const lines[] = {
+        "a read,write sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed",
+        "a read,write sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3"};
+    struct settings *settings = NULL;
+    must_ok(settings_load(service.config, &settings, NULL));
+    must_ok(token_list_parse(varve_slice_str(lines[is_two]), &settings->tokens, NULL));
+    service_set_settings(&service, settings);
+}
+
+TEST(queued_batch_ends_when_its_token_is_revoked)
+{
+    static const struct fault_rule cold = {
+        .operations = FAULT_READ_CACHED, .at = 1, .for_good = true, .status = VARVE_WOULD_BLOCK};
+    struct http_response response = {0};
+    fault_env_set_rule(cache, &cold);
+    allow_only(false);
+    send_request("POST", "/kv/batch", JSON_FIELD "Authorization: Bearer one\r\n",
+                 "{\"ops\":[{\"op\":\"put\",\"key\":\"new\",\"value\":\"\"},"
+                 "{\"op\":\"get\",\"key\":\"cold\"}]}");
+    while (deferred(METER_OP_BATCH) == 0)
+        sleep_us(500);
+    allow_only(true);
+    while (atomic_load(&service.clients) > 0) /* until the loop has taken up the settings */
+        sleep_us(500);
+    run_job();
+    if (http_client_receive(&asker, &response)) /* or the connection has been cut already */
+        ck_assert_int_eq(response.status, 401);
+    ck_assert(!is_stored("new", ""));
+}
+
 TEST(head_from_disk_does_not_block_the_loop)
 {
     char response[2048];
