@@ -40,8 +40,10 @@ static void text_reserve(struct text *text, size_t bytes)
 
 void text_deinit(struct text *text)
 {
-    if (text)
-        free(text->data);
+    if (text == NULL)
+        return;
+    free(text->data);
+    *text = (struct text){0};
 }
 
 void text_append(struct text *text, const void *data, size_t bytes)
