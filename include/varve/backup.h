@@ -86,11 +86,14 @@ struct varve_verify_report {
     uint64_t revision; /* the newest commit */
     uint64_t tables, blocks, entries, table_bytes;
     uint64_t segments, frames;
+    uint64_t kept_segments;    /* intact flushed segments that are kept for followers */
     uint64_t range_tombstones; /* in the manifest */
     uint64_t problems;         /* number of damaged places found */
     uint64_t unfinished;       /* torn tails of manifest and log, which the next open truncates */
 };
-/* Called for each finding, which is borrowed until the call returns. */
+/* Called for each finding, which is borrowed until the call returns. What is no damage of the
+ * store is a torn tail, with the status VARVE_OK, or a bad segment that is only kept for followers:
+ * that shortens the history, and loses no data. */
 typedef void (*varve_verify_fn)(void *context, const struct varve_error *found, bool is_damage);
 
 /* Reads every block and frame of a closed store and changes nothing. `each` may be NULL.

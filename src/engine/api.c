@@ -8,6 +8,7 @@
 #include "base/minmax.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/checkpoint.h"
+#include "engine/changes/changes.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
 #include "engine/store.h"
@@ -169,4 +170,34 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
                          flags);
     return backup_create(&db->copies, path, flags == VARVE_BACKUP_SALVAGE, ret_info, ret_error);
+}
+
+/*
+ * Following.
+ */
+
+void varve_history_read(struct varve_db *db, struct varve_history *ret_history)
+{
+    *ret_history = (struct varve_history){.id = db->core.recovery.history};
+    if (core_is_forked(&db->core))
+        return;
+    const struct wal_bounds bounds = wal_segments_bounds(&db->wal.segments);
+    ret_history->oldest_revision = bounds.first.before;
+    ret_history->revision = bounds.last.last;
+}
+
+enum varve_status varve_changes_open(struct varve_db *db,
+                                     const struct varve_changes_options *options,
+                                     struct varve_changes **ret_changes)
+{
+    return core_is_forked(&db->core)
+               ? status_raise(VARVE_CLOSED)
+               : changes_open(&db->feed, &db->iterators, options, ret_changes);
+}
+
+enum varve_status varve_watch_open(struct varve_db *db, const struct varve_interest *interest,
+                                   struct varve_watch **ret_watch)
+{
+    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED)
+                                     : watch_open(&db->feed, interest, ret_watch);
 }

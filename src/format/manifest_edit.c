@@ -31,14 +31,16 @@ enum edit_tag {
     TAG_RANGE_ADDED = 17,
     TAG_RANGE_RETIRED = 18,
     TAG_APPLIED = 19,
-
+    TAG_FEED_IN_USE = 20,
+    TAG_KEPT = 21, /* may be repeated */
+    TAG_FIRST_KEPT_SEGMENT = 22,
     TAG_NEEDED_SEQUENCE = 23,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
 {
     return (tag >= TAG_SEALED && tag <= TAG_COMPRESSION) ||
-           (tag >= TAG_SUPERSEDED && tag <= TAG_APPLIED);
+           (tag >= TAG_SUPERSEDED && tag <= TAG_APPLIED) || tag == TAG_KEPT;
 }
 
 void manifest_table_deinit(struct manifest_table *table)
@@ -58,6 +60,7 @@ void manifest_edit_deinit(struct manifest_edit *edit)
     free(edit->added);
     free(edit->removed);
     free(edit->sealed);
+    free(edit->kept);
     buf_deinit(&edit->ranges_added);
     buf_deinit(&edit->ranges_retired);
     *edit = (struct manifest_edit){0};
@@ -86,6 +89,17 @@ enum varve_status manifest_edit_add_sealed(struct manifest_edit *edit, uint64_t 
     edit->sealed = sealed;
     sealed[edit->sealed_count++] =
         (struct manifest_sealed){.segment_id = segment_id, .length = length};
+    return VARVE_OK;
+}
+
+enum varve_status manifest_edit_add_kept(struct manifest_edit *edit,
+                                         const struct manifest_segment *segment)
+{
+    struct manifest_segment *kept = array_grow(edit->kept, edit->kept_count, sizeof *edit->kept);
+    if (kept == NULL)
+        return VARVE_NO_MEMORY;
+    edit->kept = kept;
+    kept[edit->kept_count++] = *segment;
     return VARVE_OK;
 }
 
@@ -179,6 +193,9 @@ static uint64_t *single_field(struct manifest_edit *edit, uint64_t tag, bool **r
     case TAG_BORN:
         *ret_has = &edit->has_born;
         return &edit->born_ns;
+    case TAG_FIRST_KEPT_SEGMENT:
+        *ret_has = &edit->has_first_kept_segment;
+        return &edit->first_kept_segment;
     case TAG_NEEDED_SEQUENCE:
         *ret_has = &edit->has_needed_sequence;
         return &edit->needed_sequence;
@@ -211,6 +228,20 @@ static enum varve_status ranges_encode(enum edit_tag tag, struct varve_slice ran
         if (status == VARVE_OK)
             status = range_tombstone_encode(&tombstone, out);
     }
+    return status;
+}
+
+static enum varve_status feed_encode(const struct manifest_edit *edit, struct buf *out)
+{
+    enum varve_status status = VARVE_OK;
+    if (edit->has_feed_in_use)
+        status = NUMBERS_ENCODE(out, TAG_FEED_IN_USE, edit->feed_in_use);
+    for (size_t i = 0; i < edit->kept_count && status == VARVE_OK; i++) {
+        const struct manifest_segment *s = &edit->kept[i];
+        status = NUMBERS_ENCODE(out, TAG_KEPT, s->id, s->length, s->before, s->last, s->time_ms);
+    }
+    if (status == VARVE_OK)
+        status = singles_encode(edit, TAG_FIRST_KEPT_SEGMENT, TAG_FIRST_KEPT_SEGMENT, out);
     return status;
 }
 
@@ -249,6 +280,8 @@ enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct 
         if (edit->added[i].applied != 0)
             status =
                 NUMBERS_ENCODE(out, TAG_APPLIED, edit->added[i].file_id, edit->added[i].applied);
+    if (status == VARVE_OK)
+        status = feed_encode(edit, out);
     if (status == VARVE_OK)
         status = singles_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out);
     return status;
@@ -376,6 +409,15 @@ static enum varve_status range_decode(struct varve_slice *in, struct buf *ranges
                                                 : status_raise(VARVE_CORRUPT);
 }
 
+static enum varve_status kept_decode(struct varve_slice *in, struct manifest_edit *edit)
+{
+    uint64_t n[5] = {0};
+    if (!numbers_take(in, n, ARRAY_COUNT(n)) || !id_is_valid(n[0]) || n[2] > n[3] ||
+        n[3] > ENTRY_SEQUENCE_MAX)
+        return status_raise(VARVE_CORRUPT);
+    return manifest_edit_add_kept(edit, &(struct manifest_segment){n[0], n[1], n[2], n[3], n[4]});
+}
+
 static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
                                        struct manifest_edit *edit)
 {
@@ -408,6 +450,7 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
     case TAG_LAST_SEGMENT:
     case TAG_WALL_TIME:
     case TAG_BORN:
+    case TAG_FIRST_KEPT_SEGMENT:
     case TAG_NEEDED_SEQUENCE:
         return single_decode(in, tag, edit);
     case TAG_CLEAN_SHUTDOWN:
@@ -438,6 +481,10 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return range_decode(in, &edit->ranges_retired);
     case TAG_APPLIED:
         return applied_decode(in, edit, &next->applied);
+    case TAG_FEED_IN_USE:
+        return flag_decode(in, &edit->has_feed_in_use, &edit->feed_in_use);
+    case TAG_KEPT:
+        return kept_decode(in, edit);
     default:
         return status_raise(VARVE_UNSUPPORTED);
     }

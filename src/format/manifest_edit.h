@@ -18,6 +18,9 @@
  *           the newer entries; tables without any have no such field, the others ordered as in 11
  *    17* added range tombstone (range_tombstone.h)       18* retired range tombstone
  *    19* applied sequence of an added table: file id, sequence; none if it is 0; ordered as in 11
+ *    20 the change feed is in use (1 byte, 0 or 1)
+ *    21* kept segment:    id, length, revision before it, last revision, store time ms
+ *    22 first kept segment
  *    23 needed sequence
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
@@ -64,6 +67,13 @@ struct manifest_sealed {
     uint64_t length;
 };
 
+/* A log segment with the commits after revision `before`, up to `last`. They end at `length`. */
+struct manifest_segment {
+    uint64_t id, length;
+    uint64_t before, last;
+    uint64_t time_ms; /* the store time at which it was flushed */
+};
+
 /* Every field is optional: it is absent if its has_* flag is false or its count is 0. A zeroed
  * struct is an empty edit. */
 struct manifest_edit {
@@ -90,11 +100,19 @@ struct manifest_edit {
     size_t removed_count;
     /* Encoded range tombstones. An edit may retire those that it adds. */
     struct buf ranges_added, ranges_retired;
+
+    bool has_feed_in_use, has_first_kept_segment;
+    bool feed_in_use;            /* flushed segments are kept for followers */
+    uint64_t first_kept_segment; /* earlier ones are not kept any more */
+    struct manifest_segment *kept;
+    size_t kept_count;
 };
 void manifest_edit_deinit(struct manifest_edit *edit); /* a zeroed edit is allowed */
 /* VARVE_NO_MEMORY leaves the edit unchanged. */
 MUST_CHECK enum varve_status manifest_edit_add_sealed(struct manifest_edit *edit,
                                                       uint64_t segment_id, uint64_t length);
+MUST_CHECK enum varve_status manifest_edit_add_kept(struct manifest_edit *edit,
+                                                    const struct manifest_segment *segment);
 /* Copies the keys. */
 MUST_CHECK enum varve_status manifest_edit_add_table(struct manifest_edit *edit,
                                                      const struct manifest_table *table);

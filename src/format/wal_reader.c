@@ -84,7 +84,9 @@ static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_le
 static enum varve_status file_open(struct wal_reader *reader, struct env *env, const char *path,
                                    uint64_t segment_id, struct varve_error *ret_error)
 {
-    *reader = (struct wal_reader){.segment_id = segment_id, .offset = WAL_HEADER_BLOCK_BYTES};
+    *reader = (struct wal_reader){.segment_id = segment_id,
+                                  .offset = WAL_HEADER_BLOCK_BYTES,
+                                  .readahead_bytes = WINDOW_BYTES};
     if (strlen(path) >= sizeof reader->path)
         return error_set(ret_error, VARVE_TOO_LARGE, path, STATUS_NO_OFFSET,
                          "the path is too long");
@@ -124,8 +126,7 @@ void wal_reader_close(struct wal_reader *reader)
     reader->window = (struct buf){0};
 }
 
-/* Loads [offset, offset + size), which must be within the file, and reads ahead up to
- * WINDOW_BYTES. */
+/* Loads [offset, offset + size), which must be within the file, and reads ahead. */
 static enum varve_status window_load(struct wal_reader *reader, uint64_t offset, size_t size)
 {
     struct buf *window = &reader->window;
@@ -133,7 +134,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
         window->size - (size_t)(offset - reader->window_offset) >= size)
         return VARVE_OK;
     uint64_t left = reader->file_bytes - offset;
-    size_t want = size > WINDOW_BYTES ? size : WINDOW_BYTES;
+    size_t want = size > reader->readahead_bytes ? size : reader->readahead_bytes;
     if (want > left)
         want = (size_t)left;
     buf_clear(window);

@@ -36,6 +36,9 @@ OUT_OF_REACH = {
     "needs range deletions or milliseconds": """
         range-retired-too-early range-applied-below-a-snapshot small-range-misses-a-run
         condition-overlooks-a-range repair-forgets-ranges milliseconds-come-back""",
+    "needs a follower": """
+        follower-skips-a-dropped-segment lost-commit-not-noticed feed-use-not-recorded
+        wake-up-misses-a-subtree kept-segments-fill-the-disk""",
     "needs foreign files or processes, or closed standard streams": """
         lock-hangs-on-a-file lock-outlives-the-process files-under-standard-streams
         another-engine-not-recognised planted-link-followed""",

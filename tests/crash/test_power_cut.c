@@ -9,6 +9,9 @@
  * progress. For some images the power is cut again, at every operation of the recovery.
  *
  * Every batch also writes its own number to one key, from which the test reads n.
+ *
+ * In the last two fifths, a replica follows the store. In each image it must continue and
+ * become equal, unless it has seen a commit that is lost, which it must be told.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -25,6 +28,7 @@
 #include "model.h"
 #include "must.h"
 #include "prng.h"
+#include "replica.h"
 #include "store_rig.h"
 #include "suite.h"
 
@@ -67,6 +71,8 @@ struct script {
     uint64_t images, second_images, moments;
     struct model base; /* state after base_commits commits, all of them durable */
     size_t base_commits;
+    struct replica replica;
+    uint64_t resumed, refused;
 };
 
 static void key_make(char key[32], uint32_t number)
@@ -154,6 +160,7 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     struct varve_db *db = NULL;
     struct varve_error error = {0};
     rig_options(&options);
+    options.changes_keep_bytes = 400 << 10;
     enum varve_status status = db_open(STORE, &options, env, true, &db, &error);
     if (status != VARVE_OK)
         ck_abort_msg("seed %" PRIu64 ", image %" PRIu64 ": %s: %s (%s at %" PRIu64 ")",
@@ -183,6 +190,20 @@ static size_t image_verify(struct script *script, struct varve_db *db, size_t le
     model_deinit(&found);
     model_deinit(&expected);
     return prefix;
+}
+
+static void image_follow(struct script *script, struct varve_db *db, size_t prefix)
+{
+    struct replica replica;
+    if (script->replica.history == 0)
+        return;
+    replica_clone(&script->replica, &replica);
+    const bool is_ahead = model_prefix(&replica.model) > prefix;
+    ck_assert_int_eq(replica_attach(&replica, db), is_ahead ? VARVE_HISTORY_CHANGED : VARVE_OK);
+    replica_expect(&replica);
+    ck_assert_uint_eq(replica.resets, is_ahead);
+    replica_deinit(&replica);
+    ++*(is_ahead ? &script->refused : &script->resumed);
 }
 
 /* Writes to the store, closes it, and opens it again. */
@@ -222,7 +243,7 @@ static void second_cut_hook(void *context)
                                                                  : CRASH_CUT_ALL;
     struct crash_env *image = crash_env_cut(second->image, prng_next(&script->image_prng), mode);
     struct varve_db *db = image_open(script, crash_env_env(image));
-    image_verify(script, db, second->least);
+    image_follow(script, db, image_verify(script, db, second->least));
     db_abandon(db);
     crash_env_free(image);
     script->second_images++;
@@ -247,6 +268,8 @@ static void image_check(struct script *script, enum crash_cut mode, size_t least
     struct varve_db *db = image_open(script, fault_env_env(fault));
     fault_env_set_rule(fault, NULL);
     size_t prefix = image_verify(script, db, least);
+    if (script->images % 3 == 0)
+        image_follow(script, db, prefix);
     if (script->images % 16 == 0) {
         image_use(script, image, db, prefix);
     } else {
@@ -326,9 +349,12 @@ static void script_open(struct script *script)
 
 static void script_reopen(struct script *script)
 {
+    replica_detach(&script->replica);
     ck_assert_int_eq(varve_close(script->db), VARVE_OK);
     script->durable = script->acknowledged;
     script_open(script);
+    if (script->replica.history != 0)
+        ck_assert_int_eq(replica_attach(&script->replica, script->db), VARVE_OK);
 }
 
 static void script_run(struct script *script, struct varve_stats *ret_stats)
@@ -346,6 +372,10 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
     script_open(script);
     for (size_t i = 0; i < script->commit_max; i++) {
         script_commit(script, batch);
+        if (i == script->commit_max * 3 / 5)
+            ck_assert_int_eq(replica_attach(&script->replica, script->db), VARVE_OK);
+        if (script->replica.db != NULL && prng_chance(&script->prng, 8))
+            ck_assert_int_ne(replica_follow(&script->replica, UINT64_MAX), VARVE_HISTORY_GONE);
         if (prng_chance(&script->prng, 5))
             (void)db_step(script->db);
         if (prng_chance(&script->prng, 4))
@@ -365,6 +395,7 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
     script->durable = script->acknowledged;
     fault_env_set_rule(script->fault, NULL);
     image_verify(script, script->db, script->issued);
+    replica_deinit(&script->replica);
     ck_assert_int_eq(varve_close(script->db), VARVE_OK);
     varve_batch_free(batch);
 }
@@ -397,6 +428,7 @@ static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
     ck_assert_uint_ge(stats.flushes, budget_choose(1, 3, 3));
     ck_assert_uint_ge(stats.wal_segments_recycled, 1);
     ck_assert_uint_ge(stats.compactions, 1);
+    ck_assert(script.resumed > 0 && script.refused > 0);
     ck_assert_uint_ge(script.second_images, budget_choose(20, 200, 200));
     ck_assert_uint_eq(crash_env_handles(script.crash), 0);
     fault_env_free(script.fault);

@@ -95,6 +95,8 @@ static enum varve_status cut_take_locked(const struct checkpoint_source *source,
         return status;
     state->last_segment--;
     state->clean_shutdown = state->copy = true;
+    state->feed_in_use = false; /* a copy begins its own history */
+    state->kept_count = 0;
     assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
     checkpoint->manifest_id = manifest_new_file_id(source->manifest);
     if (!checkpoint->copies)

@@ -170,7 +170,9 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         goto out;
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
-    status = version_set_install(versions, &edit, memtable);
+    status = wal_to_keep(wal, segment_id, &edit);
+    if (status == VARVE_OK)
+        status = version_set_install(versions, &edit, memtable);
     if (status != VARVE_OK) {
         version_set_drop_outputs(versions, &edit, status);
         goto out;
@@ -178,7 +180,7 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     memtable_set_flushed(memtable);
     iterators_reclaim(flush->iterators, false);
     flush_account(flush->core, &edit, began_us);
-    wal_retire(wal, segment_id);
+    wal_keep(wal, segment_id);
 out:
     entry_iterator_free(input.entries);
     manifest_edit_deinit(&edit);

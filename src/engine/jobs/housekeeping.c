@@ -8,6 +8,7 @@
 #include <errno.h>
 
 #include "base/hash.h"
+#include "engine/changes/feed.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
@@ -605,7 +606,8 @@ bool housekeeping_run(struct housekeeping *own)
     trickle_measure(own);
     expired_collect(own);
     sampled_garbage_compact(own);
-    if (atomic_load(&own->core->clock.unsaved) && core_state(own->core) == VARVE_STATE_OK)
+    if ((atomic_load(&own->core->clock.unsaved) || feed_is_due(own->feed)) &&
+        core_state(own->core) == VARVE_STATE_OK)
         background_schedule_log(own->background);
     bool later = memtable_flush_when_quiet(own);
     later = compact_for_reads(own) || later;

@@ -16,6 +16,7 @@
 
 struct background;
 struct core;
+struct feed;
 struct iterators;
 struct manifest;
 struct manual;
@@ -70,6 +71,7 @@ struct housekeeping {
     struct wal_set *wal;
     struct reserve *reserve;
     struct stall *stall;
+    struct feed *feed;
     struct memtable_pool *memtables;
     const struct manual *manual;
     struct write_room *room;              /* tests whether the log can grow */

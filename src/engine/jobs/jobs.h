@@ -8,6 +8,7 @@
 struct background;
 struct compactions;
 struct core;
+struct feed;
 struct flush;
 struct reserve;
 struct stall;
@@ -23,6 +24,7 @@ struct jobs {
     struct reserve *reserve;
     struct wal_set *wal;
     struct stall *stall;
+    struct feed *feed;
     struct write_room *room; /* rotates the memtable when other stores need its memory */
 };
 

@@ -187,6 +187,23 @@ enum varve_status store_check_segment(const struct store_files *files,
     return VARVE_OK;
 }
 
+size_t store_check_kept(const struct store_files *files, const struct manifest_state *state)
+{
+    uint64_t next_id = state->first_live_segment, next_before = UINT64_MAX;
+    size_t first = state->kept_count;
+
+    for (; state->feed_in_use && first > 0; first--) {
+        const struct manifest_segment *segment = &state->kept[first - 1];
+        if (segment->id + 1 != next_id || segment->last > next_before ||
+            segment->length < WAL_HEADER_BLOCK_BYTES ||
+            !id_list_has(&files->scan.segments, segment->id))
+            break;
+        next_id = segment->id;
+        next_before = segment->before;
+    }
+    return first;
+}
+
 /*
  * A store may have a thousand tables, and opening it should not wait for the disk a thousand times.
  * So tables are checked in rounds: all files of a round are opened and their footers prefetched,

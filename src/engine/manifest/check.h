@@ -43,6 +43,11 @@ MUST_CHECK enum varve_status store_check_segment(const struct store_files *files
                                                  const struct manifest_state *state, uint64_t id,
                                                  bool *ret_in_log, struct varve_error *ret_error);
 
+/* Returns the index in state->kept at which the history begins: from there on, the segments exist
+ * and lead to the live ones without a gap. Kept segments are removed before the manifest says so,
+ * so a missing one is no damage. */
+size_t store_check_kept(const struct store_files *files, const struct manifest_state *state);
+
 /*
  * Checks that the tables of a version exist.
  */

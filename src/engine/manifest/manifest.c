@@ -32,6 +32,7 @@ void manifest_state_deinit(struct manifest_state *state)
 {
     version_unref(state->version);
     free(state->sealed);
+    free(state->kept);
     *state = (struct manifest_state){0};
 }
 
@@ -55,6 +56,13 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
             return status_raise(VARVE_NO_MEMORY);
         state->sealed = sealed;
     }
+    if (edit->kept_count > 0) {
+        struct manifest_segment *kept =
+            realloc(state->kept, (state->kept_count + edit->kept_count) * sizeof *kept);
+        if (kept == NULL)
+            return status_raise(VARVE_NO_MEMORY);
+        state->kept = kept;
+    }
     if (edit->added_count == 0 && edit->removed_count == 0 && edit->ranges_added.size == 0 &&
         edit->ranges_retired.size == 0) {
         version_ref(state->version);
@@ -70,6 +78,23 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
     else
         version_unref(version);
     return status;
+}
+
+static void kept_apply(struct manifest_state *state, const struct manifest_edit *edit)
+{
+    size_t dropped = 0;
+
+    if (edit->has_feed_in_use)
+        state->feed_in_use = edit->feed_in_use;
+    if (edit->has_feed_in_use && !edit->feed_in_use)
+        state->kept_count = 0;
+    for (size_t i = 0; i < edit->kept_count; i++)
+        state->kept[state->kept_count++] = edit->kept[i];
+    while (dropped < state->kept_count && state->kept[dropped].id < edit->first_kept_segment)
+        dropped++;
+    state->kept_count -= dropped;
+    if (dropped > 0)
+        memmove(state->kept, state->kept + dropped, state->kept_count * sizeof *state->kept);
 }
 
 void manifest_state_apply(struct manifest_state *state, const struct manifest_edit *edit,
@@ -104,6 +129,7 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         if (state->sealed[i].segment_id >= state->first_live_segment)
             state->sealed[live++] = state->sealed[i];
     state->sealed_count = live;
+    kept_apply(state, edit);
 }
 
 void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
@@ -135,16 +161,24 @@ uint64_t manifest_new_run_id(struct manifest *manifest)
     return id;
 }
 
+/* NULL if the array is empty, or there is no memory. */
+static void *array_copy(const void *array, size_t bytes)
+{
+    void *copy = bytes > 0 ? malloc(bytes) : NULL;
+    return copy != NULL ? memcpy(copy, array, bytes) : NULL;
+}
+
 enum varve_status manifest_state_copy(const struct manifest_state *state,
                                       struct manifest_state *ret_copy)
 {
     struct manifest_state copy = *state;
-    copy.sealed = NULL;
-    if (state->sealed_count > 0) {
-        copy.sealed = malloc(state->sealed_count * sizeof *state->sealed);
-        if (copy.sealed == NULL)
-            return status_raise(VARVE_NO_MEMORY);
-        memcpy(copy.sealed, state->sealed, state->sealed_count * sizeof *state->sealed);
+    copy.sealed = array_copy(state->sealed, state->sealed_count * sizeof *state->sealed);
+    copy.kept = array_copy(state->kept, state->kept_count * sizeof *state->kept);
+    if ((copy.sealed == NULL && copy.sealed_count > 0) ||
+        (copy.kept == NULL && copy.kept_count > 0)) {
+        free(copy.sealed);
+        free(copy.kept);
+        return status_raise(VARVE_NO_MEMORY);
     }
     version_ref(copy.version);
     *ret_copy = copy;
@@ -174,10 +208,13 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->has_history = state->history != 0;
     edit->history = state->history;
     edit->has_copy = edit->copy = state->copy;
+    edit->has_feed_in_use = edit->feed_in_use = state->feed_in_use;
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
         status =
             manifest_edit_add_sealed(edit, state->sealed[i].segment_id, state->sealed[i].length);
+    for (size_t i = 0; status == VARVE_OK && i < state->kept_count; i++)
+        status = manifest_edit_add_kept(edit, &state->kept[i]);
     if (status == VARVE_OK)
         status = version_to_edit(state->version, edit);
     return status;

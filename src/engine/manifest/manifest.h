@@ -26,13 +26,18 @@ struct manifest_state {
     bool clean_shutdown;
     uint64_t history; /* random id of the revision history; 0: the store predates this field */
     bool copy;        /* a checkpoint that has never been opened */
+    bool feed_in_use;
+    /* Kept segments, sorted by id. Any of them may have been removed since: see store_check_kept.
+     */
+    struct manifest_segment *kept;
+    size_t kept_count;
 };
 MUST_CHECK enum varve_status manifest_state_init(struct manifest_state *state);
 void manifest_state_deinit(struct manifest_state *state);
 
 /* An edit is applied in two steps, so that nothing can fail after the edit is durable.
  * manifest_state_prepare creates the version that results from `edit` and reserves memory for the
- * edit's sealed segments. It fails with VARVE_NO_MEMORY, or with VARVE_CORRUPT if the edit does not
+ * edit's segments. It fails with VARVE_NO_MEMORY, or with VARVE_CORRUPT if the edit does not
  * match the state or would break the order of age (age_order.h). manifest_state_apply takes
  * ownership of the version and cannot fail. */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,

@@ -26,7 +26,7 @@ static void found(struct verify *verify, const struct varve_error *what, bool is
 {
     if (is_damage && verify->report.problems++ == 0 && verify->error != NULL)
         *verify->error = *what;
-    if (!is_damage)
+    if (what->status == VARVE_OK)
         verify->report.unfinished++;
     if (verify->each != NULL)
         verify->each(verify->context, what, is_damage);
@@ -122,6 +122,34 @@ static void segment_ended(void *context, uint64_t id, const struct log_end *end)
         tail_report(context, FILE_WAL, id, end->offset, end->torn);
 }
 
+/* Damage in a kept segment is reported, but is no damage of the store. */
+static enum varve_status kept_check(struct verify *verify, const struct manifest_segment *segment)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct wal_reader reader = {0};
+    struct wal_frame frame = {0};
+    struct varve_error what = {0};
+
+    enum varve_status status = filename_path(path, verify->files.dir, FILE_WAL, segment->id);
+    if (status == VARVE_OK)
+        status =
+            wal_reader_open(&reader, verify->files.env, path, segment->id, segment->length, NULL);
+    const bool has_header = status == VARVE_OK;
+    while (status == VARVE_OK && (status = wal_reader_next(&reader, &frame)) == VARVE_OK)
+        status = log_frame_check(&frame);
+    wal_reader_close(&reader);
+    verify->report.kept_segments += status == VARVE_END;
+    if (status == VARVE_END)
+        return VARVE_OK;
+    (void)error_set(&what, status, path, has_header ? reader.offset : 0,
+                    "a flushed segment that is kept for followers: %s; no data is lost",
+                    status_reason(status));
+    if (status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
+        return damage_report(verify, status, &what);
+    found(verify, &what, false);
+    return VARVE_OK;
+}
+
 static enum varve_status log_check(struct verify *verify)
 {
     struct varve_error what = {0};
@@ -156,6 +184,9 @@ static enum varve_status all_check(struct verify *verify)
                              &what); /* nothing can be verified without a manifest */
     verify->report.range_tombstones = range_list_count(verify->state.version->ranges);
     status = tables_check(verify);
+    for (size_t i = store_check_kept(files, &verify->state);
+         status == VARVE_OK && i < verify->state.kept_count; i++)
+        status = kept_check(verify, &verify->state.kept[i]);
     return status == VARVE_OK ? log_check(verify) : status;
 }
 

@@ -39,10 +39,19 @@ static enum varve_status batches_pass(const struct log_replay *replay,
     return status == VARVE_END ? VARVE_OK : status;
 }
 
+enum varve_status log_frame_check(const struct wal_frame *frame)
+{
+    uint64_t next_sequence = 0;
+    enum varve_status status = batches_pass(NULL, frame, NULL, &next_sequence);
+    if (status == VARVE_OK && next_sequence != frame->first_sequence + frame->batch_count)
+        return status_raise(VARVE_CORRUPT);
+    return status;
+}
+
 static enum varve_status frame_replay(struct log_replay *replay, const struct wal_frame *frame,
                                       bool behind_unsealed)
 {
-    uint64_t next_sequence = 0;
+    uint64_t next_sequence = frame->first_sequence + frame->batch_count;
     enum varve_status status = VARVE_OK;
 
     if (replay->found == NULL && !replay->has_gap && replay->next_sequence != 0 &&
@@ -51,7 +60,7 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     /* If the replay skips damage, validate the whole frame first, so that no frame is partly
      * applied. */
     if (replay->damaged != NULL || replay->each == NULL)
-        status = batches_pass(replay, frame, NULL, &next_sequence);
+        status = log_frame_check(frame);
     if (status == VARVE_OK && replay->found != NULL)
         status = replay->found(replay->context, frame);
     if (status == VARVE_OK && replay->each != NULL)
@@ -60,6 +69,8 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
         return status;
     replay->next_sequence = next_sequence;
     replay->has_gap = false;
+    if (replay->first_sequence == 0)
+        replay->first_sequence = frame->first_sequence;
     if (replay->commit_time_ms < frame->commit_time_ms)
         replay->commit_time_ms = frame->commit_time_ms;
     replay->frames++;
@@ -198,6 +209,7 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
 
     *ret_end = (struct log_end){0};
     replay->segments++;
+    replay->first_sequence = 0;
     enum varve_status status = filename_path(path, replay->dir, FILE_WAL, id);
     if (status == VARVE_OK)
         status = (replay->salvages ? wal_reader_open_damaged : wal_reader_open)(

@@ -9,6 +9,9 @@
 #include "engine/manifest/check.h"
 #include "format/wal_reader.h"
 
+/* VARVE_CORRUPT or VARVE_UNSUPPORTED unless the frame has as many valid batches as it says. */
+MUST_CHECK enum varve_status log_frame_check(const struct wal_frame *frame);
+
 /* Receives a batch and its sequence. The batch is valid until the call returns. */
 typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame *frame,
                                           struct varve_slice batch, uint64_t sequence);
@@ -40,6 +43,7 @@ struct log_replay {
     bool has_gap;           /* frames are missing here, so the next one may have a later sequence */
     uint64_t commit_time_ms; /* the latest commit time of the replayed frames */
     uint64_t segments, frames;
+    uint64_t first_sequence; /* of the first frame of the last segment; 0: it has none */
 };
 
 /* The frames of a segment end at `offset`. If `torn` is not NULL, the bytes from there to

@@ -37,9 +37,9 @@
 #define CHUNK_BYTES ((size_t)64 << 10)
 #define RESTORE_RETRY_US ((uint64_t)500000)
 
-void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares)
+void reserve_init(struct reserve *reserve, struct core *core, struct wal_set *wal)
 {
-    *reserve = (struct reserve){.core = core, .spares = spares};
+    *reserve = (struct reserve){.core = core, .wal = wal};
     mutex_init(&reserve->mu.lock);
 }
 
@@ -145,13 +145,14 @@ static bool reserve_release(struct reserve *reserve)
 
 bool reserve_free_space(struct reserve *reserve)
 {
-    return wal_spares_drop(reserve->spares) || reserve_release(reserve);
+    return wal_free_space(reserve->wal) || reserve_release(reserve);
 }
 
 uint64_t reserve_available_bytes(struct reserve *reserve)
 {
     return core_space(reserve->core).free_bytes + atomic_load(&reserve->bytes) +
-           atomic_load(&reserve->spares->bytes);
+           atomic_load(&reserve->wal->spares.bytes) +
+           atomic_load(&reserve->wal->segments.kept_bytes);
 }
 
 bool reserve_make_room(struct reserve *reserve, uint64_t bytes)

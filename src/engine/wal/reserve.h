@@ -13,11 +13,11 @@
 #include "os/sync.h"
 
 struct core;
-struct wal_spares;
+struct wal_set;
 
 struct reserve {
     struct core *core;
-    struct wal_spares *spares;
+    struct wal_set *wal;
     struct {
         struct mutex lock;    /* held while the reserve is written or removed */
         uint64_t retry_at_us; /* earliest retry after a failed write (monotonic time) */
@@ -28,19 +28,19 @@ struct reserve {
     _Atomic uint64_t floor_bytes; /* the part of the released space that is left to sweeps */
     atomic_uint jobs;             /* between reserve_job_begin and reserve_job_end */
 };
-void reserve_init(struct reserve *reserve, struct core *core, struct wal_spares *spares);
+void reserve_init(struct reserve *reserve, struct core *core, struct wal_set *wal);
 void reserve_deinit(struct reserve *reserve);
 
 /* Adopts the reserve that an earlier process left, or tries to create one. Call it once the read
  * state is set. */
 void reserve_open(struct reserve *reserve);
 
-/* Frees space for deletes and jobs that failed on a full disk: removes the spare WAL
+/* Frees space for deletes and jobs that failed on a full disk: removes the kept and spare WAL
  * segments or, if that frees nothing, the reserve. True if another attempt is worthwhile. The
  * caller may hold wal.next.lock and the locks before it in the lock order, but no others. */
 bool reserve_free_space(struct reserve *reserve);
 
-/* The free space, with the reserve and the spare segments. */
+/* The free space, with the reserve and the kept and spare segments. */
 uint64_t reserve_available_bytes(struct reserve *reserve);
 /* Frees space until `bytes` are free. If that is impossible, frees nothing and returns false. */
 bool reserve_make_room(struct reserve *reserve, uint64_t bytes);

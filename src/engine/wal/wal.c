@@ -90,6 +90,8 @@ static bool wal_pins_defer(struct wal_pins *pins, uint64_t id)
 
 /* Spare segments may total at most an eighth of the free disk space. */
 #define SPARES_FREE_FRACTION 8u
+/* So may the segments that are kept for followers. */
+#define KEPT_FREE_FRACTION 8u
 
 static void wal_spares_init(struct wal_spares *spares, struct core *core)
 {
@@ -144,7 +146,8 @@ static uint64_t wal_spares_take(struct wal_spares *spares)
     return id;
 }
 
-bool wal_spares_drop(struct wal_spares *spares)
+/* Removes all spare segments. True if that freed space. */
+static bool wal_spares_drop(struct wal_spares *spares)
 {
     bool dropped = false;
     for (uint64_t id = 0; (id = wal_spares_take(spares)) != 0;)
@@ -242,6 +245,8 @@ void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *ve
     mutex_init(&wal->next.lock);
     wal_spares_init(&wal->spares, core);
     wal_pins_init(&wal->pins);
+    wal_segments_init(&wal->segments);
+    mutex_init(&wal->drop_lock);
 }
 
 void wal_set_deinit(struct wal_set *wal)
@@ -249,6 +254,8 @@ void wal_set_deinit(struct wal_set *wal)
     wal_writer_close(&wal->writer);
     wal_writer_close(&wal->full.writer);
     wal_writer_close(&wal->next.writer);
+    mutex_deinit(&wal->drop_lock);
+    wal_segments_deinit(&wal->segments);
     wal_pins_deinit(&wal->pins);
     wal_spares_deinit(&wal->spares);
     mutex_deinit(&wal->next.lock);
@@ -583,6 +590,7 @@ static void active_set_locked(struct wal_set *wal, const struct wal_writer *writ
     wal->writer = *writer;
     wal->memtable = memtable;
     wal->marked_offset = writer->synced_offset;
+    wal_segments_begin(&wal->segments, writer->segment_id, wal->last_sequence);
     atomic_store(&wal->core->figures.active_segment, writer->segment_id);
     atomic_store_explicit(&wal->core->figures.active_bytes, writer->offset, memory_order_relaxed);
     atomic_store_explicit(&wal->core->figures.active_allocated_bytes, writer->written_until,
@@ -597,6 +605,8 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
     uint64_t id = wal->writer.segment_id + 1;
 
     enum varve_status status = wal_seal(wal);
+    if (status == VARVE_OK)
+        status = wal_segments_reserve(&wal->segments);
     if (status != VARVE_OK)
         return status;
     status = memtable_new(wal->pool, id, memtable_expected(wal->memtable), &memtable);
@@ -634,6 +644,58 @@ void wal_retire(struct wal_set *wal, uint64_t id)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         log_write(&wal->core->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
                   status_reason(status));
+}
+
+enum varve_status wal_to_keep(struct wal_set *wal, uint64_t id, struct manifest_edit *edit)
+{
+    if (!wal->core->figures.feed_in_use)
+        return VARVE_OK;
+    return wal_segments_to_edit(&wal->segments, id, core_store_time_ms(wal->core), edit);
+}
+
+uint64_t wal_kept_bytes_max(struct wal_set *wal)
+{
+    const struct core *core = wal->core;
+    if (!core->figures.feed_in_use || core_state(core) == VARVE_STATE_NO_SPACE)
+        return 0;
+    /* What is dropped becomes free. */
+    const uint64_t share = KEPT_FREE_FRACTION + 1;
+    return min_u64(core->options.changes_keep_bytes,
+                   free_bytes(core) / share + wal->segments.kept_bytes / share);
+}
+
+uint64_t wal_drop_kept(struct wal_set *wal, const struct wal_drop_rules *rules)
+{
+    uint64_t last = 0;
+
+    mutex_lock(&wal->drop_lock);
+    for (uint64_t id = 0; (id = wal_segments_drop(&wal->segments, rules)) != 0; last = id)
+        wal_retire(wal, id);
+    mutex_unlock(&wal->drop_lock);
+    return last;
+}
+
+void wal_keep(struct wal_set *wal, uint64_t id)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+
+    if (wal->core->figures.feed_in_use &&
+        (filename_path(path, wal->core->dir, FILE_WAL, id) != VARVE_OK ||
+         env_info(wal->core->env, path, &info) != VARVE_OK))
+        info.size_bytes = 0; /* its frames count instead */
+    if (wal_segments_keep(&wal->segments, id, info.size_bytes, core_store_time_ms(wal->core)))
+        (void)wal_drop_kept(wal, &(struct wal_drop_rules){.max_bytes = wal_kept_bytes_max(wal)});
+    else
+        wal_retire(wal, id);
+}
+
+bool wal_free_space(struct wal_set *wal)
+{
+    const bool had_kept = wal->segments.kept_bytes > 0;
+    if (had_kept)
+        (void)wal_drop_kept(wal, &(struct wal_drop_rules){.max_bytes = 0});
+    return wal_spares_drop(&wal->spares) || had_kept;
 }
 
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin)

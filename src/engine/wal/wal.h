@@ -11,6 +11,7 @@
 #include <stdint.h>
 
 #include "base/status.h"
+#include "engine/wal/segments.h"
 #include "format/wal_writer.h"
 #include "os/sync.h"
 
@@ -63,9 +64,6 @@ struct wal_spares {
     atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
 };
 
-/* Removes all spare segments. True if that freed space. */
-bool wal_spares_drop(struct wal_spares *spares);
-
 /*
  * Saves the invalid tail of a log segment, which recovery truncates, to lost/.
  */
@@ -114,6 +112,8 @@ struct wal_set {
     } next;
     struct wal_spares spares;
     struct wal_pins pins; /* segments that are being copied */
+    struct wal_segments segments;
+    struct mutex drop_lock; /* held while kept segments are dropped, so that they retire in order */
 };
 void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *versions,
                   struct background *background);
@@ -181,6 +181,18 @@ bool wal_can_trim(const struct wal_set *wal);
 /* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */
 void wal_retire(struct wal_set *wal, uint64_t id);
 
+/* The two steps of a flush for the segments up to `id`. Before its edit is installed, wal_to_keep
+ * records them there if the feed is in use. Afterwards wal_keep keeps or retires them. */
+MUST_CHECK enum varve_status wal_to_keep(struct wal_set *wal, uint64_t id,
+                                         struct manifest_edit *edit);
+void wal_keep(struct wal_set *wal, uint64_t id);
+/* How much the kept segments may take now. */
+uint64_t wal_kept_bytes_max(struct wal_set *wal);
+/* Retires kept segments, oldest first, while the rules say so. Returns the id of the last one, or
+ * 0. */
+uint64_t wal_drop_kept(struct wal_set *wal, const struct wal_drop_rules *rules);
+/* For a full disk: removes the kept and the spare segments. True if there were any. */
+bool wal_free_space(struct wal_set *wal);
 /* Removes a pin (wal/wal.h), and retires segments that only this pin kept. Call it without
  * locks. */
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin);

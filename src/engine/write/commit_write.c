@@ -185,7 +185,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     leader_count(&counters->batches, group->size.count);
     leader_count(&counters->wal_group_sizes[group_size_class(group->size.count)], 1);
     wal->last_sequence = sequence;
-    atomic_store_explicit(&env->read_state->visible, sequence, memory_order_release);
+    wal_segments_publish(&wal->segments, wal->writer.offset, sequence, &env->read_state->visible);
 }
 
 /* True if the WAL's synced offset is beyond the one recorded in its last frame. */

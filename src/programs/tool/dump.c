@@ -476,6 +476,24 @@ static void show_ranges(struct dump *dump, struct json_writer *writer, bool adde
     end_list(dump, writer);
 }
 
+static void show_kept(struct dump *dump, struct json_writer *writer,
+                      const struct manifest_segment *segment)
+{
+    if (dump->json)
+        json_write_object_begin(writer);
+    else
+        printf("  kept");
+    show_number(dump, writer, true, "segment", segment->id);
+    show_number(dump, writer, true, "length", segment->length);
+    show_number(dump, writer, true, "after_revision", segment->before);
+    show_number(dump, writer, true, "last_revision", segment->last);
+    show_number(dump, writer, true, "store_time_ms", segment->time_ms);
+    if (dump->json)
+        json_write_object_end(writer);
+    else
+        printf("\n");
+}
+
 static enum varve_status show_edit(void *context, const struct manifest_edit *edit)
 {
     struct dump *dump = context;
@@ -491,6 +509,9 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     show_number(dump, &writer, edit->has_last_segment, "last_segment", edit->last_segment);
     show_number(dump, &writer, edit->has_next_file_id, "next_file", edit->next_file_id);
     show_number(dump, &writer, edit->has_clean_shutdown, "clean_shutdown", edit->clean_shutdown);
+    show_number(dump, &writer, edit->has_feed_in_use, "feed_in_use", edit->feed_in_use);
+    show_number(dump, &writer, edit->has_first_kept_segment, "first_kept_segment",
+                edit->first_kept_segment);
     if (!dump->json)
         printf("\n");
     begin_list(dump, &writer, "sealed");
@@ -506,6 +527,10 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
         else
             printf("\n");
     }
+    end_list(dump, &writer);
+    begin_list(dump, &writer, "kept");
+    for (size_t i = 0; i < edit->kept_count; i++)
+        show_kept(dump, &writer, &edit->kept[i]);
     end_list(dump, &writer);
     begin_list(dump, &writer, "removed");
     for (size_t i = 0; i < edit->removed_count; i++) {

@@ -34,15 +34,15 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
 {
     struct findings *findings = context;
     struct json_writer *w = &findings->writer;
+    const char *kind = is_damage ? "damaged" : found->status == VARVE_OK ? "unfinished" : "history";
     if (!findings->json) {
         char place[TOOL_PLACE_BYTES];
         tool_describe_place(found, place);
-        print_line(stdout, "%s: %s: %s%s", is_damage ? "damaged" : "unfinished", found->path,
-                   found->text, place);
+        print_line(stdout, "%s: %s: %s%s", kind, found->path, found->text, place);
         return;
     }
     json_write_object_begin(w);
-    json_member_text(w, "kind", is_damage ? "damaged" : "unfinished");
+    json_member_text(w, "kind", kind);
     json_member_bytes_lossy(w, "path", varve_slice_str(found->path));
     if (found->offset != UINT64_MAX)
         json_member_uint(w, "offset", found->offset);
@@ -127,10 +127,15 @@ static int store_run(const char *path, bool json)
         return tool_fail("cannot verify the store", status, &error);
     }
     const struct figure figures[] = {
-        {"revision", report.revision}, {"tables", report.tables},
-        {"blocks", report.blocks},     {"entries", report.entries},
-        {"bytes", report.table_bytes}, {"segments", report.segments},
-        {"frames", report.frames},     {"range_tombstones", report.range_tombstones},
+        {"revision", report.revision},
+        {"tables", report.tables},
+        {"blocks", report.blocks},
+        {"entries", report.entries},
+        {"bytes", report.table_bytes},
+        {"segments", report.segments},
+        {"frames", report.frames},
+        {"range_tombstones", report.range_tombstones},
+        {"kept_segments", report.kept_segments},
         {"problems", report.problems},
     };
     size_t count = ARRAY_COUNT(figures);

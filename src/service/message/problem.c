@@ -123,6 +123,8 @@ static enum problem_code code_of(enum varve_status status)
         return PROBLEM_DRAINING;
     case VARVE_OK:
     case VARVE_END:
+    case VARVE_HISTORY_GONE:
+    case VARVE_HISTORY_CHANGED:
     case VARVE_UNSUPPORTED:
         break;
     }

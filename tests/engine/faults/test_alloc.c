@@ -192,6 +192,23 @@ static enum varve_status script_open(struct script *script)
     return db_open(script->path, &options, &script->env, true, &script->db, &error);
 }
 
+/* Follows from the first commit to the end. From then on, flushed segments are kept. */
+static void script_follow(struct script *script)
+{
+    struct varve_changes *changes = NULL;
+    struct varve_change change = {0};
+
+    TRY(varve_changes_open(script->db, &(struct varve_changes_options){.has_since = true},
+                           &changes));
+    const uint64_t last = rig_stats(script->db).revision;
+    for (uint64_t position = 0; position < last;) {
+        TRY(varve_changes_next(changes, &change));
+        ck_assert(change.revision == position + 1);
+        position += !change.more;
+    }
+    varve_changes_close(changes);
+}
+
 static void script_run(struct script *script)
 {
     TRY(script_open(script));
@@ -199,6 +216,8 @@ static void script_run(struct script *script)
         for (unsigned i = 0; i < 12; i++)
             script_put(script, round * 17 + i);
         script_batch(script, round * 11);
+        if (round == 0)
+            script_follow(script);
         if (round < 3)
             TRY(varve_flush(script->db, true));
         script_read(script);

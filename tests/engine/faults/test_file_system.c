@@ -306,6 +306,7 @@ static void script(struct fault_run *run)
                 return;
             keys_check(run, run->db, false);
             states_settle(run);
+            rig_use_feed(run->db);
         }
     }
 }

@@ -149,6 +149,8 @@ static void history_init(struct history *h, uint64_t seed)
     h->f.crash = crash_env_new(seed);
     disk_attach(h);
     reopen(&h->f);
+    if (h->seed % 2 == 0)
+        rig_use_feed(h->f.db);
 }
 
 static void history_deinit(struct history *h)
@@ -289,6 +291,8 @@ static void restart(struct history *h)
         disk_attach(h);
     }
     reopen(&h->f);
+    if (h->seed % 2 == 0)
+        rig_use_feed(h->f.db);
 }
 
 /* With the given chance, something gets in the store's way. */

@@ -17,6 +17,7 @@
 #include "engine/backup/backup.h"
 #include "fault_env.h"
 #include "must.h"
+#include "replica.h"
 #include "store_rig.h"
 #include "suite.h"
 
@@ -42,6 +43,7 @@ struct history {
     struct varve_options options;
     struct varve_db *db;
     struct state now, then; /* `then` is what the snapshot sees */
+    struct replica replica; /* follows from the beginning: no damaged table is in its way */
     const struct varve_snapshot *snapshot;
     struct good_file {
         uint64_t id;
@@ -93,6 +95,18 @@ static void store_open(struct history *h)
     h->db->core.options.table_bytes = 2048u << pick(h, 4);
     h->db->core.options.memtable_bytes = 8192;
     h->db->core.options.memtable_entries = 300; /* a range of over 30 entries is not small */
+    EXPECT(h, replica_attach(&h->replica, h->db) == VARVE_OK);
+}
+
+static void replica_leave(struct history *h)
+{
+    char text[8];
+    EXPECT(h, replica_follow(&h->replica, UINT64_MAX) == VARVE_END);
+    replica_detach(&h->replica);
+    for (unsigned k = 0; k < KEYS; k++) {
+        const struct model_entry *entry = model_get(&h->replica.model, key_of(k, text));
+        EXPECT(h, (entry != NULL ? entry->revision : 0) == h->now.revisions[k]);
+    }
 }
 
 static void store_leave(struct history *h)
@@ -104,6 +118,7 @@ static void store_leave(struct history *h)
         h->totals->idle += stats.compactions_by_level[l][COMPACTION_IDLE].count;
     varve_snapshot_release(h->db, h->snapshot);
     h->snapshot = NULL;
+    replica_leave(h);
     db_abandon(h->db);
 }
 
@@ -457,6 +472,7 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     EXPECT(&h, fault_env_handles(h.fault) == 0);
     for (size_t i = 0; i < GOOD_FILES; i++)
         buf_deinit(&h.good[i].content);
+    replica_deinit(&h.replica);
     fault_env_free(h.fault);
     crash_env_free(h.crash);
 }

@@ -2,8 +2,9 @@
  * Random operations on a store and on a simple model. One run executes thousands of operations: all
  * kinds of writes and reads, snapshots and iterators that must not change, flushes, compactions,
  * and reopenings after a close or a crash, each time with other options. Revisions are compared
- * too. In memory the clock moves only by the walk, and keys expire. A failure prints the seed; set
- * VARVE_SEED to repeat the run.
+ * too. Replicas follow the store at their own pace, and must end up equal to it. In memory the
+ * clock moves only by the walk, and keys expire. A failure prints the seed; set VARVE_SEED to
+ * repeat the run.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -12,6 +13,7 @@
 #include "budget.h"
 #include "crash_env.h"
 #include "must.h"
+#include "replica.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
@@ -20,6 +22,7 @@
 #define KEYS_MANY 4000u
 #define SNAPSHOTS 4
 #define CURSORS 4
+#define REPLICAS 3
 #define VALUE_BYTES_MAX 70000u
 #define BATCH_OPS_MAX 12u
 
@@ -51,6 +54,7 @@ struct walk {
     bool revision_may_skip; /* revisions may have a gap before the next write */
     struct held_snapshot snapshots[SNAPSHOTS];
     struct cursor cursors[CURSORS];
+    struct replica replicas[REPLICAS];
     uint8_t *value;
     struct varve_stats stats; /* totals across all reopenings */
 };
@@ -132,6 +136,8 @@ static void options_pick(struct walk *walk, struct varve_options *options)
     options->max_memtables = prng_between(prng, 2, 4);
     options->group_bytes = prng_between(prng, 4 << 10, 64 << 10);
     options->wal_segments_spare = prng_below(prng, 4);
+    if (prng_chance(prng, 30))
+        options->changes_keep_bytes = prng_below(prng, 1 << 20);
     options->block_bytes = 1024u << prng_below(prng, 4);
     options->block_restart_interval = prng_between(prng, 1, 32);
     options->bloom_bits_per_key = prng_below(prng, 13);
@@ -464,8 +470,43 @@ static void do_cursor(struct walk *walk)
         cursor_move(walk, cursor);
 }
 
+/* The first replica is quick, and the last one slow. */
+static void do_follow(struct walk *walk)
+{
+    const size_t index = prng_below(&walk->prng, prng_between(&walk->prng, 1, REPLICAS));
+    struct replica *replica = &walk->replicas[index];
+    if (replica->db == NULL) {
+        /* No commit is lost here, so a position may be gone, but never wrong. */
+        WALK_ASSERT(walk, replica_attach(replica, walk->db) != VARVE_HISTORY_CHANGED);
+    } else if (prng_chance(&walk->prng, 2)) {
+        replica_detach(replica);
+    } else if (replica->is_armed && !replica->is_woken && walk->stepped &&
+               prng_chance(&walk->prng, 20)) {
+        const uint64_t commits = replica->commits;
+        rig_run_jobs(walk->db);
+        const bool is_woken = replica->is_woken;
+        replica_expect(replica);
+        WALK_ASSERT(walk, is_woken || replica->commits == commits);
+    } else {
+        (void)replica_follow(replica, prng_below(&walk->prng, 200 >> 2 * index));
+    }
+}
+
+static void replicas_finish(struct walk *walk)
+{
+    for (struct replica *replica = walk->replicas; replica < walk->replicas + REPLICAS; replica++) {
+        if (replica->db == NULL)
+            (void)replica_attach(replica, walk->db);
+        replica_expect(replica);
+        WALK_ASSERT(walk, replica->commits > 0 || replica->resets > 0);
+        replica_deinit(replica);
+    }
+}
+
 static void walk_release(struct walk *walk)
 {
+    for (size_t i = 0; i < REPLICAS; i++)
+        replica_detach(&walk->replicas[i]);
     for (size_t i = 0; i < CURSORS; i++)
         cursor_drop(&walk->cursors[i]);
     for (size_t i = 0; i < SNAPSHOTS; i++)
@@ -553,7 +594,9 @@ static void walk_step(struct walk *walk)
         const struct held_snapshot *held = &walk->snapshots[prng_below(&walk->prng, SNAPSHOTS)];
         if (held->snapshot != NULL)
             get_compare(walk, &held->model, held->snapshot);
-    } else if (roll < 980)
+    } else if (roll < 770)
+        do_follow(walk);
+    else if (roll < 980)
         do_cursor(walk);
     else
         do_rarely(walk);
@@ -570,10 +613,14 @@ static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, b
                         .stepped = stepped};
     walk.keys = seed % 2 == 0 ? KEYS_FEW : KEYS_MANY;
     walk.value = must_calloc(1, VALUE_BYTES_MAX);
+    walk.replicas[1].start = varve_slice_str("c5");
+    walk.replicas[1].end = varve_slice_str("e");
+    walk.replicas[2].start = varve_slice_str("b");
     ck_assert_int_eq(varve_batch_new(&walk.batch), VARVE_OK);
     walk_open(&walk);
     for (size_t i = 0; i < operations; i++)
         walk_step(&walk);
+    replicas_finish(&walk);
     walk_release(&walk);
     rig_expect_model(walk.db, NULL, &walk.model, true);
     stats_gather(&walk);

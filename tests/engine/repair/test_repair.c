@@ -320,16 +320,10 @@ static void expect_repaired(struct trial *t, struct crash_env *disk, struct env 
 static void salvage_report_parse(struct trial *t)
 {
     t->loss_count = t->doubt_count = 0;
-    for (const char *at = t->report; (at = strstr(at, "; ")) != NULL; at++) {
+    for (const char *at = t->report; (at = strstr(at, ": lost: ")) != NULL; at++) {
         struct loss loss = {{FILE_WAL, 0}, 0, UINT64_MAX, -1, SCENE_KEYS};
-        uint64_t *first = &loss.first_revision, *last = &loss.last_revision;
-        if (sscanf(at, "; revision %" SCNu64, first) == 1)
-            *last = *first;
-        else if (sscanf(at, "; revisions %" SCNu64 " to %" SCNu64, first, last) != 2 &&
-                 sscanf(at, "; revisions from %" SCNu64, first) != 1 &&
-                 sscanf(at, "; revisions before %" SCNu64, last) != 1 &&
-                 strncmp(at, "; it is unknown", 15) != 0)
-            continue;
+        must(sscanf(strchr(at, ';'), "; revisions from %" SCNu64 " to %" SCNu64,
+                    &loss.first_revision, &loss.last_revision) >= 1);
         t->losses[t->loss_count++] = loss;
     }
 }

@@ -83,6 +83,8 @@ static struct varve_db *writes_run(struct scene *scene, struct env *env, struct 
     options.block_restart_interval = (size_t)prng_between(prng, 1, 16);
     struct varve_db *db = rig_open(env, &options);
     const struct varve_snapshot *snapshot = NULL;
+    if (prng_chance(prng, 50))
+        rig_use_feed(db);
     for (unsigned round = 0; round < 10; round++) {
         if (round > 0)
             must_ok(varve_flush(db, round < 8 || prng_chance(prng, 30)));

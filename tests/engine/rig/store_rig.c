@@ -75,6 +75,14 @@ struct varve_stats rig_stats(struct varve_db *db)
     return stats;
 }
 
+void rig_use_feed(struct varve_db *db)
+{
+    struct varve_changes *changes = NULL;
+    ck_assert_int_eq(varve_changes_open(db, &(struct varve_changes_options){0}, &changes),
+                     VARVE_OK);
+    varve_changes_close(changes);
+}
+
 void rig_run_jobs(struct varve_db *db)
 {
     while (db_step(db))

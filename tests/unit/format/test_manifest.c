@@ -52,6 +52,10 @@ static void full_edit_make(struct manifest_edit *edit)
         .born_ns = 2,
         .has_copy = true,
         .copy = true,
+        .has_feed_in_use = true,
+        .feed_in_use = true,
+        .has_first_kept_segment = true,
+        .first_kept_segment = 2,
     };
     for (uint64_t id = 1; id <= 5; id++) {
         struct manifest_table table;
@@ -64,6 +68,7 @@ static void full_edit_make(struct manifest_edit *edit)
         manifest_table_deinit(&table);
         ck_ok(manifest_edit_remove_table(edit, (uint32_t)id, id + 50));
         ck_ok(manifest_edit_add_sealed(edit, id, id * 8));
+        ck_ok(manifest_edit_add_kept(edit, &(struct manifest_segment){id, id * 8, id, id + 9, 77}));
     }
 }
 
@@ -108,6 +113,8 @@ TEST(edit_round_trip)
     ck_assert(got.has_born && got.born_ns == 2);
     ck_assert_uint_eq(got.history, UINT64_MAX);
     ck_assert(got.sealed_count == 5 && got.removed_count == 5 && got.added_count == 5);
+    ck_assert(got.feed_in_use && got.first_kept_segment == 2 && got.kept_count == 5);
+    ck_assert_mem_eq(got.kept, edit.kept, 5 * sizeof *got.kept);
     for (size_t i = 0; i < 5; i++) {
         ck_table_eq(&got.added[i], &edit.added[i]);
         ck_assert_uint_eq(got.sealed[i].segment_id, i + 1);
@@ -177,6 +184,10 @@ TEST(invalid_edits_are_rejected)
         {"\x09\x06\x00", 3, VARVE_CORRUPT},     /* removal of table 0 */
         {"\x01", 1, VARVE_CORRUPT},
         {"\x09\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 12, VARVE_CORRUPT}, /* id too big */
+        {"\x14\x02", 2, VARVE_CORRUPT},                                          /* not a boolean */
+        {"\x15\x00\x08\x01\x02\x03", 6, VARVE_CORRUPT}, /* kept segment with id 0 */
+        {"\x15\x01\x08\x02\x01\x03", 6, VARVE_CORRUPT}, /* it ends before it begins */
+        {"\x15\x01\x08\x02\x02\x03", 6, VARVE_OK},
         {"\x09\x06\x01", 3, VARVE_OK},
         {"\x07\x01", 2, VARVE_OK},
     };

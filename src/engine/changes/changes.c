@@ -1,0 +1,251 @@
+/*
+ * A follower looks one change ahead, because each change says whether its commit has more. Its
+ * position moves only when the last change of a commit has been returned.
+ */
+#include "engine/changes/changes.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "engine/read/iterate.h"
+#include "format/wal_reader.h"
+
+#define BOUND_BYTES_MAX (VARVE_KEY_BYTES_MAX + 1)
+/* One call searches this much of the log. A chunk counts as at least CHUNK_COST_BYTES. */
+#define SEARCH_BYTES ((size_t)1 << 20)
+#define CHUNK_COST_BYTES ((size_t)1 << 10)
+/* A larger chunk takes too long for an event loop. */
+#define CACHED_CHUNK_BYTES_MAX ((size_t)2 << 20)
+
+struct varve_watch {
+    struct feed *feed;
+    struct listener listener;
+    uint8_t bounds[];
+};
+
+struct varve_changes {
+    struct feed *feed;
+    struct iterators *iterators;
+    struct follower follower;
+    bool one_key;
+    uint64_t opened_revision;
+    struct varve_slice rest;    /* the batches of the chunk that are still to be read */
+    uint64_t revision;          /* of the batch before `rest` */
+    struct batch_reader reader; /* in that batch */
+    bool has_ahead;
+    struct batch_op ahead; /* the next change to return */
+    uint8_t bounds[];
+};
+
+static bool interest_is_valid(const struct varve_interest *interest)
+{
+    if (interest->one_key)
+        return interest->start.size > 0 && interest->start.size <= VARVE_KEY_BYTES_MAX &&
+               interest->end.size == 0;
+    return interest->start.size <= BOUND_BYTES_MAX && interest->end.size <= BOUND_BYTES_MAX;
+}
+
+static size_t interest_bytes(const struct varve_interest *interest)
+{
+    return interest->start.size + interest->end.size + 1;
+}
+
+/* Copies the bounds to `bounds`, which has interest_bytes zeros. The range of one key ends at the
+ * key with a zero appended. */
+static struct listener listener_of(const struct varve_interest *interest, uint8_t *bounds)
+{
+    uint8_t *end = slice_copy(bounds, interest->start);
+    slice_copy(end, interest->end);
+    return (struct listener){
+        .interval = {.start = varve_slice_of(bounds, interest->start.size),
+                     .end = interest->one_key ? varve_slice_of(bounds, interest->start.size + 1)
+                                              : varve_slice_of(end, interest->end.size)},
+        .wake = interest->wake,
+        .context = interest->context,
+    };
+}
+
+enum varve_status watch_open(struct feed *feed, const struct varve_interest *interest,
+                             struct varve_watch **ret_watch)
+{
+    if (!interest_is_valid(interest))
+        return status_raise(VARVE_INVALID);
+    struct varve_watch *watch = calloc(1, sizeof *watch + interest_bytes(interest));
+    if (watch == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    watch->feed = feed;
+    watch->listener = listener_of(interest, watch->bounds);
+    feed->watches++;
+    *ret_watch = watch;
+    feed_watch(feed, &watch->listener, true);
+    return VARVE_OK;
+}
+
+void varve_watch_arm(struct varve_watch *watch)
+{
+    if (!core_is_forked(watch->feed->core))
+        feed_watch(watch->feed, &watch->listener, true);
+}
+
+void varve_watch_close(struct varve_watch *watch)
+{
+    if (watch == NULL || core_is_forked(watch->feed->core))
+        return;
+    feed_watch(watch->feed, &watch->listener, false);
+    watch->feed->watches--;
+    free(watch);
+}
+
+static uint64_t store_revision(const struct varve_changes *changes)
+{
+    return atomic_load(&changes->iterators->versions->read_state.visible);
+}
+
+enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
+                               const struct varve_changes_options *options,
+                               struct varve_changes **ret_changes)
+{
+    if (!interest_is_valid(&options->interest))
+        return status_raise(VARVE_INVALID);
+    struct varve_changes *changes = calloc(1, sizeof *changes + interest_bytes(&options->interest));
+    if (changes == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    changes->feed = feed;
+    changes->iterators = iterators;
+    changes->follower.listener = listener_of(&options->interest, changes->bounds);
+    changes->one_key = options->interest.one_key;
+    changes->opened_revision = store_revision(changes);
+    enum varve_status status = feed_join(feed, &changes->follower, options);
+    if (status == VARVE_OK)
+        *ret_changes = changes;
+    else
+        varve_changes_close(changes);
+    return status;
+}
+
+void varve_changes_close(struct varve_changes *changes)
+{
+    if (changes == NULL || core_is_forked(changes->feed->core))
+        return;
+    feed_leave(changes->feed, &changes->follower);
+    free(changes);
+}
+
+enum varve_status varve_changes_snapshot(struct varve_changes *changes,
+                                         const struct varve_snapshot **ret_snapshot)
+{
+    if (core_is_forked(changes->feed->core))
+        return status_raise(VARVE_CLOSED);
+    enum varve_status status = iterators_snapshot(changes->iterators, ret_snapshot);
+    if (status != VARVE_OK)
+        return status;
+    changes->follower.position = (*ret_snapshot)->sequence;
+    changes->rest = (struct varve_slice){0};
+    changes->has_ahead = false;
+    return VARVE_OK;
+}
+
+uint64_t varve_changes_position(struct varve_changes *changes)
+{
+    if (changes->follower.chunk == NULL && !core_is_forked(changes->feed->core))
+        feed_catch_up(changes->feed, &changes->follower);
+    return changes->follower.position;
+}
+
+/* Finds the batch's next operation that concerns the follower. If there is none, the follower is
+ * done with this commit. */
+static void ahead_find(struct varve_changes *changes)
+{
+    do
+        changes->has_ahead = batch_reader_next(&changes->reader, &changes->ahead) == VARVE_OK;
+    while (changes->has_ahead &&
+           !interval_is_touched(&changes->follower.listener.interval, &changes->ahead));
+    if (!changes->has_ahead)
+        changes->follower.position = changes->revision;
+}
+
+static struct varve_change change_of(const struct varve_changes *changes, const struct batch_op *op)
+{
+    const struct interval *range = &changes->follower.listener.interval;
+    struct varve_change change = {
+        .kind = VARVE_CHANGE_DELETE, .revision = changes->revision, .key = op->key};
+    struct expiry expiry = {0};
+
+    if (op->kind == ENTRY_DELETE_RANGE && changes->one_key) {
+        change.key = range->start;
+    } else if (op->kind == ENTRY_DELETE_RANGE) {
+        const bool ends_inside =
+            op->value.size != 0 &&
+            (range->end.size == 0 || varve_slice_compare(op->value, range->end) < 0);
+        change.kind = VARVE_CHANGE_DELETE_RANGE;
+        change.key = varve_slice_compare(op->key, range->start) > 0 ? op->key : range->start;
+        change.end = ends_inside ? op->value : range->end;
+    } else if (op->kind != ENTRY_DELETE) {
+        change.kind = VARVE_CHANGE_PUT;
+        change.value = op->value;
+        if (entry_take_expiry(op->kind, &change.value, &expiry))
+            change.expires_at_ms =
+                expiry_to_unix(expiry, store_clock_lead_ms(&changes->feed->core->clock)).ms;
+    }
+    return change;
+}
+
+static bool is_in_large_chunk(const struct varve_changes *changes)
+{
+    return (changes->has_ahead || changes->rest.size > 0) &&
+           changes->follower.chunk->batches.size > CACHED_CHUNK_BYTES_MAX;
+}
+
+static enum varve_status changes_next(struct varve_changes *changes, bool must_not_wait,
+                                      struct varve_change *ret_change)
+{
+    struct follower *follower = &changes->follower;
+    struct varve_slice batch = {0};
+    size_t searched = 0;
+
+    if (core_is_forked(changes->feed->core))
+        return status_raise(VARVE_CLOSED);
+    const uint64_t revision = must_not_wait ? changes->opened_revision : store_revision(changes);
+    for (;;) {
+        if (must_not_wait && is_in_large_chunk(changes))
+            return VARVE_WOULD_BLOCK;
+        if (changes->has_ahead)
+            break;
+        if (searched >= SEARCH_BYTES) {
+            *ret_change = (struct varve_change){.kind = VARVE_CHANGE_PROGRESS,
+                                                .revision = follower->position};
+            return VARVE_OK;
+        }
+        if (wal_frame_next_batch(&changes->rest, &batch) == VARVE_OK) {
+            searched += batch.size;
+            if (++changes->revision > follower->position &&
+                batch_reader_init(&changes->reader, batch) == VARVE_OK)
+                ahead_find(changes);
+            continue;
+        }
+        enum varve_status status =
+            feed_next_chunk(changes->feed, follower, revision, must_not_wait);
+        if (status != VARVE_OK)
+            return status;
+        searched += CHUNK_COST_BYTES;
+        changes->rest = buf_slice(&follower->chunk->batches);
+        changes->revision = follower->chunk->before;
+        follower->position = max_u64(follower->position, changes->revision);
+    }
+    *ret_change = change_of(changes, &changes->ahead);
+    ahead_find(changes);
+    ret_change->more = changes->has_ahead;
+    return VARVE_OK;
+}
+
+enum varve_status varve_changes_next(struct varve_changes *changes, struct varve_change *ret_change)
+{
+    return changes_next(changes, false, ret_change);
+}
+
+enum varve_status varve_changes_next_cached(struct varve_changes *changes,
+                                            struct varve_change *ret_change)
+{
+    return changes_next(changes, true, ret_change);
+}

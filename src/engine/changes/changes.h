@@ -1,0 +1,19 @@
+/*
+ * engine/changes/changes.h: implements varve/changes.h: picks the changes that concern a follower
+ * out of the chunks of the feed.
+ */
+#ifndef ENGINE_CHANGES_CHANGES_H
+#define ENGINE_CHANGES_CHANGES_H
+
+#include "engine/changes/feed.h"
+
+struct iterators;
+
+/* These implement varve_changes_open and varve_watch_open. `iterators` provides snapshots. */
+MUST_CHECK enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
+                                          const struct varve_changes_options *options,
+                                          struct varve_changes **ret_changes);
+MUST_CHECK enum varve_status watch_open(struct feed *feed, const struct varve_interest *interest,
+                                        struct varve_watch **ret_watch);
+
+#endif

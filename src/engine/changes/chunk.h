@@ -1,0 +1,51 @@
+/*
+ * engine/changes/chunk.h: reads consecutive commits from the log into memory. A read holds no lock,
+ * and no file is open between two reads. Thread safe.
+ */
+#ifndef ENGINE_CHANGES_CHUNK_H
+#define ENGINE_CHANGES_CHUNK_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "base/buf.h"
+
+struct core;
+struct wal_set;
+
+/* A chunk has whole frames of up to this size together, or one larger frame. */
+#define CHUNK_BYTES ((size_t)32 << 10)
+
+/* The place in the log behind commit `revision`. */
+struct log_place {
+    uint64_t revision;
+    uint64_t segment_id, offset; /* 0: not known */
+};
+
+/* The commits after `before`, up to `end`. It has none if it only crosses a jump in the
+ * revisions. */
+struct chunk {
+    uint64_t before;
+    struct log_place end;
+    struct buf batches; /* as in the payload of a frame; all are valid */
+
+    /* Guarded by feed.lock. */
+    size_t holders; /* followers that read it */
+    bool is_recent;
+    struct chunk *next_large;
+};
+
+/* Reads the chunk with the first commit after `from`. It may begin earlier. The caller frees it
+ * with chunk_free. VARVE_END: there is no such commit. VARVE_HISTORY_GONE: it is not kept any more,
+ * or its kept segment is damaged and has now been dropped. VARVE_CORRUPT (a live segment),
+ * VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct log_place from,
+                                        struct chunk **ret_chunk);
+void chunk_free(struct core *core, struct chunk *chunk);
+
+static inline bool chunk_continues(const struct chunk *chunk, uint64_t position)
+{
+    return chunk->before <= position && position < chunk->end.revision;
+}
+
+#endif

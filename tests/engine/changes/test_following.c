@@ -1,0 +1,442 @@
+/*
+ * Followers and watches of a store without threads: what they see, whom a commit wakes, and what
+ * they cost. The reader runs only when the test runs the jobs.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "budget.h"
+#include "crash_env.h"
+#include "fault_env.h"
+#include "must.h"
+#include "replica.h"
+#include "suite.h"
+
+#define S(text) varve_slice_str(text)
+
+struct world {
+    struct crash_env *crash;
+    struct fault_env *fault;
+    struct varve_db *db;
+    struct varve_batch *batch;
+};
+
+/* With the default options, so that all stays in one segment. */
+static void world_init(struct world *w, size_t memory_budget_bytes)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    if (memory_budget_bytes != 0) {
+        options.memory_budget_bytes = memory_budget_bytes;
+        options.memtable_bytes = memory_budget_bytes / 3;
+        options.block_cache_bytes = 1 << 20;
+    }
+    w->crash = crash_env_new(1);
+    w->fault = fault_env_new(crash_env_env(w->crash));
+    w->db = rig_open(fault_env_env(w->fault), &options);
+    must_ok(varve_batch_new(&w->batch));
+}
+
+static void world_deinit(struct world *w)
+{
+    varve_batch_free(w->batch);
+    ck_ok(varve_close(w->db));
+    ck_assert_uint_eq(fault_env_handles(w->fault), 0);
+    fault_env_free(w->fault);
+    crash_env_free(w->crash);
+}
+
+static void batch_write(struct world *w)
+{
+    must_ok(varve_write(w->db, w->batch, VARVE_SYNC_OFF, NULL));
+    varve_batch_clear(w->batch);
+}
+
+static void sized_put(struct world *w, const char *key, size_t bytes)
+{
+    void *value = must_calloc(1, bytes);
+    must_ok(varve_put(w->db, S(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF, NULL));
+    free(value);
+}
+
+static void count(void *context)
+{
+    ++*(unsigned *)context;
+}
+
+static struct varve_changes *follow(struct world *w, const char *start, const char *end,
+                                    unsigned *wakes)
+{
+    const struct varve_changes_options options = {.interest = {.start = S(start),
+                                                               .end = S(end != NULL ? end : ""),
+                                                               .one_key = end == NULL,
+                                                               .wake = wakes != NULL ? count : NULL,
+                                                               .context = wakes}};
+    struct varve_changes *changes = NULL;
+    must_ok(varve_changes_open(w->db, &options, &changes));
+    return changes;
+}
+
+static struct varve_changes *follow_since(struct world *w, uint64_t since)
+{
+    struct varve_changes *changes = NULL;
+    must_ok(varve_changes_open(
+        w->db, &(struct varve_changes_options){.has_since = true, .since = since}, &changes));
+    return changes;
+}
+
+/* Checks the changes up to the end, written as "+key=value", "-key" or "[start,end)". A comma
+ * follows one with `more`, and "@revision" one without. */
+static void expect_changes(struct varve_changes *changes, bool cached, const char *expected)
+{
+    struct buf text = {0};
+    struct varve_change c = {0};
+    enum varve_status status = VARVE_OK;
+
+    while ((status = (cached ? varve_changes_next_cached : varve_changes_next)(changes, &c)) ==
+           VARVE_OK) {
+        const bool is_put = c.kind == VARVE_CHANGE_PUT,
+                   is_range = c.kind == VARVE_CHANGE_DELETE_RANGE;
+        must_ok(buf_append_byte(&text, is_put ? '+' : is_range ? '[' : '-'));
+        must_ok(buf_append_slice(&text, c.key));
+        must_ok(buf_append_format(&text, "%s", is_put ? "=" : is_range ? "," : ""));
+        must_ok(buf_append_slice(&text, is_put ? c.value : c.end));
+        must_ok(buf_append_format(&text, "%s", is_range ? ")" : ""));
+        must_ok(c.more ? buf_append_format(&text, ", ")
+                       : buf_append_format(&text, "@%" PRIu64 " ", c.revision));
+    }
+    ck_status(status, VARVE_END);
+    must_ok(buf_append_byte(&text, 0));
+    ck_assert_str_eq((const char *)text.data, expected);
+    buf_deinit(&text);
+}
+
+TEST(changes_are_clipped_to_what_is_followed)
+{
+    struct world w;
+    world_init(&w, 0);
+    rig_put(w.db, "b", "old", VARVE_SYNC_ON);
+    struct varve_changes *all[] = {follow(&w, "", "", NULL), follow(&w, "b", "d", NULL),
+                                   follow(&w, "b", NULL, NULL), follow(&w, "c", "", NULL),
+                                   follow(&w, "d", "b", NULL)};
+    must_ok(varve_batch_put(w.batch, S("b"), S("undone")));
+    must_ok(varve_batch_delete_range(w.batch, S("a"), S("c")));
+    must_ok(varve_batch_put(w.batch, S("b1"), S("1")));
+    must_ok(varve_batch_put(w.batch, S("d"), S("")));
+    batch_write(&w);
+    must_ok(varve_delete(w.db, S("c"), VARVE_SYNC_OFF, NULL));
+    must_ok(rig_delete_range(w.db, "", "", VARVE_SYNC_OFF, NULL));
+
+    expect_changes(all[0], false, "[a,c), +b1=1, +d=@2 -c@3 [,)@4 ");
+    expect_changes(all[1], false, "[b,c), +b1=1@2 -c@3 [b,d)@4 ");
+    expect_changes(all[2], false, "-b@2 -b@4 ");
+    expect_changes(all[3], false, "+d=@2 -c@3 [c,)@4 ");
+    expect_changes(all[4], false, "");
+    for (size_t i = 0; i < COUNT_OF(all); i++) {
+        ck_assert_uint_eq(varve_changes_position(all[i]), 4);
+        varve_changes_close(all[i]);
+    }
+    world_deinit(&w);
+}
+
+TEST(bad_arguments_are_refused)
+{
+    static const char long_key[VARVE_KEY_BYTES_MAX + 2];
+    const struct varve_interest bad[] = {
+        {.one_key = true},
+        {.one_key = true, .start = S("a"), .end = S("b")},
+        {.one_key = true, .start = varve_slice_of(long_key, VARVE_KEY_BYTES_MAX + 1)},
+        {.end = varve_slice_of(long_key, sizeof long_key)},
+    };
+    struct world w;
+    struct varve_changes *changes = NULL;
+    struct varve_watch *watch = NULL;
+
+    world_init(&w, 0);
+    for (size_t i = 0; i < COUNT_OF(bad); i++) {
+        ck_status(
+            varve_changes_open(w.db, &(struct varve_changes_options){.interest = bad[i]}, &changes),
+            VARVE_INVALID);
+        ck_status(varve_watch_open(w.db, &bad[i], &watch), VARVE_INVALID);
+    }
+    world_deinit(&w);
+}
+
+TEST(a_follower_that_keeps_up_never_waits)
+{
+    struct world w;
+    struct varve_changes *changes = NULL;
+    const struct varve_changes_options now = {.must_not_wait = true};
+    unsigned wakes = 0;
+
+    world_init(&w, 0);
+    ck_status(varve_changes_open(w.db, &now, &changes), VARVE_WOULD_BLOCK);
+    struct varve_changes *b = follow(&w, "b", "c", &wakes);
+    const uint64_t calls = fault_env_calls(w.fault, FAULT_ANY);
+    ck_ok(varve_changes_open(w.db, &now, &changes));
+    expect_changes(b, true, "");
+    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_ANY), calls);
+
+    rig_put(w.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(w.db, "c", "2", VARVE_SYNC_OFF);
+    rig_run_jobs(w.db);
+    ck_assert_uint_eq(wakes, 0);
+    ck_assert_uint_eq(varve_changes_position(b), 2);
+    rig_put(w.db, "b", "3", VARVE_SYNC_OFF);
+    rig_put(w.db, "bb", "4", VARVE_SYNC_OFF);
+    rig_run_jobs(w.db);
+    ck_assert_uint_eq(wakes, 1);
+    ck_assert_uint_eq(varve_changes_position(b), 2);
+    const uint64_t reads = fault_env_calls(w.fault, FAULT_ANY);
+    expect_changes(b, true, "+b=3@3 +bb=4@4 ");
+    expect_changes(changes, true, "+a=1@1 +c=2@2 +b=3@3 +bb=4@4 ");
+    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_ANY), reads);
+
+    /* What was committed before a follower was opened is never left to a later wake-up. */
+    struct varve_change change = {0};
+    rig_put(w.db, "b", "5", VARVE_SYNC_OFF);
+    struct varve_changes *late = follow_since(&w, 4);
+    ck_status(varve_changes_next_cached(late, &change), VARVE_WOULD_BLOCK);
+    expect_changes(late, false, "+b=5@5 ");
+    varve_changes_close(late);
+    varve_changes_close(changes);
+    varve_changes_close(b);
+    world_deinit(&w);
+}
+
+TEST(a_failed_commit_is_not_shown)
+{
+    struct world w;
+    world_init(&w, 0);
+    struct varve_changes *changes = follow(&w, "", "", NULL);
+    rig_put(w.db, "a", "1", VARVE_SYNC_ON);
+    fault_env_set_rule(w.fault,
+                       &(struct fault_rule){.operations = FAULT_SYNC, .at = 1, .status = VARVE_IO});
+    ck_status(varve_put(w.db, S("b"), S("2"), VARVE_SYNC_ON, NULL), VARVE_OUTCOME_UNKNOWN);
+    expect_changes(changes, false, "+a=1@1 ");
+    varve_changes_close(changes);
+    varve_batch_free(w.batch);
+    db_abandon(w.db);
+    fault_env_free(w.fault);
+    crash_env_free(w.crash);
+}
+
+TEST(a_sleeping_follower_costs_writers_nothing)
+{
+    struct world w;
+    unsigned wakes = 0;
+
+    world_init(&w, 0);
+    struct varve_changes *changes = follow(&w, "", "", &wakes);
+    expect_changes(changes, true, "");
+    rig_put(w.db, "a", "1", VARVE_SYNC_OFF);
+    rig_run_jobs(w.db);
+    const uint64_t reads = fault_env_calls(w.fault, FAULT_READ),
+                   bytes = rig_stats(w.db).memory_read_bytes;
+    for (int i = 0; i < 1000; i++) {
+        sized_put(&w, "a", 100);
+        ck_assert(!db_step(w.db));
+    }
+    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_READ), reads);
+    ck_assert_uint_eq(rig_stats(w.db).memory_read_bytes, bytes);
+    ck_assert_uint_eq(wakes, 1);
+    varve_changes_close(changes);
+    world_deinit(&w);
+}
+
+/* A position in a long segment is found by reading a small part of it, and a search ends after its
+ * share. */
+TEST(work_is_bounded_in_a_long_log)
+{
+    enum { COMMITS = 8000 };
+    struct world w;
+    struct varve_change change = {0};
+    unsigned progress = 0;
+
+    world_init(&w, 0);
+    struct varve_changes *none = follow(&w, "x", "y", NULL);
+    for (int i = 0; i < COMMITS; i++) {
+        sized_put(&w, "a", i % 1000 == 500 ? 100000 : 1000);
+        if (i % 7 == 0) { /* adds a sync marker */
+            must_ok(wal_sync_active(&w.db->wal));
+            commit_idle(&w.db->commit);
+        }
+    }
+    for (uint64_t since = 0; since < COMMITS;
+         since += since % 1000 / 10 == 49 || since % 1000 / 10 == 50 ? 1 : 10) {
+        const uint64_t before = fault_env_read_bytes(w.fault);
+        struct varve_changes *changes = follow_since(&w, since);
+        ck_ok(varve_changes_next(changes, &change));
+        ck_assert_uint_eq(change.revision, since + 1);
+        ck_assert_uint_lt(fault_env_read_bytes(w.fault) - before, 3 << 19);
+        varve_changes_close(changes);
+    }
+    for (uint64_t last = 0; varve_changes_next(none, &change) == VARVE_OK; last = change.revision) {
+        ck_assert_int_eq(change.kind, VARVE_CHANGE_PROGRESS);
+        ck_assert(change.revision > last && change.revision < last + 1100);
+        progress++;
+    }
+    ck_assert_uint_ge(progress, 7);
+    ck_assert_uint_eq(varve_changes_position(none), COMMITS);
+    varve_changes_close(none);
+    world_deinit(&w);
+}
+
+TEST(large_commits_are_shared_and_limited)
+{
+    enum { LARGE = 3 << 20 };
+    struct world w;
+    struct varve_change change = {0};
+    struct varve_changes *same[10];
+
+    world_init(&w, 40 << 20); /* followers may hold 5 MiB */
+    sized_put(&w, "a", LARGE);
+    sized_put(&w, "b", LARGE);
+    sized_put(&w, "c", 10);
+    for (size_t i = 0; i < COUNT_OF(same); i++) {
+        same[i] = follow_since(&w, 0);
+        ck_status(varve_changes_next_cached(same[i], &change), VARVE_WOULD_BLOCK);
+        ck_ok(varve_changes_next(same[i], &change));
+        ck_assert_uint_eq(change.value.size, LARGE);
+    }
+    ck_assert_uint_lt(rig_stats(w.db).memory_read_bytes, 2 * LARGE);
+    struct varve_changes *second = follow_since(&w, 1), *small = follow_since(&w, 2);
+    ck_status(varve_changes_next(second, &change), VARVE_BUSY);
+    const uint64_t read_bytes = fault_env_read_bytes(w.fault);
+    ck_status(varve_changes_next(second, &change), VARVE_BUSY);
+    ck_assert_uint_eq(fault_env_read_bytes(w.fault), read_bytes);
+    ck_ok(varve_changes_next(small, &change));
+    for (size_t i = 0; i < COUNT_OF(same); i++)
+        varve_changes_close(same[i]);
+    ck_ok(varve_changes_next(second, &change));
+    ck_assert_uint_eq(change.revision, 2);
+    varve_changes_close(second);
+    varve_changes_close(small);
+    ck_assert_uint_eq(rig_stats(w.db).memory_read_bytes, 0);
+    world_deinit(&w);
+}
+
+/* Each call to the disk fails in turn. Whoever waits is woken, and nothing is skipped. */
+TEST(a_failure_loses_nothing)
+{
+    static const enum varve_status failures[] = {VARVE_IO, VARVE_NO_FILES};
+    uint64_t chosen = 1;
+
+    for (uint64_t k = 0; chosen > 0; k++) {
+        struct world w;
+        struct varve_change change = {0};
+        unsigned wakes = 0;
+        uint64_t revision = 0;
+        world_init(&w, 0);
+        struct varve_changes *changes = follow(&w, "", "", &wakes);
+        expect_changes(changes, true, "");
+        for (int i = 0; i < 100; i++)
+            sized_put(&w, "a", 1000);
+        fault_env_set_rule(w.fault,
+                           &(struct fault_rule){.operations = FAULT_OPEN | FAULT_READ | FAULT_SIZE,
+                                                .at = k / 2 + 1,
+                                                .status = failures[k % 2]});
+        rig_run_jobs(w.db);
+        ck_assert_uint_eq(wakes, 1);
+        for (enum varve_status status;
+             (status = varve_changes_next(changes, &change)) != VARVE_END;)
+            ck_assert(status == VARVE_OK ? change.revision == ++revision
+                                         : status == failures[k % 2]);
+        ck_assert_uint_eq(revision, 100);
+        chosen = fault_env_chosen(w.fault);
+        ck_assert(chosen > 0 || k > 20);
+        fault_env_set_rule(w.fault, NULL);
+        varve_changes_close(changes);
+        world_deinit(&w);
+    }
+}
+
+/* A bound of one or two letters, or none. */
+static struct varve_slice bound_pick(struct prng *prng, char text[2], unsigned open_percent)
+{
+    text[0] = (char)('a' + prng_below(prng, 16));
+    text[1] = (char)('a' + prng_below(prng, 16));
+    return varve_slice_of(text, prng_chance(prng, open_percent) ? 0 : prng_between(prng, 1, 2));
+}
+
+struct watcher {
+    char bounds[2][2];
+    struct varve_interest interest;
+    struct varve_watch *watch;
+    unsigned wakes, expected;
+    bool is_armed;
+};
+
+static void watcher_open(struct world *w, struct prng *prng, struct watcher *watcher)
+{
+    const bool one_key = prng_chance(prng, 30);
+    varve_watch_close(watcher->watch);
+    watcher->interest =
+        (struct varve_interest){.start = bound_pick(prng, watcher->bounds[0], one_key ? 0 : 3),
+                                .end = bound_pick(prng, watcher->bounds[1], one_key ? 100 : 3),
+                                .one_key = one_key,
+                                .wake = count,
+                                .context = &watcher->wakes};
+    must_ok(varve_watch_open(w->db, &watcher->interest, &watcher->watch));
+    watcher->is_armed = true;
+}
+
+static bool is_within(struct varve_slice key, struct varve_slice start, struct varve_slice end)
+{
+    return varve_slice_compare(key, start) >= 0 &&
+           (end.size == 0 || varve_slice_compare(key, end) < 0);
+}
+
+/* Two ranges overlap if the greater start is in both. */
+static bool is_concerned(const struct varve_interest *i, struct varve_slice key,
+                         const struct varve_slice *end)
+{
+    const struct varve_slice start = varve_slice_compare(key, i->start) > 0 ? key : i->start;
+    return (end != NULL ? is_within(start, key, *end) : varve_slice_compare(start, key) == 0) &&
+           (i->one_key ? varve_slice_compare(start, i->start) == 0
+                       : is_within(start, i->start, i->end));
+}
+
+TEST(a_commit_wakes_exactly_the_watches_of_its_keys)
+{
+    enum { WATCHERS = 300 };
+    struct prng prng = prng_make(budget_number("VARVE_SEED", 1));
+    struct watcher *watchers = must_calloc(WATCHERS, sizeof *watchers);
+    struct world w;
+
+    world_init(&w, 0);
+    for (size_t i = 0; i < WATCHERS; i++)
+        watcher_open(&w, &prng, &watchers[i]);
+    for (uint64_t round = budget_choose(300, 1500, 100000); round > 0; round--) {
+        char texts[2][2];
+        const struct varve_slice key = bound_pick(&prng, texts[0], 0),
+                                 end = bound_pick(&prng, texts[1], 10);
+        const bool is_range = prng_chance(&prng, 15) && is_within(key, key, end);
+        must_ok(is_range ? varve_batch_delete_range(w.batch, key, end)
+                         : varve_batch_put(w.batch, key, key));
+        batch_write(&w);
+        /* A watch that is armed now has not missed this commit, although the reader lags. */
+        struct watcher *late = &watchers[prng_below(&prng, WATCHERS)];
+        varve_watch_arm(late->watch);
+        rig_run_jobs(w.db);
+        for (struct watcher *it = watchers; it < watchers + WATCHERS; it++) {
+            const bool wakes = it != late && it->is_armed &&
+                               is_concerned(&it->interest, key, is_range ? &end : NULL);
+            it->expected += wakes;
+            it->is_armed = it == late || (it->is_armed && !wakes);
+            must(it->wakes == it->expected);
+            if (prng_chance(&prng, it->is_armed ? 1 : 30))
+                watcher_open(&w, &prng, it);
+        }
+        if (prng_chance(&prng, 2))
+            must_ok(varve_flush(w.db, true));
+    }
+    const struct varve_stats stats = rig_stats(w.db);
+    ck_assert(stats.changes_watches == WATCHERS && stats.changes_followers == 0);
+    ck_assert(stats.flushes > 0 && stats.changes_kept_bytes == 0 && stats.memory_read_bytes == 0);
+    for (size_t i = 0; i < WATCHERS; i++)
+        varve_watch_close(watchers[i].watch);
+    free(watchers);
+    world_deinit(&w);
+}
