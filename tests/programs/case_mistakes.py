@@ -167,8 +167,8 @@ class Shell(Case):
         child, terminal = pty.fork()
         if child == 0:
             signal.alarm(TIMEOUT_S)
-            os.execve(varve_path(), ["varve", "--url", url, "shell"],
-                      harness.clean_env({"TERM": "dumb", "HOME": self.dir}))
+            env = {"TERM": "dumb", "HOME": self.dir, "LSAN_OPTIONS": "detect_leaks=0"}  # libedit's
+            os.execve(varve_path(), ["varve", "--url", url, "shell"], harness.clean_env(env))
         self.addCleanup(os.close, terminal)
 
         def is_asleep():
@@ -229,7 +229,8 @@ class Transfer(Case):
         self.well(*at, "import", given=export_of((key, bytes(1 << 19)) for key in [*keys, "l"]))
 
         def cancelled():
-            return json.loads(self.well(*at, "stats", "--json"))["server"]["scans"]["idle"]
+            scans = json.loads(self.well(*at, "stats", "--json"))["server"]["scans"]
+            return scans["idle"] + scans["slow"]
 
         for code in (0, 7):
             before = cancelled()
