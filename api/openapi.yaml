@@ -850,6 +850,45 @@ paths:
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - $ref: '#/components/parameters/requestId'
       responses: *jobResponses
+  /admin/discard-damaged:
+    post:
+      tags: [admin]
+      operationId: discardDamaged
+      summary: Give up what cannot be read in damaged tables
+      description: |
+        Afterwards all reads, scans and backups work again. A key whose newest entry may have been in
+        a damaged part is absent; its older value, which may have been overwritten or deleted there,
+        never takes its place. The folder `lost/` in the store's directory gets the damaged files and
+        lists of the deleted keys. A 500 (`corruption`) means that more damage was found: try again.
+        A request body is ignored.
+      parameters:
+        - name: accept_data_loss
+          in: query
+          description: Without this nothing changes, and the response tells what would be lost.
+          schema: {type: boolean, default: false}
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: What is lost, or would be.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Losses'}
+              example:
+                discarded: false
+                losses:
+                  - {table: 12, first_key: user/17, last_key: user/42, first_key64: dXNlci8xNw,
+                     last_key64: dXNlci80Mg, first_revision: 4000, last_revision: 4711, keys_deleted: 9}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
   /admin/backup:
     post:
       tags: [admin]
@@ -1267,6 +1306,33 @@ components:
           type: integer
           minimum: 1
           description: With `salvage`, if there are any. Reads of their damaged parts fail after a restore.
+      additionalProperties: false
+    Losses:
+      type: object
+      required: [discarded, losses]
+      properties:
+        discarded: {type: boolean}
+        losses:
+          type: array
+          items: {$ref: '#/components/schemas/Loss'}
+      additionalProperties: false
+    Loss:
+      type: object
+      description: A damaged part of a table. All bounds are inclusive.
+      required: [table, first_key, last_key, first_key64, last_key64, first_revision, last_revision,
+                 keys_deleted]
+      properties:
+        table: {type: integer, minimum: 1, description: The number in the name of the file.}
+        first_key: {type: string, description: For people; first_key64 has the exact bytes.}
+        last_key: {type: string}
+        first_key64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+        last_key64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+        first_revision: {type: integer, minimum: 0}
+        last_revision: {type: integer, minimum: 0}
+        keys_deleted:
+          type: integer
+          minimum: 0
+          description: The keys between the bounds whose older values go too.
       additionalProperties: false
     Version:
       type: object

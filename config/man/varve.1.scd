@@ -98,6 +98,12 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	as far as they can be read, and prints their number on standard error. It begins again for each
 	damaged table that the store did not know of.
 
+*discard-damaged* [*--accept-data-loss*]
+	Give up what cannot be read in damaged tables, so that scans and backups work again. Prints each
+	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
+	their place. The folder _lost/_ in the store's directory gets the damaged files and lists of the
+	deleted keys. Without *--accept-data-loss* it only prints what would be lost.
+
 *bench* [*--num* _N_] [*--clients* _N_] [*--value-size* _BYTES_] [*--no-sync*]
 	Measure puts and gets from here, with keys that are removed again.
 

@@ -38,7 +38,8 @@ groups:
           summary: '{{ $labels.instance }} has {{ $value }} damaged tables: reads of some keys fail'
           description: |
             The log names file and offset. All else is served. If the disk had failed for a while, POST
-            /admin/compact takes back what can be read again; else restore a backup.
+            /admin/compact takes back what can be read again; else restore a backup, or see
+            what varve discard-damaged would lose.
       - alert: VarveDiskFillsUp
         expr: varve_disk_free_bytes / varve_disk_size_bytes < 0.1
         for: 5m

@@ -189,6 +189,12 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_flush(struct varve_cli
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_compact(struct varve_client *client, struct varve_slice start, struct varve_slice end);
 
+/* Gives up what cannot be read in damaged tables, or without `accept_data_loss` only tells what
+ * that would lose: see varve_discard_damaged in varve/db.h. Calls `each` only after a success. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_discard_damaged(struct varve_client *client, bool accept_data_loss, varve_loss_fn each,
+                             void *context);
+
 struct varve_client_backup {
     uint64_t revision, files, bytes;
     uint64_t tables_damaged; /* 0, except after varve_client_backup_salvage */

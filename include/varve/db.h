@@ -131,6 +131,21 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db
                                                                  struct varve_slice start,
                                                                  struct varve_slice end, bool wait);
 
+/* Gives up what cannot be read in the damaged tables (`tables_damaged` in the statistics), so that
+ * all reads, scans and backups work again. A key whose newest entry may have been in a damaged part
+ * is absent afterwards, also for snapshots: its older value is deleted, because it may have been
+ * overwritten or deleted there. Everything else is kept. The damaged files, and reports that list
+ * the deleted keys, go to lost/ in the store's directory.
+ *
+ * Without `accept_data_loss` nothing changes. `each`, unless it is NULL, is called for each part
+ * that is, or would be, given up, even if the call fails later. Fails like varve_compact.
+ * VARVE_CORRUPT: there is damage that was not known before; try again when the statistics show it.
+ */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_db *db,
+                                                                   bool accept_data_loss,
+                                                                   varve_loss_fn each,
+                                                                   void *context);
+
 /* Interrupts long calls before the store is closed. Calls that wait for a flush or compaction,
  * calls that copy the store, and stalled writes return VARVE_CLOSED soon. This applies to both
  * running and future calls. Background work continues, and all other calls work as before. */

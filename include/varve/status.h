@@ -8,6 +8,8 @@
 
 #include <stdint.h>
 
+#include <varve/slice.h>
+
 #ifdef __cplusplus
 extern "C" {
 #endif
@@ -59,6 +61,16 @@ struct varve_error {
     char path[512];
     char text[512];
 };
+
+/* A damaged part of a table; see varve_discard_damaged. All bounds are inclusive. */
+struct varve_loss {
+    uint64_t table; /* the number in the file's name */
+    struct varve_slice first_key, last_key;
+    uint64_t first_revision, last_revision;
+    uint64_t keys_deleted; /* keys between the bounds whose older values go too */
+};
+/* `loss` is borrowed until the call returns. */
+typedef void (*varve_loss_fn)(void *context, const struct varve_loss *loss);
 
 #ifdef __cplusplus
 }

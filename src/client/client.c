@@ -11,6 +11,7 @@
 #include "client/request.h"
 #include "os/loopback.h"
 #include "os/secret_file.h"
+#include "json/base64.h"
 
 #define URL_DEFAULT "http://127.0.0.1:7070"
 #define TIMEOUT_DEFAULT_MS 10000u
@@ -237,6 +238,54 @@ enum varve_status varve_client_compact(struct varve_client *client, struct varve
     if (status == VARVE_OK)
         status = target_add_bytes(client, "end", end);
     return status == VARVE_OK ? run_job(client) : status;
+}
+
+/* VARVE_INVALID: `item` is malformed. */
+static enum varve_status loss_tell(json_t *item, varve_loss_fn each, void *context)
+{
+    json_int_t table = 0, first_revision = 0, last_revision = 0, keys_deleted = 0;
+    const char *first_text = NULL, *last_text = NULL;
+    struct buf first = {0}, last = {0};
+    if (json_unpack(item, "{s:I, s:s, s:s, s:I, s:I, s:I}", "table", &table, "first_key64",
+                    &first_text, "last_key64", &last_text, "first_revision", &first_revision,
+                    "last_revision", &last_revision, "keys_deleted", &keys_deleted) != 0)
+        return VARVE_INVALID;
+    enum varve_status status = base64url_decode(varve_slice_str(first_text), &first);
+    if (status == VARVE_OK)
+        status = base64url_decode(varve_slice_str(last_text), &last);
+    if (status == VARVE_OK)
+        each(context, &(struct varve_loss){.table = (uint64_t)table,
+                                           .first_key = buf_slice(&first),
+                                           .last_key = buf_slice(&last),
+                                           .first_revision = (uint64_t)first_revision,
+                                           .last_revision = (uint64_t)last_revision,
+                                           .keys_deleted = (uint64_t)keys_deleted});
+    buf_deinit(&first);
+    buf_deinit(&last);
+    return status;
+}
+
+enum varve_status varve_client_discard_damaged(struct varve_client *client, bool accept_data_loss,
+                                               varve_loss_fn each, void *context)
+{
+    buf_clear(&client->body);
+    enum varve_status status =
+        target_begin(client, accept_data_loss ? "/admin/discard-damaged?accept_data_loss=true"
+                                              : "/admin/discard-damaged");
+    if (status == VARVE_OK)
+        status = run_job(client);
+    if (status != VARVE_OK)
+        return status;
+    json_t *response = json_loadb((const char *)client->response.data, client->response.size,
+                                  JSON_ALLOW_NUL, NULL);
+    json_t *losses = json_object_get(response, "losses");
+    status = json_is_array(losses) ? VARVE_OK : VARVE_INVALID;
+    for (size_t i = 0; status == VARVE_OK && each != NULL && i < json_array_size(losses); i++)
+        status = loss_tell(json_array_get(losses, i), each, context);
+    json_decref(response);
+    if (status == VARVE_INVALID)
+        return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    return status == VARVE_OK ? VARVE_OK : request_fail(client, status, "out of memory");
 }
 
 static enum varve_status make_backup(struct varve_client *client, const char *name, bool salvages,

@@ -9,6 +9,7 @@
 #include "engine/backup/backup.h"
 #include "engine/backup/checkpoint.h"
 #include "engine/changes/changes.h"
+#include "engine/compaction/discard.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
 #include "engine/store.h"
@@ -150,6 +151,20 @@ enum varve_status varve_compact_range(struct varve_db *db, struct varve_slice st
         (end.size > 0 && varve_slice_compare(start, end) >= 0))
         return status_raise(VARVE_INVALID);
     return manual_compact(&db->manual, start, end, wait);
+}
+
+enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_loss,
+                                        varve_loss_fn each, void *context)
+{
+    struct buf losses = {0};
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    enum varve_status status = accept_data_loss ? manual_discard(&db->manual, &losses)
+                                                : discard_preview(&db->compactions, &losses);
+    if (each != NULL)
+        discard_losses_tell(buf_slice(&losses), each, context);
+    buf_deinit(&losses);
+    return status;
 }
 
 enum varve_status varve_checkpoint(struct varve_db *db, const char *path, uint64_t *ret_revision)

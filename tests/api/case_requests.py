@@ -24,11 +24,12 @@ GOOD = {200, 202, 204, 304, 412}  # statuses of valid requests, whose conditions
 # Documented responses that no request here causes, with the reason.
 NOT_PROVOKED = {
     ("flush", 500): "takes a disk that fails; tests/engine has such disks",
+    ("discardDamaged", 500): "takes damage that is found meanwhile; tests/engine has such damage",
 }
 
 # On a full disk these operations succeed while the store has space in its reserve or can free some.
 # The tests in tests/engine use disks without any space.
-MAKE_ROOM = {"deleteKey", "deleteKeyByQuery", "flush", "compact", "backup"}
+MAKE_ROOM = {"deleteKey", "deleteKeyByQuery", "flush", "compact", "backup", "discardDamaged"}
 
 
 class Checker:

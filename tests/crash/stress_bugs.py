@@ -23,7 +23,8 @@ OUT_OF_REACH = {
         block-crc-ignored damaged-part-not-saved segment-beyond-overlooked partition-crc-ignored
         repair-takes-obsolete-tables older-table-moved-above-damage
         newer-entries-sink-below-damage older-entries-pass-the-filter salvage-scan-trusts-any-get
-        salvage-scan-turns-too-late replaced-file-stays-open needed-log-given-up""",
+        salvage-scan-turns-too-late replaced-file-stays-open needed-log-given-up
+        discarding-uncovers-older-values discarding-keeps-an-outdated-entry""",
     "needs a second bug, in a planner": "order-of-age-not-checked",
     "needs a disk that fails or is full": """
         failed-sync-forgiven conflict-with-a-write-that-failed written-behind-a-torn-frame

@@ -305,6 +305,17 @@ class Damaged(harness.unittest.TestCase):
         self.assertIn(b"left out: %d" % end["damaged"], done.stderr)
         self.assertEqual(run_varve(self.dir + "/new", "import", given=done.stdout).returncode, 0)
 
+        done = run_varve(url, "discard-damaged")
+        self.assertEqual((done.returncode, done.stdout.count(b"would be lost: ")), (0, 2))
+        self.assertNotEqual(run_varve(url, "export").returncode, 0)
+        done = run_varve(url, "discard-damaged", "--accept-data-loss")
+        self.assertEqual(done.returncode, 0)
+        self.assertRegex(done.stdout,
+                         rb'^lost: table \d+, .* keys from "a" up to "a"; .*\nlost: .*"b"')
+        self.assertEqual(len(glob.glob(self.daemon.data_dir + "/lost/*")), 4)
+        self.assertEqual(run_varve(url, "ls").stdout, b"c\n")
+        self.assertEqual(run_varve(url, "backup", name + "3").returncode, 0)
+
     def test_server(self):
         self.check("http://127.0.0.1:%d" % self.daemon.port, "part")
 

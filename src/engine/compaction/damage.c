@@ -389,7 +389,8 @@ static void table_tell(void *context, const struct table *table)
     char path[FILENAME_BYTES_MAX];
     if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK)
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s is marked as damaged: reads of some of its keys fail; restore a backup",
+                  "%s is marked as damaged: reads of some of its keys fail; restore a backup, "
+                  "or discard the damage",
                   path);
 }
 

@@ -16,6 +16,7 @@ void manual_drop_locked(struct manual_compaction *request)
         return;
     buf_deinit(&request->start);
     buf_deinit(&request->end);
+    buf_deinit(&request->losses);
     free(request);
 }
 
@@ -70,7 +71,7 @@ static enum varve_status manual_queue_locked(struct background *background,
     if (background->mu.closing)
         return VARVE_CLOSED;
     for (; *link != NULL; link = &(*link)->next, count++)
-        if (!(*link)->begun &&
+        if (!(*link)->begun && !(*link)->discards && !request->discards &&
             varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
             varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&request->end)) == 0)
             break;
@@ -165,7 +166,7 @@ enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segmen
 /* The parameters of a request, apart from its key range. */
 struct manual_extent {
     uint64_t sequence, segment_id;
-    bool for_reads;
+    bool for_reads, discards;
 };
 
 /* Queues a request. The caller gets a reference to *ret_queued. */
@@ -182,6 +183,7 @@ static enum varve_status manual_queue(const struct manual *manual, struct varve_
     request->time_ms = core_store_time_ms(manual->core);
     request->segment_id = extent.segment_id;
     request->for_reads = extent.for_reads;
+    request->discards = extent.discards;
     mutex_lock(&background->mu.lock);
     status = manual_queue_locked(background, request, ret_queued);
     manual_drop_locked(request);
@@ -253,6 +255,23 @@ enum varve_status manual_compact(const struct manual *manual, struct varve_slice
      * unlock. */
     background_signal_locked(background);
     mutex_unlock(&background->mu.lock);
+    return status;
+}
+
+enum varve_status manual_discard(const struct manual *manual, struct buf *ret_losses)
+{
+    const struct varve_slice all = {0};
+    struct manual_compaction *queued = NULL;
+    enum varve_status status =
+        manual_queue(manual, all, all, (struct manual_extent){.discards = true}, &queued);
+    if (status != VARVE_OK)
+        return status;
+    status = manual_wait(manual, queued);
+    mutex_lock(&manual->background->mu.lock);
+    *ret_losses = queued->losses;
+    queued->losses = (struct buf){0};
+    manual_drop_locked(queued);
+    mutex_unlock(&manual->background->mu.lock);
     return status;
 }
 

@@ -43,6 +43,10 @@ MUST_CHECK enum varve_status manual_compact_for_reads(const struct manual *manua
                                                       struct varve_slice start,
                                                       struct varve_slice end, uint64_t segment_id);
 
+/* Discards the damage in all quarantined tables, and waits for that. Fails like manual_compact. In
+ * any case the caller frees *ret_losses (discard.h), which must be empty. */
+MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct buf *ret_losses);
+
 /* Completes `request` with `status` and removes it from the head of the queue. If it is not at the
  * head, it has already been removed and nothing happens. */
 void manual_end_locked(struct background *background, struct manual_compaction *request,

@@ -146,7 +146,8 @@ static bool entry_is_sound(const struct merge_job *job, const struct merge_key_s
                            int order)
 {
     uint64_t tag = entry_key_tag(job->input->key);
-    if (order > 0 || (order == 0 && tag >= state->tag))
+    if (order > 0 || (order == 0 && tag > state->tag) ||
+        (order == 0 && tag == state->tag && entry_tag_kind(tag) != ENTRY_DELETE))
         return false;
     return !entry_kind_expires(entry_tag_kind(tag)) || job->input->value.size >= ENTRY_EXPIRY_BYTES;
 }
@@ -172,7 +173,9 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
         state->needed_below = false;
     }
     *ret_new_key = new_key;
-    if (state->needed_below || range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
+    /* Only a tombstone from discard.c can have the sequence of another entry, which then counts. */
+    if (state->needed_below || state->newer == entry_tag_sequence(tag) ||
+        range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
         *ret_needed = false;
         return VARVE_OK;
     }

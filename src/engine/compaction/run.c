@@ -10,6 +10,7 @@
 
 #include "base/minmax.h"
 #include "engine/compaction/damage.h"
+#include "engine/compaction/discard.h"
 #include "engine/compaction/merge.h"
 #include "engine/plan/planners.h"
 #include "engine/plan/units.h"
@@ -28,6 +29,7 @@ struct compaction {
     bool unreadable; /* an input table could not be read */
     bool unverified; /* an output table could not be read back */
     uint64_t max_table_bytes;
+    struct buf *losses; /* as in the task */
     uint64_t bytes_read;
     struct manifest_edit edit;
 };
@@ -352,8 +354,13 @@ enum varve_status compaction_execute(struct compaction *compaction)
     enum varve_status status = version_set_repair(compaction->all->versions);
     if (status != VARVE_OK)
         return status;
-    if (plan->recheck)
-        return compaction_damage_recheck(compaction->all, plan);
+    if (plan->recheck) {
+        status = compaction_damage_recheck(compaction->all, plan);
+        return status == VARVE_CORRUPT && compaction->losses != NULL
+                   ? discard_table(compaction->all, plan->sources[0].run.tables[0],
+                                   compaction->losses)
+                   : status;
+    }
     compaction->unreadable = plan->inspect;
     if (plan->inspect || (plan->if_covered && is_covered_little(compaction)))
         return VARVE_OK;
@@ -423,6 +430,19 @@ static void policy_fill(const struct compaction *compaction, const struct compac
         policy->cursors[l] = buf_slice(&all->cursors[l]);
 }
 
+/* NULL if no table is in quarantine. */
+static const struct table *oldest_quarantined(const struct version *version)
+{
+    const struct table *oldest = NULL;
+    for (size_t i = 0; i < version->by_id.count; i++) {
+        const struct table *table = version->by_id.tables[i];
+        if (table_is_quarantined(table) &&
+            (oldest == NULL || run_is_older(table->meta.level, table->meta.run_id, oldest)))
+            oldest = table;
+    }
+    return oldest;
+}
+
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
                                                 const struct compaction_task *task, bool *ret_alone)
 {
@@ -435,9 +455,14 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     assert(mutex_is_held(&all->lock));
     policy_fill(compaction, task, &policy);
     policy.blocked = &blocked;
+    compaction->losses = task->losses;
+    if (task->losses != NULL && (policy.only = oldest_quarantined(compaction->version)) == NULL) {
+        *ret_alone = true;
+        return VARVE_OK;
+    }
     if (!manual)
         status = plan_suspected(compaction, &policy);
-    if (status == VARVE_OK && plan->source_count == 0)
+    if (status == VARVE_OK && plan->source_count == 0 && task->losses == NULL)
         status = compaction_plan_make(compaction->version, &policy, plan);
     if (status == VARVE_OK && plan->source_count == 0 && !blocked && manual &&
         !compaction_runs_wanted(&policy))
@@ -534,7 +559,8 @@ enum varve_status compaction_finish(struct compaction *compaction, enum varve_st
     mutex_unlock(&all->lock);
     /* Do not report damage that a recheck confirms: it has already been logged. */
     if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT))
-        failure_report(all->core, status, compaction->unreadable || compaction->unverified);
+        failure_report(all->core, status,
+                       compaction->unreadable || compaction->unverified || plan->recheck);
     compaction_free(compaction);
     return status;
 }

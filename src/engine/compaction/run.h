@@ -14,7 +14,8 @@ struct compaction_task {
     enum compaction_mode mode;
     struct varve_slice start, end;
     uint64_t manual_sequence, manual_time_ms;
-    bool for_reads; /* iterators or sampling found much garbage in the range */
+    bool for_reads;     /* iterators or sampling found much garbage in the range */
+    struct buf *losses; /* if not NULL, the task discards a quarantined table (discard.h) */
 };
 
 struct compaction;

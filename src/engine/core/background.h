@@ -36,6 +36,8 @@ struct manual_compaction {
     uint64_t sequence, time_ms;
     uint64_t segment_id; /* the log must be flushed up to this segment first */
     bool for_reads;      /* requested by housekeeping, to drop garbage */
+    bool discards;       /* only gives up the damage in quarantined tables (discard.h) */
+    struct buf losses;   /* what that has lost so far */
     bool begun, done;
     enum varve_status status; /* the result, valid once it is done */
 };

@@ -4,7 +4,6 @@
 
 #include <stdio.h>
 
-#include "base/escape.h"
 #include "engine/compaction/damage.h"
 #include "engine/table/open.h"
 #include "format/batch_codec.h"
@@ -14,49 +13,6 @@ void recovery_loss_deinit(struct recovery_loss *loss)
     buf_deinit(&loss->report);
     buf_deinit(&loss->smallest);
     buf_deinit(&loss->largest);
-}
-
-/* Keys are written in full, because a shortened one would not be a correct bound. */
-static enum varve_status bound_describe(struct buf *line, const char *word, struct varve_slice key)
-{
-    char text[4 * VARVE_KEY_BYTES_MAX];
-    if (key.size == 0)
-        return VARVE_OK;
-    size_t size = escape_write(text, sizeof text, key, ESCAPE_TEXT);
-    return buf_append_format(line, " %s \"%.*s\"", word, (int)size, text);
-}
-
-static enum varve_status loss_describe(struct buf *line, const struct finding *loss)
-{
-    enum varve_status status =
-        buf_append_format(line, "; revisions from %" PRIu64, loss->first_revision);
-    if (status == VARVE_OK && loss->last_revision != UINT64_MAX)
-        status = buf_append_format(line, " to %" PRIu64, loss->last_revision);
-    if (status == VARVE_OK)
-        status = buf_append_format(line, ", %skeys",
-                                   loss->first_key.size + loss->last_key.size == 0 ? "any " : "");
-    if (status == VARVE_OK)
-        status = bound_describe(line, "from", loss->first_key);
-    return status == VARVE_OK ? bound_describe(line, "up to", loss->last_key) : status;
-}
-
-enum varve_status finding_describe(const struct finding *finding, struct buf *line)
-{
-    char path[FILENAME_BYTES_MAX];
-    const char *word = finding->is_loss ? "lost" : finding->is_doubt ? "possibly lost" : "found";
-
-    enum varve_status status = filename_path(path, "", finding->kind, finding->id);
-    if (status == VARVE_OK)
-        status = buf_append_format(line, "%s: %s", word, path + 1);
-    if (status == VARVE_OK && finding->offset < finding->end_offset)
-        status = buf_append_format(line, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
-                                   finding->end_offset);
-    /* Omit the advice that follows a semicolon in error texts. */
-    if (status == VARVE_OK)
-        status = buf_append_format(line, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);
-    if (status == VARVE_OK && (finding->is_loss || finding->is_doubt))
-        status = loss_describe(line, finding);
-    return status;
 }
 
 static enum varve_status report_add(struct recovery_loss *loss, const struct finding *finding)
@@ -166,23 +122,6 @@ static enum varve_status rest_report(struct recovery_loss *loss)
     return report_add(loss, &rest);
 }
 
-/* Writes the report to lost/. Its name contains the manifest id, so it only overwrites the report
- * of an earlier open with the same manifest. */
-static enum varve_status report_write(struct recovery_loss *loss, uint64_t manifest_id)
-{
-    char dir[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
-    struct env *lost = NULL;
-    enum varve_status status = store_dir_hold_lost(&loss->core->home, dir, &lost);
-    if (status != VARVE_OK)
-        return status;
-    int size = snprintf(path, sizeof path, "%s/loss-%06" PRIu64 ".txt", dir, manifest_id);
-    status = (size_t)size < sizeof path ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
-    if (status == VARVE_OK)
-        status = env_replace_file(lost, dir, path, buf_slice(&loss->report));
-    env_release_dir(lost);
-    return status;
-}
-
 enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct store_files *files,
                                      const struct manifest_state *state, uint64_t manifest_id,
                                      struct varve_error *ret_error)
@@ -208,7 +147,8 @@ enum varve_status recovery_loss_find(struct recovery_loss *loss, const struct st
         status = rest_report(loss);
     if (status != VARVE_OK || loss->report.size == 0)
         return status;
-    status = report_write(loss, manifest_id);
+    /* This only overwrites the report of an earlier open with the same manifest. */
+    status = lost_report_write(&loss->core->home, "loss", manifest_id, buf_slice(&loss->report));
     if (status != VARVE_OK) { /* not fatal: report_add has logged each line of the report */
         log_write(&loss->core->log, VARVE_LOG_WARNING, "cannot write a report to lost/: %s",
                   status_reason(status));

@@ -6,23 +6,8 @@
 #define ENGINE_RECOVERY_LOSS_H
 
 #include "engine/core/core.h"
+#include "engine/core/lost.h"
 #include "engine/wal/replay.h"
-
-/* Damage in a file, and what is lost by it. Recovery and repair report the same way. */
-struct finding {
-    enum file_kind kind;
-    uint64_t id;
-    uint64_t offset, end_offset; /* the damaged bytes; equal if the place is unknown */
-    const char *text;
-    bool is_loss;
-    bool is_doubt; /* a loss is possible but not certain; never set together with is_loss */
-    /* Inclusive bounds on the lost data. */
-    uint64_t first_revision, last_revision; /* UINT64_MAX: no upper bound */
-    struct varve_slice first_key, last_key; /* user keys; empty: no bound */
-};
-
-/* Appends a line for people, without a line break; a NUL follows it. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status finding_describe(const struct finding *finding, struct buf *line);
 
 struct recovery_loss {
     struct core *core;

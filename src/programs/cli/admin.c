@@ -9,6 +9,7 @@
 
 #include <varve/db.h>
 
+#include "base/escape.h"
 #include "os/env.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
@@ -149,6 +150,56 @@ const struct command command_compact = {
     .options = WITH(start) | WITH(end),
     .needs = NEEDS_STORE,
     .run = compact,
+};
+
+struct losses {
+    const char *verb;
+    uint64_t count;
+    enum varve_status status;
+};
+
+static void loss_print(void *context, const struct varve_loss *loss)
+{
+    struct losses *losses = context;
+    char first[4 * VARVE_KEY_BYTES_MAX], last[4 * VARVE_KEY_BYTES_MAX];
+    const int first_size = (int)escape_write(first, sizeof first, loss->first_key, ESCAPE_TEXT);
+    const int last_size = (int)escape_write(last, sizeof last, loss->last_key, ESCAPE_TEXT);
+    losses->count++;
+    if (losses->status == VARVE_OK)
+        losses->status = output_format(
+            "%s: table %" PRIu64 ", revisions from %" PRIu64 " to %" PRIu64
+            ", keys from \"%.*s\" up to \"%.*s\"; with the older values of %" PRIu64 " keys\n",
+            losses->verb, loss->table, loss->first_revision, loss->last_revision, first_size, first,
+            last_size, last, loss->keys_deleted);
+}
+
+static enum cli_exit discard(struct cli *cli, int count, char **operands)
+{
+    const bool accepts = GIVEN(cli, accept_data_loss);
+    struct losses losses = {.verb = accepts ? "lost" : "would be lost"};
+    if (GIVEN(cli, json))
+        return cli_fail(CLI_USAGE,
+                        "discard-damaged prints no JSON; POST /admin/discard-damaged does");
+    enum varve_status status =
+        cli->store->ops->discard_damaged(cli->store, accepts, loss_print, &losses);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    if (losses.status != VARVE_OK)
+        return CLI_OTHER;
+    if (!accepts)
+        return cli_fail(CLI_OK, "%s; nothing was changed without --accept-data-loss",
+                        losses.count > 0 ? "this would be lost" : "no data would be lost");
+    return cli_fail(CLI_OK, losses.count > 0 ? "the store's folder lost/ lists the deleted keys"
+                                             : "no data was lost");
+}
+
+const struct command command_discard = {
+    .name = "discard-damaged",
+    .operands = "",
+    .summary = "give up what cannot be read in damaged tables, and print what is lost",
+    .options = WITH(accept_data_loss),
+    .needs = NEEDS_STORE,
+    .run = discard,
 };
 
 struct backup {

@@ -34,6 +34,8 @@ struct store_ops {
     enum varve_status (*flush)(struct store *store);
     enum varve_status (*compact)(struct store *store, struct varve_slice start,
                                  struct varve_slice end);
+    enum varve_status (*discard_damaged)(struct store *store, bool accept_data_loss,
+                                         varve_loss_fn each, void *context);
     enum varve_status (*backup)(struct store *store, const char *name, bool salvages,
                                 struct varve_client_backup *ret_backup);
     /* Describes the last failure. */

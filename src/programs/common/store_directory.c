@@ -343,6 +343,13 @@ static enum varve_status directory_compact(struct store *store, struct varve_sli
                                                  : varve_compact_range(dir->db, start, end, true));
 }
 
+static enum varve_status directory_discard_damaged(struct store *store, bool accept_data_loss,
+                                                   varve_loss_fn each, void *context)
+{
+    struct directory *dir = of(store);
+    return check(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
+}
+
 static enum varve_status directory_backup(struct store *store, const char *name, bool salvages,
                                           struct varve_client_backup *ret_backup)
 {
@@ -394,6 +401,7 @@ static const struct store_ops directory_ops = {
     .read = directory_read,
     .flush = directory_flush,
     .compact = directory_compact,
+    .discard_damaged = directory_discard_damaged,
     .backup = directory_backup,
     .failure = directory_failure,
     .close = directory_close,

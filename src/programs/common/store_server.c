@@ -70,6 +70,12 @@ static enum varve_status server_compact(struct store *store, struct varve_slice 
     return varve_client_compact(client_of(store), start, end);
 }
 
+static enum varve_status server_discard_damaged(struct store *store, bool accept_data_loss,
+                                                varve_loss_fn each, void *context)
+{
+    return varve_client_discard_damaged(client_of(store), accept_data_loss, each, context);
+}
+
 static enum varve_status server_backup(struct store *store, const char *name, bool salvages,
                                        struct varve_client_backup *ret_backup)
 {
@@ -106,6 +112,7 @@ static const struct store_ops server_ops = {
     .read = server_read,
     .flush = server_flush,
     .compact = server_compact,
+    .discard_damaged = server_discard_damaged,
     .backup = server_backup,
     .failure = server_failure,
     .close = server_close,

@@ -136,6 +136,7 @@ struct exchange {
     struct scan *scan;    /* owned; for GET /kv/range */
     struct stream stream; /* state of the response if it is a stream */
     bool waits_for_job;   /* wait for the end of a flush or compaction, not only for its start */
+    bool accepts_data_loss;
     struct varve_slice job_start, job_end; /* range of a compaction; empty: no bound */
 
     /* waiting for the store, a worker or a scanner */

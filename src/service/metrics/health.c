@@ -58,8 +58,8 @@ static void store_read(const struct varve_stats *stats, struct health *health)
         snprintf(health->reason, sizeof health->reason,
                  "damaged tables: %" PRIu64
                  "; reads of some keys fail, everything else works, and the "
-                 "log names the files; restore a backup, or stop the server and run varve-tool "
-                 "repair --dry-run",
+                 "log names the files; restore a backup, or see what varve discard-damaged "
+                 "would lose",
                  stats->tables_damaged);
     }
 }

@@ -274,6 +274,76 @@ const struct route admin_compact_route = {
     .handle = handle_compact,
 };
 
+/* /admin/discard-damaged */
+
+static enum varve_status prepare_discard(struct exchange *exchange)
+{
+    return query_get_bool(&exchange->target.query, "accept_data_loss", &exchange->accepts_data_loss,
+                          &exchange->problem);
+}
+
+static void loss_write(void *context, const struct varve_loss *loss)
+{
+    struct json_writer *w = context;
+    json_write_object_begin(w);
+    json_member_uint(w, "table", loss->table);
+    json_member_bytes_lossy(w, "first_key", loss->first_key);
+    json_member_bytes_lossy(w, "last_key", loss->last_key);
+    json_write_name(w, "first_key64");
+    json_write_base64url(w, loss->first_key);
+    json_write_name(w, "last_key64");
+    json_write_base64url(w, loss->last_key);
+    json_member_uint(w, "first_revision", loss->first_revision);
+    json_member_uint(w, "last_revision", loss->last_revision);
+    json_member_uint(w, "keys_deleted", loss->keys_deleted);
+    json_write_object_end(w);
+}
+
+/* Runs on a worker thread. */
+static void run_discard(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_bool(&w, "discarded", exchange->accepts_data_loss);
+    json_write_name(&w, "losses");
+    json_write_array_begin(&w);
+    enum varve_status status =
+        varve_discard_damaged(exchange->db, exchange->accepts_data_loss, loss_write, &w);
+    json_write_array_end(&w);
+    json_write_object_end(&w);
+    exchange_job_done(exchange, status == VARVE_OK ? json_writer_status(&w) : status);
+}
+
+static enum exchange_step finish_discard(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_OK)
+        return exchange_respond(exchange, HTTP_OK, json_media_type());
+    buf_clear(&exchange->response.body);
+    if (status != VARVE_CORRUPT)
+        return finish_job(exchange, status);
+    (void)problem_set(&exchange->problem, PROBLEM_CORRUPTION,
+                      "there is more damage than was known; try again in a moment. The store's "
+                      "folder lost/ has reports of what is discarded already");
+    return exchange_refuse(exchange);
+}
+
+static enum exchange_step handle_discard(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_discard, finish_discard);
+}
+
+static const char *const discard_params[] = {"accept_data_loss", NULL};
+const struct route admin_discard_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = discard_params,
+    .prepare = prepare_discard,
+    .handle = handle_discard,
+};
+
 /*
  * A worker makes the backup, because that reads the whole store and may take long. The folder is
  * always the configured one: the name in a request has no slash and no leading dot, so it cannot

@@ -80,6 +80,7 @@ class Scopes(AccessCase):
                                        {"op": "delete", "key": "b"}]}, {"write"}),
         ("POST", "/admin/flush", None, {"admin"}),
         ("POST", "/admin/compact?wait=true", None, {"admin"}),
+        ("POST", "/admin/discard-damaged", None, {"admin"}),
         ("GET", "/version", None, {"read", "write", "admin"}),
         ("GET", "/openapi.json", None, {"read", "write", "admin"}),
         ("GET", "/nowhere", None, {"read", "write", "admin"}),

@@ -464,6 +464,145 @@ TEST_LOOP(test_file_put_back_by_rename, 0, 2)
     fixture_deinit(&f);
 }
 
+static void loss_sum(void *context, const struct varve_loss *loss)
+{
+    struct varve_loss *sum = context;
+    sum->table++;
+    sum->keys_deleted += loss->keys_deleted;
+}
+
+enum harm { HARM_BLOCK, HARM_INDEX, HARM_FILE, HARMS };
+
+/* Damages a table that overwrites or deletes all keys of an older one, and quarantines it. */
+static uint64_t newer_table_damage(struct fixture *f, enum harm harm)
+{
+    char path[FILENAME_BYTES_MAX], text[16];
+    for (unsigned k = 0; k < 300; k++)
+        rig_put(f->db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
+    ck_ok(varve_compact(f->db, true));
+    for (unsigned k = 0; k < 300; k++) {
+        uint64_t revision = 0;
+        const struct varve_slice key = key_of(k, text), value = varve_slice_str("new value");
+        ck_ok(k % 2 == 0 ? varve_put(f->db, key, value, VARVE_SYNC_OFF, &revision)
+                         : varve_delete(f->db, key, VARVE_SYNC_OFF, NULL));
+        if (k % 2 == 0)
+            model_put(&f->model, key, value, revision);
+    }
+    ck_ok(varve_flush(f->db, true));
+    const struct table *table = pick_table(f, true);
+    const uint64_t id = table->meta.file_id;
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
+    if (harm == HARM_FILE)
+        must_ok(env_remove(crash_env_env(f->crash), path));
+    else
+        ck_assert(crash_env_flip_byte(f->crash, path,
+                                      harm == HARM_BLOCK ? 1500 : table->meta.file_bytes - 30, 1));
+    (void)expect_reads(f);
+    rig_run_jobs(f->db);
+    ck_assert_uint_eq(quarantined_count(f), 1);
+    return id;
+}
+
+/* Exactly the keys that could not be read are absent, and the report lists them. */
+TEST_LOOP(test_discarding, 0, HARMS)
+{
+    struct fixture f;
+    struct varve_loss preview = {0}, lost = {0};
+    struct buf report = {0};
+    char path[FILENAME_BYTES_MAX], text[16];
+    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    const uint64_t id = newer_table_damage(&f, (enum harm)_i);
+    bool is_lost[300] = {false};
+    uint64_t lost_count = 0;
+    for (unsigned k = 0; k < 300 && _i != HARM_INDEX; k++) {
+        is_lost[k] = !key_is_read(&f, k, NULL, &f.model);
+        lost_count += is_lost[k];
+    }
+    ck_assert(_i != HARM_BLOCK || (lost_count > 0 && lost_count < 150));
+
+    const uint64_t operations = crash_env_operations(f.crash);
+    ck_ok(varve_discard_damaged(f.db, false, loss_sum, &preview));
+    ck_assert_uint_eq(crash_env_operations(f.crash), operations);
+    ck_ok(varve_discard_damaged(f.db, true, loss_sum, &lost));
+    ck_assert_uint_eq(lost.table, _i != HARM_INDEX);
+    ck_assert_uint_eq(lost.keys_deleted, lost_count);
+    ck_assert_uint_eq(preview.keys_deleted, lost_count);
+    ck_assert_uint_eq(quarantined_count(&f), 0);
+
+    snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
+    if (lost_count > 0)
+        must_ok(env_read_file(crash_env_env(f.crash), path, 1 << 20, &report));
+    must_ok(buf_append_byte(&report, 0));
+    for (unsigned k = 0; k < 300; k++) {
+        snprintf(path, sizeof path, "deleted: \"%s\"", (const char *)key_of(k, text).data);
+        ck_assert((strstr((const char *)report.data, path) != NULL) == is_lost[k]);
+        if (is_lost[k])
+            (void)model_delete(&f.model, key_of(k, text));
+    }
+    rig_expect_model(f.db, NULL, &f.model, true);
+    ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
+    ck_assert(reopen(&f));
+    ck_ok(varve_compact(f.db, true));
+    rig_expect_model(f.db, NULL, &f.model, true);
+    buf_deinit(&report);
+    fixture_deinit(&f);
+}
+
+/* The newest entry of a key is in the damaged block, and an older one, which a snapshot has kept,
+ * in the next block. */
+TEST(test_discarding_a_key_that_spans_blocks)
+{
+    struct fixture f;
+    char path[FILENAME_BYTES_MAX], value[2000] = "";
+    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    memset(value, 'v', sizeof value - 1);
+    rig_put(f.db, "key", value, VARVE_SYNC_OFF);
+    must_ok(varve_snapshot_acquire(f.db, &f.snapshot));
+    rig_put(f.db, "key", value + 1, VARVE_SYNC_OFF);
+    rig_put(f.db, "later", "value", VARVE_SYNC_OFF);
+    ck_ok(varve_flush(f.db, true));
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, true)->meta.file_id));
+    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_status(varve_get(f.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
+              VARVE_CORRUPT);
+    rig_run_jobs(f.db);
+    ck_ok(varve_discard_damaged(f.db, true, NULL, NULL));
+    rig_expect(f.db, "key", NULL);
+    rig_expect(f.db, "later", "value");
+    fixture_deinit(&f);
+}
+
+/* After a power cut at any step, the table is still in quarantine, or gone with a report. */
+TEST(test_power_cut_while_discarding)
+{
+    enum varve_status status = VARVE_IO;
+    for (uint64_t k = 0; status != VARVE_OK; k++) {
+        struct fixture f;
+        struct varve_loss lost = {0};
+        struct env_file_info info = {0};
+        char path[FILENAME_BYTES_MAX];
+        fixture_init(&f, k, VARVE_COMPACTION_TIERED);
+        const uint64_t id = newer_table_damage(&f, HARM_BLOCK);
+        crash_env_set_cut_after(f.crash, crash_env_operations(f.crash) + k);
+        status = varve_discard_damaged(f.db, true, loss_sum, &lost);
+        struct crash_env *image = crash_env_cut(f.crash, k, CRASH_CUT_RANDOM);
+        struct varve_db *db = rig_open(crash_env_env(image), &f.options);
+        snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
+        ck_assert(rig_stats(db).tables_damaged == 0 || status != VARVE_OK);
+        if (rig_stats(db).tables_damaged == 0)
+            ck_ok(env_info(crash_env_env(image), path, &info));
+        ck_ok(varve_discard_damaged(db, true, loss_sum, &lost));
+        struct model found = {0};
+        ck_ok(rig_try_read(db, NULL, &found));
+        for (size_t i = 0; i < found.count; i++)
+            ck_assert_int_eq(found.entries[i]->value.data[0], 'n');
+        model_deinit(&found);
+        db_abandon(db);
+        crash_env_free(image);
+        fixture_deinit(&f);
+    }
+}
+
 /*
  * Fails each open of an input or output table during a compaction, one at a time. The inputs are
  * kept, and the next compaction succeeds without duplicate entries.
@@ -592,14 +731,14 @@ static void damage_file(struct varve_db *db, struct prng *prng)
     read_state_unref(read_state);
 }
 
-static void expect_writer(const struct writer *writer)
+static void expect_writer(const struct writer *writer, bool may_be_lost)
 {
     char text[32];
     for (unsigned key = 0; key < WRITER_KEYS; key++) {
         struct varve_value value = {0};
         enum varve_status status =
             varve_get(writer->db, writer_key(writer, key, text), NULL, &value);
-        if (status == VARVE_CORRUPT)
+        if (status == VARVE_CORRUPT || (status == VARVE_NOT_FOUND && may_be_lost))
             continue;
         ck_assert_int_eq(status, writer->revisions[key] != 0 ? VARVE_OK : VARVE_NOT_FOUND);
         ck_assert_uint_eq(value.revision, writer->revisions[key]);
@@ -608,8 +747,9 @@ static void expect_writer(const struct writer *writer)
     }
 }
 
-TEST_LOOP(test_damage_under_load, 0, 2)
+TEST_LOOP(test_damage_under_load, 0, 4)
 {
+    const bool discards = _i >= 2;
     struct tmpdir dir;
     struct varve_options options;
     struct writer writers[WRITERS] = {0};
@@ -617,7 +757,7 @@ TEST_LOOP(test_damage_under_load, 0, 2)
     struct varve_db *db = NULL;
     tmpdir_make(&dir);
     rig_options(&options);
-    options.compaction = styles[_i];
+    options.compaction = styles[_i % 2];
     options.level0_stop = 8;
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
     for (unsigned i = 0; i < WRITERS; i++) {
@@ -630,12 +770,14 @@ TEST_LOOP(test_damage_under_load, 0, 2)
         for (; done < before + WRITER_WRITES / 4;
              done = atomic_load(&db->versions.read_state.visible))
             sleep_us(100);
+        const enum varve_status status = varve_discard_damaged(db, discards, NULL, NULL);
+        ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
         damage_file(db, &prng);
     }
     for (unsigned i = 0; i < WRITERS; i++)
         must(pthread_join(writers[i].thread, NULL) == 0);
     for (unsigned i = 0; i < WRITERS; i++)
-        expect_writer(&writers[i]);
+        expect_writer(&writers[i], discards);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     tmpdir_remove(&dir);
 }

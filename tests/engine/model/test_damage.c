@@ -5,8 +5,8 @@
  *
  * A history has wide and small disjoint tables, snapshots, single jobs, idle and manual
  * compactions, and reopenings. Blocks go bad while they are cached, files vanish and come back, and
- * sectors read only at the second try. VARVE_HISTORIES sets the number of histories for each style,
- * and VARVE_SEED the first.
+ * sectors read only at the second try. Damage is discarded. VARVE_HISTORIES sets the number of
+ * histories for each style, and VARVE_SEED the first.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -28,10 +28,11 @@
 /* The revision of each key; 0 if it is absent. */
 struct state {
     uint64_t revisions[KEYS];
+    uint64_t discarded[KEYS]; /* the revision that was discarded last; a follower keeps it */
 };
 
 struct totals {
-    uint64_t quarantined, moves, idle, unreadable, skipped, backups;
+    uint64_t quarantined, moves, idle, unreadable, skipped, backups, discarded;
 };
 
 struct history {
@@ -44,6 +45,7 @@ struct history {
     struct varve_db *db;
     struct state now, then; /* `then` is what the snapshot sees */
     struct replica replica; /* follows from the beginning: no damaged table is in its way */
+    bool may_be_lost[KEYS]; /* the key may be absent, whatever the states say */
     const struct varve_snapshot *snapshot;
     struct good_file {
         uint64_t id;
@@ -105,7 +107,9 @@ static void replica_leave(struct history *h)
     replica_detach(&h->replica);
     for (unsigned k = 0; k < KEYS; k++) {
         const struct model_entry *entry = model_get(&h->replica.model, key_of(k, text));
-        EXPECT(h, (entry != NULL ? entry->revision : 0) == h->now.revisions[k]);
+        const uint64_t revision = entry != NULL ? entry->revision : 0;
+        EXPECT(h, revision == h->now.revisions[k] ||
+                      (h->now.revisions[k] == 0 && revision == h->now.discarded[k]));
     }
 }
 
@@ -177,7 +181,8 @@ static bool get_check(struct history *h, struct varve_db *db, const struct varve
     if (status_is_damage(status))
         return false;
     EXPECT(h, status == VARVE_OK || status == VARVE_NOT_FOUND);
-    EXPECT(h, value.revision == (snapshot != NULL ? &h->then : &h->now)->revisions[k]);
+    EXPECT(h, value.revision == (snapshot != NULL ? &h->then : &h->now)->revisions[k] ||
+                  (value.revision == 0 && h->may_be_lost[k]));
     varve_value_release(&value);
     return true;
 }
@@ -194,7 +199,7 @@ static void condition_check(struct history *h, unsigned k)
     must_ok(varve_batch_new(&batch));
     must_ok(varve_batch_check(batch, &check));
     const enum varve_status status = varve_write(h->db, batch, VARVE_SYNC_OFF, NULL);
-    EXPECT(h, status == VARVE_CONFLICT || status_is_damage(status));
+    EXPECT(h, status == VARVE_CONFLICT || status_is_damage(status) || h->may_be_lost[k]);
     varve_batch_free(batch);
 }
 
@@ -211,7 +216,7 @@ static void omission_check(struct history *h, const struct scan *scan,
 {
     const struct state *state = scan->snapshot != NULL ? &h->then : &h->now;
     for (unsigned k = first; k < end; k++) {
-        if (state->revisions[k] == 0)
+        if (state->revisions[k] == 0 || h->may_be_lost[k])
             continue;
         EXPECT(h, varve_iterator_skipped(it) > 0);
         EXPECT(h, !scan->is_steady || !get_check(h, scan->db, scan->snapshot, k));
@@ -401,6 +406,50 @@ static void do_backup(struct history *h)
     h->totals->backups++;
 }
 
+struct losses {
+    struct history *h;
+    bool covers[KEYS];
+};
+
+static void loss_note(void *context, const struct varve_loss *loss)
+{
+    struct losses *losses = context;
+    EXPECT(losses->h, number_of(loss->first_key) <= number_of(loss->last_key));
+    for (unsigned k = number_of(loss->first_key); k <= number_of(loss->last_key); k++)
+        losses->covers[k] = true;
+}
+
+/* Keys within the reported bounds may be absent from now on. */
+static void losses_apply(struct history *h, const struct losses *losses,
+                         const struct varve_snapshot *snapshot, struct state *state)
+{
+    char text[8];
+    for (unsigned k = 0; k < KEYS; k++) {
+        struct varve_value value = {0};
+        const enum varve_status status = varve_get(h->db, key_of(k, text), snapshot, &value);
+        if (losses->covers[k] && state->revisions[k] != 0 && status == VARVE_NOT_FOUND) {
+            state->discarded[k] = state->revisions[k];
+            state->revisions[k] = 0;
+            h->totals->discarded++;
+        }
+        /* A lost key may be behind damage that is not known yet, and that may heal. */
+        h->may_be_lost[k] = h->may_be_lost[k] || (losses->covers[k] && status_is_damage(status));
+        varve_value_release(&value);
+    }
+}
+
+static void do_discard(struct history *h)
+{
+    struct losses losses = {.h = h}, preview = {.h = h};
+    EXPECT(h, varve_discard_damaged(h->db, false, loss_note, &preview) == VARVE_OK);
+    const enum varve_status status = varve_discard_damaged(h->db, true, loss_note, &losses);
+    EXPECT(h, status == VARVE_OK || status == VARVE_CORRUPT);
+    losses_apply(h, &losses, NULL, &h->now);
+    if (h->snapshot != NULL)
+        losses_apply(h, &losses, h->snapshot, &h->then);
+    do_read(h);
+}
+
 static const struct action {
     void (*run)(struct history *h);
     unsigned weight;
@@ -408,7 +457,7 @@ static const struct action {
     {do_write_wide, 15},  {do_write_narrow, 30}, {do_jobs, 10},    {do_idle, 12},
     {do_compact, 7},      {do_damage, 7},        {do_put_back, 3}, {do_read, 6},
     {do_snapshot, 3},     {do_reopen, 2},        {do_backup, 1},   {do_read_unsteadily, 4},
-    {do_delete_range, 5},
+    {do_delete_range, 5}, {do_discard, 2},
 };
 
 static void action_run(struct history *h)
@@ -488,9 +537,10 @@ TEST_LOOP(histories_with_damage, 0, 2)
         history_run(seed + i, style, &totals);
     printf("%s: %" PRIu64 " histories, %" PRIu64 " with quarantine, %" PRIu64 " moves, %" PRIu64
            " idle compactions, %" PRIu64 " salvage backups; %" PRIu64 " gets failed, scans skipped "
-           "%" PRIu64 " keys; no older value, no deleted key\n",
+           "%" PRIu64 " keys, %" PRIu64 " were discarded; no older value, no deleted key\n",
            _i == 0 ? "tiered" : "leveled", count, totals.quarantined, totals.moves, totals.idle,
-           totals.backups, totals.unreadable, totals.skipped);
-    ck_assert(count < 20 || (totals.quarantined > count / 2 && totals.moves > count &&
-                             totals.idle > count && totals.skipped > count && totals.backups > 0));
+           totals.backups, totals.unreadable, totals.skipped, totals.discarded);
+    ck_assert(count < 20 ||
+              (totals.quarantined > count / 2 && totals.moves > count && totals.idle > count &&
+               totals.skipped > count && totals.backups > 0 && totals.discarded > 0));
 }

@@ -1,0 +1,671 @@
+/*
+ * 1. Read the file once, and find its whole blocks without the index. Between them lie the gaps.
+ * 2. For each key of an older table that may have had an entry in a gap, make a tombstone with the
+ *    sequence after that of the older entry.
+ * 3. Merge the whole blocks and the tombstones into the table's own run.
+ * 4. Put a report and the damaged file in lost/, and only then install the edit.
+ */
+#include "engine/compaction/discard.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/escape.h"
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "engine/compaction/merge.h"
+#include "engine/core/lost.h"
+#include "engine/plan/units.h"
+#include "engine/table/merge_iterator.h"
+#include "engine/table/open.h"
+#include "format/sstable_search.h"
+
+/* The report lists deleted keys until it has this size. */
+#define KEY_LIST_BYTES_MAX ((size_t)16 << 20)
+
+/* The user keys whose entries may have been in damaged bytes. The bounds are inclusive. */
+struct gap {
+    struct buf first_key, last_key;
+    uint64_t first_tag; /* of the last readable entry before the gap, with `first_key`; 0: none */
+    bool keeps_last;    /* no entry of `last_key` is lost */
+    uint64_t keys_deleted;
+};
+
+struct discard {
+    struct compactions *all;
+    const struct table *table;
+    struct read_state *read_state;
+    bool is_preview;
+    struct buf file;               /* empty if it is missing, or the file of another table */
+    struct sstable_reader *reader; /* NULL if the table cannot be opened */
+    bool has_filter;
+    struct buf gaps; /* an array of struct gap, in key order */
+    struct buf key_list;
+    uint64_t skipped;
+};
+
+static size_t gap_count(const struct discard *discard)
+{
+    return discard->gaps.size / sizeof(struct gap);
+}
+
+static struct gap *gap_at(const struct discard *discard, size_t at)
+{
+    return (struct gap *)(void *)discard->gaps.data + at;
+}
+
+static bool key_is(const struct buf *bound, struct varve_slice key)
+{
+    return varve_slice_compare(buf_slice(bound), key) == 0;
+}
+
+/*
+ * The whole blocks, as a forward iterator.
+ */
+
+struct block_walk {
+    struct entry_iterator base;
+    const struct discard *discard;
+    struct sstable_search search;
+    struct block_iterator block;
+    bool follows_damage; /* the current entry is the first after damaged bytes */
+    size_t next_gap;     /* the first gap that does not end before the current key */
+};
+
+/* False for an entry of another store, whose file has the same name. */
+static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
+{
+    const uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
+    return sequence >= meta->sequence_min && sequence <= meta->sequence_max &&
+           entry_key_compare(key, buf_slice(&meta->smallest)) >= 0 &&
+           entry_key_compare(key, buf_slice(&meta->largest)) <= 0;
+}
+
+/* Shows the block's current entry, or else the first of the next whole block. */
+static void walk_show(struct block_walk *walk)
+{
+    const struct entry_iterator *entry = &walk->block.base;
+    enum varve_status status = VARVE_OK;
+    walk->follows_damage = false;
+    while (status == VARVE_OK && !entry->valid) {
+        status = sstable_search_next(&walk->search);
+        if (status == VARVE_OK)
+            status = block_iterator_init(&walk->block, walk->search.block);
+        if (status == VARVE_OK)
+            block_iterator_seek_first(&walk->block);
+        walk->follows_damage = walk->search.gap_bytes > 0;
+    }
+    walk->base.valid = status == VARVE_OK && entry_belongs(&walk->discard->table->meta, entry->key);
+    walk->base.status = status == VARVE_END ? VARVE_OK : status;
+    walk->base.key = entry->key;
+    walk->base.value = entry->value;
+}
+
+static void walk_step(struct block_walk *walk)
+{
+    block_iterator_next(&walk->block);
+    walk_show(walk);
+}
+
+/* True if a newer entry of the current key may have been in the gap before it. */
+static bool walk_is_outdated(struct block_walk *walk)
+{
+    const struct varve_slice key = entry_user_key(walk->base.key);
+    for (; walk->next_gap < gap_count(walk->discard); walk->next_gap++) {
+        const struct gap *gap = gap_at(walk->discard, walk->next_gap);
+        const int order = varve_slice_compare(key, buf_slice(&gap->last_key));
+        if (order <= 0)
+            return order == 0 && !gap->keeps_last &&
+                   !(gap->first_tag != 0 && key_is(&gap->first_key, key) &&
+                     entry_key_tag(walk->base.key) >= gap->first_tag);
+    }
+    return false;
+}
+
+static void walk_skip_outdated(struct block_walk *walk)
+{
+    while (walk->base.valid && walk_is_outdated(walk))
+        walk_step(walk);
+}
+
+static void walk_seek_first(struct entry_iterator *base)
+{
+    struct block_walk *walk = container_of(base, struct block_walk, base);
+    walk_show(walk);
+    walk_skip_outdated(walk);
+}
+
+static void walk_next(struct entry_iterator *base)
+{
+    struct block_walk *walk = container_of(base, struct block_walk, base);
+    walk_step(walk);
+    walk_skip_outdated(walk);
+}
+
+static void walk_deinit(struct entry_iterator *base)
+{
+    struct block_walk *walk = container_of(base, struct block_walk, base);
+    block_iterator_deinit(&walk->block);
+    sstable_search_deinit(&walk->search);
+}
+
+/* The walk makes one pass. entry_iterator_free frees only what it has allocated. */
+static struct block_walk walk_make(const struct discard *discard)
+{
+    static const struct entry_iterator_ops ops = {
+        .seek_first = walk_seek_first, .next = walk_next, .free = walk_deinit};
+    return (struct block_walk){
+        .base.ops = &ops,
+        .discard = discard,
+        .search = {.file_id = discard->table->meta.file_id, .file = buf_slice(&discard->file)}};
+}
+
+/*
+ * The gaps.
+ */
+
+/* True if the index shows that no earlier block has the key of this entry. */
+static bool entry_is_newest(const struct discard *discard, struct varve_slice internal_key)
+{
+    const struct sstable_index *index =
+        discard->reader != NULL ? sstable_reader_index(discard->reader) : NULL;
+    const struct varve_slice key = entry_user_key(internal_key);
+    uint8_t newest[ENTRY_KEY_BYTES_MAX];
+    memcpy(newest, key.data, key.size);
+    fixed64_encode(newest + key.size,
+                   entry_tag(discard->table->meta.sequence_max, ENTRY_KIND_SEEK));
+    return index != NULL && sstable_index_find(index, varve_slice_of(newest, internal_key.size)) ==
+                                sstable_index_find(index, internal_key);
+}
+
+/* Adds the gap between two internal keys. An empty one stands for that end of the table. */
+static enum varve_status gap_add(struct discard *discard, struct varve_slice before,
+                                 struct varve_slice after)
+{
+    const size_t count = gap_count(discard);
+    const struct varve_slice first = before.size > 0 ? before : table_smallest(discard->table);
+    const struct varve_slice last = after.size > 0 ? after : table_largest(discard->table);
+    const struct gap *earlier = count > 0 ? gap_at(discard, count - 1) : NULL;
+    struct gap gap = {.first_tag = before.size > 0 ? entry_key_tag(before) : 0,
+                      .keeps_last = after.size > 0 && entry_is_newest(discard, after)};
+    /* Gaps that share a key become one, unless that key is whole. */
+    if (earlier != NULL && !earlier->keeps_last &&
+        key_is(&earlier->last_key, entry_user_key(first))) {
+        gap_at(discard, count - 1)->keeps_last = gap.keeps_last;
+        return buf_assign(&gap_at(discard, count - 1)->last_key, entry_user_key(last));
+    }
+    enum varve_status status = buf_append(&discard->gaps, &gap, sizeof gap);
+    if (status == VARVE_OK)
+        status = buf_assign(&gap_at(discard, count)->first_key, entry_user_key(first));
+    if (status == VARVE_OK)
+        status = buf_assign(&gap_at(discard, count)->last_key, entry_user_key(last));
+    return status;
+}
+
+static enum varve_status gaps_find(struct discard *discard)
+{
+    struct block_walk walk = walk_make(discard);
+    struct buf last = {0};
+    enum varve_status status = VARVE_OK;
+    for (walk_show(&walk); status == VARVE_OK && walk.base.valid; walk_step(&walk)) {
+        if (walk.follows_damage)
+            status = gap_add(discard, buf_slice(&last), walk.base.key);
+        if (status == VARVE_OK)
+            status = buf_assign(&last, walk.base.key);
+    }
+    if (status == VARVE_OK)
+        status = walk.base.status;
+    if (status == VARVE_OK && !key_is(&last, table_largest(discard->table)))
+        status = gap_add(discard, buf_slice(&last), (struct varve_slice){0});
+    walk_deinit(&walk.base);
+    buf_deinit(&last);
+    return status;
+}
+
+/* Opens the table for its index and filter, as far as these are whole. Sets *ret_is_foreign if the
+ * file is a whole table, but another one. */
+static enum varve_status reader_open(struct discard *discard, const char *path, uint64_t bytes,
+                                     bool *ret_is_foreign)
+{
+    const struct manifest_table *meta = &discard->table->meta;
+    enum varve_status status = sstable_reader_open(discard->all->core->env, path, meta->file_id,
+                                                   bytes, &discard->reader, NULL);
+    *ret_is_foreign =
+        status == VARVE_OK && !table_matches(sstable_reader_properties(discard->reader), meta);
+    if (status == VARVE_OK && !*ret_is_foreign) {
+        status = sstable_reader_load_filter(discard->reader, true, NULL);
+        discard->has_filter = status == VARVE_OK;
+    }
+    return status_is_damage(status) ? VARVE_OK : status;
+}
+
+/* A file that exists but cannot be opened is not given up: its permissions may be wrong. */
+static enum varve_status file_read(struct discard *discard)
+{
+    struct core *core = discard->all->core;
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    struct env_file *file = NULL;
+    uint64_t unreadable_end = 0;
+    bool is_foreign = false;
+    enum varve_status status =
+        filename_path(path, core->dir, FILE_TABLE, discard->table->meta.file_id);
+    if (status == VARVE_OK)
+        status = env_info(core->env, path, &info);
+    if (status == VARVE_OK)
+        status = reader_open(discard, path, info.size_bytes, &is_foreign);
+    if (status != VARVE_OK || is_foreign)
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    const size_t bytes = (size_t)min_u64(info.size_bytes, discard->table->meta.file_bytes);
+    status = buf_reserve(&discard->file, bytes);
+    if (status == VARVE_OK)
+        status = env_needed(env_open(core->env, path, ENV_OPEN_READ, &file));
+    if (status != VARVE_OK)
+        return status;
+    discard->file.size = bytes;
+    status = env_file_salvage(file, 0, discard->file.data, bytes, &unreadable_end);
+    (void)env_file_close(file); /* it was only read */
+    return status;
+}
+
+/*
+ * The tombstones, as a forward iterator.
+ */
+
+struct tombstones {
+    struct entry_iterator base;
+    struct discard *discard;
+    struct entry_iterator *older, *newer; /* all entries below the table, and all above it */
+    size_t gap;
+    struct buf key;    /* the tombstone of the last older key that was looked at */
+    struct buf target; /* for seeks */
+};
+
+/* Merges the runs that are older than the table, or else the memtables and the newer runs. */
+static enum varve_status others_open(struct discard *discard, bool older,
+                                     struct entry_iterator **ret_iterator)
+{
+    const struct read_state *read_state = discard->read_state;
+    const struct manifest_table *meta = &discard->table->meta;
+    size_t count = 0, most = 1 + read_state->waiting_count;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        most += read_state->version->levels[l].run_count;
+    struct entry_iterator **children = calloc(most, sizeof(struct entry_iterator *));
+    if (children == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; !older && status == VARVE_OK && i <= read_state->waiting_count; i++) {
+        status = memtable_iterator_new(i == 0 ? read_state->active : read_state->waiting[i - 1],
+                                       &children[count]);
+        count += status == VARVE_OK;
+    }
+    for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        for (size_t r = 0; status == VARVE_OK && r < read_state->version->levels[l].run_count;
+             r++) {
+            const struct run *run = &read_state->version->levels[l].runs[r];
+            if ((l == meta->level && run->id == meta->run_id) ||
+                run_is_older(l, run->id, discard->table) != older)
+                continue;
+            status = run_iterator_new(discard->all->tables, run, false, &children[count]);
+            /* Newer entries only make the report more exact. */
+            if (status == VARVE_OK && (!older || discard->is_preview))
+                run_iterator_skip_damage(children[count], &discard->skipped);
+            count += status == VARVE_OK;
+        }
+    if (status == VARVE_OK)
+        status = merge_iterator_new(children, count, ret_iterator);
+    else
+        while (count > 0)
+            entry_iterator_free(children[--count]);
+    free(children);
+    return status;
+}
+
+static enum varve_status key_make(struct buf *key, struct varve_slice user_key, uint64_t tag)
+{
+    enum varve_status status = buf_assign(key, user_key);
+    return status == VARVE_OK ? buf_append_fixed64(key, tag) : status;
+}
+
+static enum varve_status tombstones_seek(struct tombstones *it, struct entry_iterator *in,
+                                         struct varve_slice user_key)
+{
+    enum varve_status status = key_make(&it->target, user_key, UINT64_MAX);
+    if (status != VARVE_OK)
+        return status;
+    in->ops->seek(in, buf_slice(&it->target));
+    return in->status;
+}
+
+/* Counts and lists the key, unless what can be read replaces or deletes it anyway. */
+static enum varve_status key_account(struct tombstones *it, struct gap *gap, struct varve_slice key)
+{
+    struct buf *list = &it->discard->key_list;
+    char text[4 * VARVE_KEY_BYTES_MAX];
+    if ((gap->first_tag != 0 && key_is(&gap->first_key, key)) ||
+        range_view_hides(read_state_ranges(it->discard->read_state, ENTRY_SEQUENCE_MAX), key,
+                         entry_tag_sequence(entry_key_tag(it->older->key))))
+        return VARVE_OK;
+    enum varve_status status = tombstones_seek(it, it->newer, key);
+    if (status != VARVE_OK ||
+        (it->newer->valid && varve_slice_compare(entry_user_key(it->newer->key), key) == 0))
+        return status;
+    gap->keys_deleted++;
+    if (it->discard->is_preview || list->size >= KEY_LIST_BYTES_MAX)
+        return VARVE_OK;
+    const size_t size = escape_write(text, sizeof text, key, ESCAPE_TEXT);
+    return buf_append_format(list, "deleted: \"%.*s\"\n", (int)size, text);
+}
+
+/* True if the table may have hidden the current entry of `older`, the newest of its key there. */
+static bool older_was_hidden(const struct tombstones *it)
+{
+    const struct discard *discard = it->discard;
+    const uint64_t tag = entry_key_tag(it->older->key);
+    return entry_tag_kind(tag) != ENTRY_DELETE &&
+           entry_tag_sequence(tag) < discard->table->meta.sequence_max &&
+           (!discard->has_filter ||
+            sstable_reader_may_contain(discard->reader,
+                                       hash_slice(entry_user_key(it->older->key))));
+}
+
+static bool discard_is_cancelled(void *context)
+{
+    const struct discard *discard = context;
+    struct core *core = discard->all->core;
+    return discard->is_preview ? core_check_interrupted(core) != VARVE_OK : core_is_closing(core);
+}
+
+/* Moves `older` on by one entry or to the next gap. Sets *ret_found if it leaves an entry that
+ * needs a tombstone, which is then in `key`. */
+static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
+{
+    struct entry_iterator *older = it->older;
+    struct gap *gap = gap_at(it->discard, it->gap);
+    const int order =
+        older->valid ? varve_slice_compare(entry_user_key(older->key), buf_slice(&gap->last_key))
+                     : 1;
+    if (order > 0 || (order == 0 && gap->keeps_last))
+        return ++it->gap < gap_count(it->discard)
+                   ? tombstones_seek(it, older, buf_slice(&gap[1].first_key))
+                   : VARVE_OK;
+    const struct varve_slice key = entry_user_key(older->key);
+    enum varve_status status = discard_is_cancelled(it->discard) ? VARVE_CLOSED : VARVE_OK;
+    if (status == VARVE_OK &&
+        (it->key.size == 0 || varve_slice_compare(entry_user_key(buf_slice(&it->key)), key) < 0)) {
+        const uint64_t sequence = entry_tag_sequence(entry_key_tag(older->key));
+        *ret_found = older_was_hidden(it);
+        status = key_make(&it->key, key, entry_tag(sequence + 1, ENTRY_DELETE));
+        if (status == VARVE_OK && *ret_found)
+            status = key_account(it, gap, key);
+    }
+    if (status != VARVE_OK)
+        return status;
+    older->ops->next(older);
+    return older->status;
+}
+
+static void tombstones_next(struct entry_iterator *base)
+{
+    struct tombstones *it = container_of(base, struct tombstones, base);
+    bool found = false;
+    while (base->status == VARVE_OK && !found && it->gap < gap_count(it->discard))
+        base->status = tombstones_step(it, &found);
+    base->valid = base->status == VARVE_OK && found;
+    base->key = buf_slice(&it->key);
+}
+
+static void tombstones_seek_first(struct entry_iterator *base)
+{
+    struct tombstones *it = container_of(base, struct tombstones, base);
+    base->status = others_open(it->discard, true, &it->older);
+    if (base->status == VARVE_OK)
+        base->status = others_open(it->discard, false, &it->newer);
+    if (base->status == VARVE_OK && gap_count(it->discard) > 0)
+        base->status =
+            tombstones_seek(it, it->older, buf_slice(&gap_at(it->discard, 0)->first_key));
+    tombstones_next(base);
+}
+
+static void tombstones_deinit(struct entry_iterator *base)
+{
+    struct tombstones *it = container_of(base, struct tombstones, base);
+    entry_iterator_free(it->older);
+    entry_iterator_free(it->newer);
+    buf_deinit(&it->key);
+    buf_deinit(&it->target);
+}
+
+/* Like walk_make. */
+static struct tombstones tombstones_make(struct discard *discard)
+{
+    static const struct entry_iterator_ops ops = {
+        .seek_first = tombstones_seek_first, .next = tombstones_next, .free = tombstones_deinit};
+    return (struct tombstones){.base.ops = &ops, .discard = discard};
+}
+
+/*
+ * Reports.
+ */
+
+static enum varve_status losses_append(const struct discard *discard, struct buf *losses)
+{
+    const struct manifest_table *meta = &discard->table->meta;
+    struct buf added = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < gap_count(discard); i++) {
+        const struct gap *gap = gap_at(discard, i);
+        const struct varve_loss loss = {.table = meta->file_id,
+                                        .first_revision = meta->sequence_min,
+                                        .last_revision = meta->sequence_max,
+                                        .keys_deleted = gap->keys_deleted,
+                                        .first_key.size = gap->first_key.size,
+                                        .last_key.size = gap->last_key.size};
+        status = buf_append(&added, &loss, sizeof loss);
+        if (status == VARVE_OK)
+            status = buf_append_slice(&added, buf_slice(&gap->first_key));
+        if (status == VARVE_OK)
+            status = buf_append_slice(&added, buf_slice(&gap->last_key));
+    }
+    if (status == VARVE_OK)
+        status = buf_append_slice(losses, buf_slice(&added)); /* all of them, or none */
+    buf_deinit(&added);
+    return status;
+}
+
+void discard_losses_tell(struct varve_slice losses, varve_loss_fn each, void *context)
+{
+    for (size_t at = 0; at < losses.size;) {
+        struct varve_loss loss;
+        memcpy(&loss, losses.data + at, sizeof loss);
+        loss.first_key.data = losses.data + at + sizeof loss;
+        loss.last_key.data = loss.first_key.data + loss.first_key.size;
+        at += sizeof loss + loss.first_key.size + loss.last_key.size;
+        each(context, &loss);
+    }
+}
+
+static enum varve_status report_write(const struct discard *discard)
+{
+    const struct manifest_table *meta = &discard->table->meta;
+    struct buf report = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < gap_count(discard); i++) {
+        const struct gap *gap = gap_at(discard, i);
+        char text[80];
+        snprintf(text, sizeof text, "discarded, and %" PRIu64 " older values deleted",
+                 gap->keys_deleted);
+        const struct finding finding = {.kind = FILE_TABLE,
+                                        .id = meta->file_id,
+                                        .text = text,
+                                        .is_loss = true,
+                                        .first_revision = meta->sequence_min,
+                                        .last_revision = meta->sequence_max,
+                                        .first_key = buf_slice(&gap->first_key),
+                                        .last_key = buf_slice(&gap->last_key)};
+        status = finding_describe(&finding, &report);
+        if (status == VARVE_OK)
+            status = buf_append_byte(&report, '\n');
+    }
+    if (status == VARVE_OK)
+        status = buf_append_slice(&report, buf_slice(&discard->key_list));
+    if (status == VARVE_OK && discard->key_list.size >= KEY_LIST_BYTES_MAX)
+        status = buf_append_format(&report, "further keys are not listed\n");
+    if (status == VARVE_OK)
+        status = lost_report_write(&discard->all->core->home, "discarded", meta->file_id,
+                                   buf_slice(&report));
+    buf_deinit(&report);
+    return status;
+}
+
+/* Gives the damaged file a second name in lost/, if it exists and the file system has links. */
+static void file_keep(const struct discard *discard)
+{
+    struct core *core = discard->all->core;
+    char dir[FILENAME_BYTES_MAX], from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    struct env *lost = NULL;
+    const uint64_t id = discard->table->meta.file_id;
+    enum varve_status status = store_dir_hold_lost(&core->home, dir, &lost);
+    if (status == VARVE_OK)
+        status = filename_path(from, core->dir, FILE_TABLE, id);
+    if (status == VARVE_OK)
+        status = filename_path(to, dir, FILE_TABLE, id);
+    if (status == VARVE_OK)
+        status = env_link(lost, from, to);
+    if (status == VARVE_OK)
+        status = env_sync_dir(lost, dir);
+    if (lost != NULL)
+        env_release_dir(lost);
+    if (status != VARVE_OK && status != VARVE_EXISTS)
+        log_write(&core->log, VARVE_LOG_WARNING, "table %" PRIu64 " is not kept in lost/: %s", id,
+                  status_reason(status));
+}
+
+/*
+ * Discarding.
+ */
+
+static enum varve_status discard_begin(struct discard *discard)
+{
+    enum varve_status status = file_read(discard);
+    return status == VARVE_OK ? gaps_find(discard) : status;
+}
+
+static void discard_deinit(struct discard *discard)
+{
+    for (size_t i = 0; i < gap_count(discard); i++) {
+        buf_deinit(&gap_at(discard, i)->first_key);
+        buf_deinit(&gap_at(discard, i)->last_key);
+    }
+    buf_deinit(&discard->gaps);
+    buf_deinit(&discard->key_list);
+    buf_deinit(&discard->file);
+    sstable_reader_free(discard->reader);
+}
+
+static enum varve_status outputs_write(struct discard *discard, struct manifest_edit *edit)
+{
+    const struct manifest_table *meta = &discard->table->meta;
+    struct block_walk walk = walk_make(discard);
+    struct tombstones tombstones = tombstones_make(discard);
+    struct entry_iterator *inputs[] = {&walk.base, &tombstones.base};
+    struct merge_job job = {
+        .core = discard->all->core,
+        .versions = discard->all->versions,
+        .keep = version_set_keep(discard->all->versions),
+        .level = meta->level,
+        .run_id = meta->run_id,
+        .table_bytes = discard->all->core->options.table_bytes,
+        .time_min_ms = meta->time_min_ms,
+        .time_max_ms = meta->time_max_ms,
+        .cancelled = discard_is_cancelled,
+        .context = discard,
+    };
+    enum varve_status status = merge_iterator_new(inputs, ARRAY_COUNT(inputs), &job.input);
+    if (status == VARVE_OK)
+        status = merge_run(&job, edit);
+    /* An older table that cannot be read has been reported as a suspect. */
+    if (status_is_damage(status) && status == tombstones.base.status)
+        status = status_raise(VARVE_CORRUPT);
+    entry_iterator_free(job.input);
+    return status;
+}
+
+static enum varve_status outputs_install(struct discard *discard, struct manifest_edit *edit,
+                                         struct buf *losses)
+{
+    const struct manifest_table *meta = &discard->table->meta;
+    const size_t told = losses->size;
+    enum varve_status status = merge_outputs_verify(discard->all->core, edit);
+    if (status == VARVE_OK)
+        status = manifest_edit_remove_table(edit, meta->level, meta->file_id);
+    if (status == VARVE_OK)
+        status = losses_append(discard, losses);
+    if (status == VARVE_OK && gap_count(discard) > 0)
+        status = report_write(discard);
+    if (status == VARVE_OK && gap_count(discard) > 0)
+        file_keep(discard);
+    if (status == VARVE_OK)
+        status = version_set_install(discard->all->versions, edit, NULL);
+    if (status != VARVE_OK) {
+        losses->size = told;
+        version_set_drop_outputs(discard->all->versions, edit, status);
+    }
+    return status;
+}
+
+enum varve_status discard_table(struct compactions *compactions, const struct table *table,
+                                struct buf *losses)
+{
+    struct discard discard = {.all = compactions, .table = table};
+    struct manifest_edit edit = {0};
+    uint64_t sequence = 0;
+    discard.read_state = read_state_slot_acquire(&compactions->versions->read_state, &sequence);
+    enum varve_status status = discard_begin(&discard);
+    if (status == VARVE_OK)
+        status = outputs_write(&discard, &edit);
+    if (status == VARVE_OK)
+        status = outputs_install(&discard, &edit, losses);
+    if (status == VARVE_OK)
+        log_write(&compactions->core->log, VARVE_LOG_WARNING,
+                  "replaced the damaged table %" PRIu64 ": %s", table->meta.file_id,
+                  gap_count(&discard) > 0 ? "data is lost, and lost/ has a report"
+                                          : "all its entries were readable");
+    manifest_edit_deinit(&edit);
+    discard_deinit(&discard);
+    read_state_unref(discard.read_state);
+    return status;
+}
+
+static enum varve_status table_preview(struct discard *discard, struct buf *losses)
+{
+    struct tombstones tombstones = tombstones_make(discard);
+    enum varve_status status = discard_begin(discard);
+    if (status != VARVE_OK)
+        return status;
+    for (tombstones_seek_first(&tombstones.base); tombstones.base.valid;)
+        tombstones_next(&tombstones.base);
+    status = tombstones.base.status;
+    tombstones_deinit(&tombstones.base);
+    return status == VARVE_OK ? losses_append(discard, losses) : status;
+}
+
+enum varve_status discard_preview(struct compactions *compactions, struct buf *losses)
+{
+    uint64_t sequence = 0;
+    enum varve_status status = VARVE_OK;
+    struct read_state *read_state =
+        read_state_slot_acquire(&compactions->versions->read_state, &sequence);
+    const struct table_list *tables = &read_state->version->by_id;
+    for (size_t i = 0; status == VARVE_OK && i < tables->count; i++) {
+        struct discard discard = {.all = compactions,
+                                  .table = tables->tables[i],
+                                  .read_state = read_state,
+                                  .is_preview = true};
+        if (table_is_quarantined(discard.table))
+            status = table_preview(&discard, losses);
+        discard_deinit(&discard);
+    }
+    read_state_unref(read_state);
+    return status;
+}
