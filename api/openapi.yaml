@@ -200,10 +200,12 @@ paths:
 
         With a time to live (`ttl`: a member of JSON, a parameter with raw bytes) the key is absent
         for every later read from `expires_at` on: that is so many whole seconds after the write is
-        accepted, rounded up to the next full second. A write without one clears it.
+        accepted, rounded up to the next full second. `ttl_ms`, in its place, is exact to the
+        millisecond. A write without either clears the expiry.
       parameters: &putParameters
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/ttlMs'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/requestId'
@@ -218,6 +220,9 @@ paths:
               base64:
                 summary: Base64, for an hour
                 value: {value: QWRh, ttl: 3600}
+              lock:
+                summary: For a quarter of a second
+                value: {value: '', ttl_ms: 250}
           application/octet-stream:
             schema: {type: string, format: binary}
             example: Ada
@@ -543,7 +548,9 @@ paths:
 
                 The stream of a range can be sent as it is, in parts if it exceeds a limit: a line
                 without `op` is an item to put. Its `revision` is ignored, and it expires at its
-                `expires_at`. A StreamEnd is no operation; it may only be the last line, and is
+                `expires_at_ms`, or else its `expires_at`.
+
+                A StreamEnd is no operation; it may only be the last line, and is
                 refused if it is `truncated` or if its `count` is not that of the lines before it.
                 So parts are sent without it.
             example: |
@@ -961,6 +968,11 @@ components:
       in: query
       description: Seconds to live of raw bytes; JSON has a member.
       schema: {$ref: '#/components/schemas/Ttl'}
+    ttlMs:
+      name: ttl_ms
+      in: query
+      description: Milliseconds to live of raw bytes; JSON has a member. Not with ttl.
+      schema: {$ref: '#/components/schemas/TtlMs'}
     ifMatchOfGet:
       name: If-Match
       in: header
@@ -1071,12 +1083,23 @@ components:
       minimum: 1
       maximum: 315360000
       description: Seconds to live.
+    TtlMs:
+      type: integer
+      format: int64
+      minimum: 1
+      maximum: 315360000000
+      description: Milliseconds to live; not with ttl.
+    ExpiresAtMs:
+      type: integer
+      format: int64
+      minimum: 1
+      description: The exact time in Unix milliseconds. Only there if `expires_at` is rounded.
     ExpiresAt:
       type: integer
       minimum: 1
       description: |
-        Unix seconds, from which on the key is absent. Not there if it never expires. If the server's
-        clock is set, the key keeps the time that it has left, and this changes.
+        Unix seconds, rounded up, from which on the key is absent. Not there if it never expires. If
+        the server's clock is set, the key keeps the time that it has left, and this changes.
     OneKey:
       description: Text that is UTF-8 without NUL, or base64url; its padding may be left out.
       type: object
@@ -1103,6 +1126,7 @@ components:
         size: {type: integer, minimum: 0, description: Bytes of the value.}
         revision: {$ref: '#/components/schemas/Revision'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
+        expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
     PrefixItem:
       description: All keys that begin with it.
@@ -1125,6 +1149,7 @@ components:
         encoding: {$ref: '#/components/schemas/Encoding'}
         revision: {$ref: '#/components/schemas/Revision'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
+        expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
     Put:
       allOf:
@@ -1135,6 +1160,7 @@ components:
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
         ttl: {$ref: '#/components/schemas/Ttl'}
+        ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       additionalProperties: false
     Page:
       type: object
@@ -1206,6 +1232,7 @@ components:
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
         ttl: {$ref: '#/components/schemas/Ttl'}
+        ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
     DeleteOp:
       allOf:
@@ -1262,6 +1289,7 @@ components:
                   encoding: {$ref: '#/components/schemas/Encoding'}
                   revision: {$ref: '#/components/schemas/Revision'}
                   expires_at: {$ref: '#/components/schemas/ExpiresAt'}
+                  expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
                 additionalProperties: false
       additionalProperties: false
     Health:

@@ -17,7 +17,7 @@ NDJSON = "application/x-ndjson"
 # Operations that take the key from the query need one.
 QUERY_KEYS = {"key": "user/1"}
 # Parameters that are only valid together with a certain body or Accept field.
-COMPANIONS = {"ttl": {"body": RAW}, "skip_damaged": {"accept": NDJSON}}
+COMPANIONS = {"ttl": {"body": RAW}, "ttl_ms": {"body": RAW}, "skip_damaged": {"accept": NDJSON}}
 # Invalid values of these parameters cause no error: the server generates a new id.
 NEVER_REFUSED = {"X-Request-Id"}
 

@@ -7,6 +7,7 @@
  */
 #include "service/body/json_reader.h"
 
+#include <inttypes.h>
 #include <jansson.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -135,25 +136,32 @@ bool json_member_is(const struct json_member *member, const char *text)
     return member->kind == JSON_MEMBER_STRING && slice_is(member->text, text);
 }
 
+#define MEMBER(name) #name, sizeof #name - 1, offsetof(struct json_members, name)
+static const struct {
+    const char *name;
+    size_t size;
+    size_t offset;
+    bool in_put; /* also a member of a PUT body */
+} known_members[] = {
+    {MEMBER(value), true},          {MEMBER(op), false},         {MEMBER(key), false},
+    {MEMBER(key64), false},         {MEMBER(ttl), true},         {MEMBER(encoding), true},
+    {MEMBER(revision), false},      {MEMBER(expires_at), false}, {MEMBER(ttl_ms), true},
+    {MEMBER(expires_at_ms), false},
+};
+#undef MEMBER
+
+static struct json_member *member_at(struct json_members *members, size_t index)
+{
+    return (struct json_member *)(void *)((char *)members + known_members[index].offset);
+}
+
 struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
                                       bool is_operation)
 {
-#define MEMBER(name) #name, sizeof #name - 1, offsetof(struct json_members, name)
-    static const struct {
-        const char *name;
-        size_t size;
-        size_t offset;
-        bool in_put; /* also a member of a PUT body */
-    } known[] = {
-        {MEMBER(value), true},     {MEMBER(op), false},         {MEMBER(key), false},
-        {MEMBER(key64), false},    {MEMBER(ttl), true},         {MEMBER(encoding), true},
-        {MEMBER(revision), false}, {MEMBER(expires_at), false},
-    };
-#undef MEMBER
-    for (size_t i = 0; i < ARRAY_COUNT(known); i++) {
-        if (name.size == known[i].size && (is_operation || known[i].in_put) &&
-            memcmp(name.data, known[i].name, name.size) == 0)
-            return (struct json_member *)(void *)((char *)members + known[i].offset);
+    for (size_t i = 0; i < ARRAY_COUNT(known_members); i++) {
+        if (name.size == known_members[i].size && (is_operation || known_members[i].in_put) &&
+            memcmp(name.data, known_members[i].name, name.size) == 0)
+            return member_at(members, i);
     }
     return NULL;
 }
@@ -305,11 +313,8 @@ enum varve_status json_reader_read_members(struct json_reader *reader, struct va
 
 void json_members_deinit(struct json_members *members)
 {
-    struct json_member *all[] = {&members->op,       &members->key,       &members->key64,
-                                 &members->value,    &members->encoding,  &members->ttl,
-                                 &members->revision, &members->expires_at};
-    for (size_t i = 0; i < ARRAY_COUNT(all); i++)
-        json_decref(all[i]->owned);
+    for (size_t i = 0; i < ARRAY_COUNT(known_members); i++)
+        json_decref(member_at(members, i)->owned);
 }
 
 bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
@@ -372,17 +377,40 @@ void json_reader_read_value(struct json_reader *reader, const char *parent,
         *ret_value = value;
 }
 
-void json_reader_read_ttl(struct json_reader *reader, const char *parent,
-                          const struct json_member *ttl, uint64_t *ret_ttl_s)
+/* Returns the member's number, or 0 if it is absent or invalid. */
+static uint64_t read_time(struct json_reader *reader, const char *parent, const char *name,
+                          const struct json_member *member, uint64_t max, const char *unit)
 {
-    if (!json_member_is_given(ttl))
-        return;
-    int64_t seconds = ttl->number; /* 0 if it is not an integer */
-    if (seconds < 1 || seconds > LIMIT_TTL_S)
-        json_reader_complain(reader, parent, "ttl",
-                             "\"ttl\" must be an integer from 1 to %u, in seconds", LIMIT_TTL_S);
-    else
-        *ret_ttl_s = (uint64_t)seconds;
+    if (!json_member_is_given(member) || reader->full)
+        return 0;
+    if (member->number >= 1 && (uint64_t)member->number <= max) /* 0 if it is not an integer */
+        return (uint64_t)member->number;
+    json_reader_complain(reader, parent, name,
+                         "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s", name, max, unit);
+    return 0;
+}
+
+void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
+                               const struct json_members *members, struct lifetime *ret_lifetime)
+{
+    struct lifetime life = {0};
+    life.ttl_s = read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
+    life.ttl_ms =
+        read_time(reader, parent, "ttl_ms", &members->ttl_ms, LIMIT_TTL_MS, "milliseconds");
+    life.expires_at_s = read_time(reader, parent, "expires_at", &members->expires_at,
+                                  LIMIT_EXPIRES_AT_S, "unix seconds");
+    life.expires_at_ms = read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
+                                   LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+    if (life.expires_at_ms > 0)
+        life.expires_at_s = 0; /* an item has both if the seconds are rounded */
+    const char *last = life.expires_at_ms > 0  ? "expires_at_ms"
+                       : life.expires_at_s > 0 ? "expires_at"
+                                               : "ttl_ms";
+    if ((life.ttl_s > 0) + (life.ttl_ms > 0) + (life.expires_at_s + life.expires_at_ms > 0) > 1 &&
+        !reader->full)
+        json_reader_complain(reader, parent, last, "\"%s\" and \"%s\" cannot be combined",
+                             life.ttl_s > 0 ? "ttl" : "ttl_ms", last);
+    *ret_lifetime = life;
 }
 
 /* jansson checks the syntax. The nesting depth and the number of values are checked first, because

@@ -91,7 +91,8 @@ bool json_member_is(const struct json_member *member, const char *text);
 
 /* The members of an operation, or of a PUT body. */
 struct json_members {
-    struct json_member op, key, key64, value, encoding, ttl, revision, expires_at;
+    struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, expires_at,
+        expires_at_ms;
 };
 /* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
  * names of a batch operation instead of those of a PUT body. */
@@ -115,7 +116,14 @@ bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
 void json_reader_read_value(struct json_reader *reader, const char *parent,
                             const struct json_members *members, struct buf *bytes,
                             struct varve_slice *ret_value);
-void json_reader_read_ttl(struct json_reader *reader, const char *parent,
-                          const struct json_member *ttl, uint64_t *ret_ttl_s);
+
+/* How long a client wants a value to live. At most one member is set; none means for ever. */
+struct lifetime {
+    uint64_t ttl_s, ttl_ms;
+    uint64_t expires_at_s, expires_at_ms; /* Unix time */
+};
+/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `reader`. */
+void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
+                               const struct json_members *members, struct lifetime *ret_lifetime);
 
 #endif

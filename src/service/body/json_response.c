@@ -74,17 +74,19 @@ static void write_revision(struct json_writer *w, uint64_t revision)
     json_member_uint(w, "revision", revision);
 }
 
-static void write_expiry(struct json_writer *w, uint64_t expires_at)
+static void write_expiry(struct json_writer *w, uint64_t ms)
 {
-    if (expires_at == 0)
-        return;
-    json_member_uint(w, "expires_at", expires_at);
+    bool is_rounded = ms % 1000 != 0 && ms != UINT64_MAX; /* which stands for any later time */
+    if (ms > 0)
+        json_member_uint(w, "expires_at", ms / 1000 + is_rounded);
+    if (is_rounded)
+        json_member_uint(w, "expires_at_ms", ms);
 }
 
 static void write_stamp(struct json_writer *w, struct json_stamp stamp)
 {
     write_revision(w, stamp.revision);
-    write_expiry(w, stamp.expires_at);
+    write_expiry(w, stamp.expires_at_ms);
 }
 
 static void write_item(struct json_writer *w, struct varve_slice key, struct varve_slice value,
@@ -401,7 +403,7 @@ enum varve_status json_results_add_get(struct json_results *results, struct varv
         if (json_writer_status(&w) == VARVE_OK)
             w.status = buf_append(&results->holes, &hole, sizeof hole);
     }
-    write_expiry(&w, stamp.expires_at);
+    write_expiry(&w, stamp.expires_at_ms);
     return end_result(results, &w);
 }
 

@@ -18,7 +18,9 @@
 /* A value's revision and expiry time. */
 struct json_stamp {
     uint64_t revision;
-    uint64_t expires_at; /* unix seconds; 0: never, and the member is omitted */
+    /* Unix milliseconds; 0: never. "expires_at" has the seconds, rounded up. If they are rounded,
+     * "expires_at_ms" follows. */
+    uint64_t expires_at_ms;
 };
 
 /* Appends {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}. If the key is not text,

@@ -17,11 +17,12 @@
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_JSON_DEPTH 64u                      /* nesting depth of arrays and objects */
 #define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */
-#define LIMIT_JSON_VALUES 200000u              /* brackets and commas in a body; 413 if exceeded */
-#define LIMIT_BATCH_OPS 10000u                 /* operations in a batch; 413 if exceeded */
-#define LIMIT_INLINE_JSON_BYTES (64u << 10)    /* JSON above this size is handled by a worker */
-#define LIMIT_BATCH_ATTEMPTS 20u               /* tries of a conflicting batch before a 503 */
-#define LIMIT_TTL_S 315360000u                 /* ten years */
+#define LIMIT_JSON_VALUES 200000u           /* brackets and commas in a body; 413 if exceeded */
+#define LIMIT_BATCH_OPS 10000u              /* operations in a batch; 413 if exceeded */
+#define LIMIT_INLINE_JSON_BYTES (64u << 10) /* JSON above this size is handled by a worker */
+#define LIMIT_BATCH_ATTEMPTS 20u            /* tries of a conflicting batch before a 503 */
+#define LIMIT_TTL_S 315360000u              /* ten years */
+#define LIMIT_TTL_MS (UINT64_C(1000) * LIMIT_TTL_S)
 #define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies count against the body budget */
 #define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
 #define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */

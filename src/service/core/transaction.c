@@ -215,6 +215,8 @@ static bool may_read_on(void *context, size_t bytes)
 static enum varve_status add_write(struct transaction *transaction,
                                    const struct transaction_write *write)
 {
+    if (write->value.size > transaction->max_value_bytes)
+        return VARVE_TOO_LARGE;
     enum varve_status status = admit(transaction->work, write->key, NULL);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
@@ -227,10 +229,16 @@ static enum varve_status add_write(struct transaction *transaction,
 enum varve_status transaction_put(struct transaction *transaction, struct varve_slice key,
                                   struct varve_slice value, uint64_t expires_at)
 {
-    if (value.size > transaction->max_value_bytes)
-        return VARVE_TOO_LARGE;
     return add_write(transaction, &(struct transaction_write){
                                       .key = key, .value = value, .expires_at = expires_at});
+}
+
+enum varve_status transaction_put_ms(struct transaction *transaction, struct varve_slice key,
+                                     struct varve_slice value, uint64_t expires_at_ms)
+{
+    struct transaction_write write = {
+        .key = key, .value = value, .expires_at = expires_at_ms, .in_ms = true};
+    return add_write(transaction, &write);
 }
 
 enum varve_status transaction_delete(struct transaction *transaction, struct varve_slice key)
@@ -299,19 +307,28 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     return status;
 }
 
+/* Returns the expiry that a read of the committed write would show; 0: never. */
+static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_write *write)
+{
+    if (write->expires_at == 0 || write->in_ms)
+        return write->expires_at == 0 ? 0 : varve_expiry_unix_ms(db, write->expires_at);
+    uint64_t seconds = varve_expiry_unix_s(db, write->expires_at);
+    return seconds <= UINT64_MAX / 1000 ? seconds * 1000 : UINT64_MAX;
+}
+
 static enum varve_status read_written(struct transaction *transaction, size_t at,
                                       struct varve_value *ret_value)
 {
     const struct transaction_write *write = &writes_of(transaction)[at];
     if (at < transaction->depends_on)
         transaction->depends_on = at;
-    uint64_t expires_at =
-        write->expires_at > 0 ? varve_expiry_unix_s(transaction->db, write->expires_at) : 0;
-    if (write->is_delete ||
-        (expires_at > 0 && expires_at <= varve_store_time_ms(transaction->db) / 1000))
+    uint64_t ms = unix_expiry_ms(transaction->db, write);
+    if (write->is_delete || (ms > 0 && ms <= varve_store_time_ms(transaction->db)))
         return VARVE_NOT_FOUND;
-    *ret_value = (struct varve_value){
-        .data = write->value, .revision = TRANSACTION_OWN_REVISION, .expires_at = expires_at};
+    *ret_value = (struct varve_value){.data = write->value,
+                                      .revision = TRANSACTION_OWN_REVISION,
+                                      .expires_at = ms / 1000 + (ms % 1000 != 0),
+                                      .expires_at_ms = ms};
     work_charge(transaction->work, write->value.size);
     return VARVE_OK;
 }
@@ -424,6 +441,9 @@ enum varve_status transaction_fill(const struct transaction *transaction,
         const struct transaction_write *write = &writes_of(transaction)[i];
         if (write->is_delete)
             status = varve_batch_delete(*batch, write->key);
+        else if (write->expires_at > 0 && write->in_ms)
+            status =
+                varve_batch_put_expiring_ms(*batch, write->key, write->value, write->expires_at);
         else if (write->expires_at > 0)
             status = varve_batch_put_expiring(*batch, write->key, write->value, write->expires_at);
         else

@@ -50,7 +50,8 @@ struct transaction {
 /* A put or a delete. */
 struct transaction_write {
     struct varve_slice key, value;
-    uint64_t expires_at; /* for varve_batch_put_expiring; 0: never */
+    uint64_t expires_at; /* for varve_batch_put_expiring or its _ms variant; 0: never */
+    bool in_ms;
     bool is_delete;
 };
 
@@ -91,6 +92,10 @@ MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
                                              struct varve_slice key, struct varve_slice value,
                                              uint64_t expires_at);
+/* The same with milliseconds, as for varve_batch_put_expiring_ms. */
+MUST_CHECK enum varve_status transaction_put_ms(struct transaction *transaction,
+                                                struct varve_slice key, struct varve_slice value,
+                                                uint64_t expires_at_ms);
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 

@@ -15,6 +15,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
+#include "service/body/json_reader.h"
 #include "service/body/json_response.h"
 #include "service/core/transaction.h"
 #include "service/http/daemon.h"
@@ -128,7 +129,9 @@ struct exchange {
     enum representation representation; /* format of a write's body or a read's response */
     enum value_encoding encoding;
     enum varve_sync sync;
-    uint64_t ttl_s; /* 0: none */
+    struct lifetime lifetime;
+    uint64_t accepted_s,
+        accepted_ms; /* where times to live begin; 0 until exchange_put needs them */
     struct json_results results;
     void *state; /* owned: state of the handler; may be NULL */
     void (*free_state)(void *state);
@@ -193,6 +196,11 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
 
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
+
+/* Like transaction_put, for a task. All times to live of a request begin at the same moment. */
+MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key,
+                                          struct varve_slice value,
+                                          const struct lifetime *lifetime);
 
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
  * resulting status. */

@@ -24,10 +24,9 @@
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     bool writes, reads, checks;
-    uint64_t accepted_at; /* base time for TTLs, from varve_expiry_after */
-    unsigned conflicts;   /* commits that failed because of reads only */
-    bool has_begun;       /* this attempt has its snapshot and its checks */
-    size_t done;          /* operations executed in this attempt */
+    unsigned conflicts; /* commits that failed because of reads only */
+    bool has_begun;     /* this attempt has its snapshot and its checks */
+    size_t done;        /* operations executed in this attempt */
 };
 
 static void free_batch(void *state)
@@ -51,7 +50,7 @@ static enum varve_status get(struct exchange *exchange, const struct batch_op *o
 {
     struct varve_value value = {0};
     enum varve_status status = transaction_read(&exchange->transaction, op->key, &value);
-    struct json_stamp stamp = {.revision = value.revision, .expires_at = value.expires_at};
+    struct json_stamp stamp = {.revision = value.revision, .expires_at_ms = value.expires_at_ms};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = JSON_REVISION_OF_BATCH;
     if (status == VARVE_NOT_FOUND) {
@@ -68,13 +67,11 @@ static enum varve_status get(struct exchange *exchange, const struct batch_op *o
 
 static enum varve_status execute_op(struct exchange *exchange, const struct batch_op *op)
 {
-    const struct batch *batch = exchange->state;
     struct transaction *transaction = &exchange->transaction;
     enum varve_status status = VARVE_OK;
     switch (op->kind) {
     case BATCH_PUT:
-        status = transaction_put(transaction, op->key, op->value,
-                                 op->ttl_s > 0 ? batch->accepted_at + op->ttl_s : op->expires_at);
+        status = exchange_put(exchange, op->key, op->value, &op->lifetime);
         return status == VARVE_OK ? json_results_add_put(&exchange->results) : status;
     case BATCH_DELETE:
         status = transaction_delete(transaction, op->key);
@@ -278,7 +275,6 @@ static enum exchange_step handle_batch(struct exchange *exchange)
     struct batch *batch = calloc(1, sizeof *batch);
     if (batch == NULL)
         return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
-    batch->accepted_at = varve_expiry_after(exchange->db, 0);
     exchange->state = batch;
     exchange->free_state = free_batch;
     exchange->needs_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;

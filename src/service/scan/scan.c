@@ -128,7 +128,7 @@ static struct json_stamp stamp_of(const struct varve_iterator *iterator)
 {
     return (struct json_stamp){
         .revision = varve_iterator_revision(iterator),
-        .expires_at = varve_iterator_expires_at(iterator),
+        .expires_at_ms = varve_iterator_expires_at_ms(iterator),
     };
 }
 

@@ -1,5 +1,6 @@
-"""Keys that expire: `ttl` in requests and `expires_at` in responses."""
+"""Keys that expire: `ttl` and `ttl_ms` in requests, and the times in responses."""
 
+import json
 import time
 
 from harness import Case, b64, percent
@@ -7,6 +8,7 @@ from harness import Case, b64, percent
 RAW = [("Content-Type", "application/octet-stream")]
 TTL_MAX = 315360000
 LONG = 1000
+NDJSON = "application/x-ndjson"
 
 
 class Expiry(Case):
@@ -113,3 +115,72 @@ class Expiry(Case):
         answer = self.request("PUT", target, b"again", RAW + [("If-None-Match", "*")])
         self.assertEqual(answer.status, 200)
         self.assertNotIn("expires_at", self.item("a"))
+
+
+class Milliseconds(Case):
+    def expiry(self, item):
+        """The exact time of an item. It has expires_at_ms exactly if expires_at is rounded."""
+        ms = item.get("expires_at_ms", item["expires_at"] * 1000)
+        self.assertEqual((item["expires_at"], "expires_at_ms" in item),
+                         (-(-ms // 1000), ms % 1000 > 0))
+        return ms
+
+    def item(self, name):
+        return self.request("GET", "/kv/" + self.prefix + name).json()
+
+    def test_each_way_to_write(self):
+        target = "/kv/" + self.prefix + "a"
+        for ttl in (900001, TTL_MAX * 1000):
+            for request in (("PUT", target, {"value": "", "ttl_ms": ttl}),
+                            ("PUT", target + "?ttl_ms=%d" % ttl, b"v", RAW),
+                            ("POST", "/kv/batch",
+                             {"ops": [self.put_op("a", b"") | {"ttl_ms": ttl}]})):
+                before = time.time() * 1000
+                self.assertEqual(self.request(*request).status, 200)
+                began = self.expiry(self.item("a")) - ttl
+                self.assertTrue(before - 2 <= began <= time.time() * 1000 + 2, (before, began))
+
+    def test_each_way_to_read(self):
+        """Of two times that are a millisecond apart, at least one is rounded."""
+        puts = [self.put_op(str(n), b"") | {"ttl_ms": 900000 + n} for n in range(2)]
+        gets = [self.op("get", str(n)) for n in range(2)]
+        first, second = map(self.expiry, self.batch(puts + gets)["results"][2:])
+        self.assertEqual(second, first + 1)
+        for _ in ("memtable", "table"):
+            for items in ([self.item("0"), self.item("1")], self.batch(gets)["results"],
+                          self.scan("prefix=" + self.prefix)["items"],
+                          self.scan("keys_only=true&prefix=" + self.prefix)["items"]):
+                self.assertEqual([self.expiry(item) for item in items], [first, second])
+            got, head = (self.request(way, "/kv/%s0" % self.prefix) for way in ("GET", "HEAD"))
+            self.assertEqual(int(head.header("Content-Length")), len(got.body))
+            self.request("POST", "/admin/flush?wait=true")
+
+    def test_import_prefers_milliseconds(self):
+        def post(**times):
+            line = json.dumps({"key": self.prefix + "a", "value": "", **times})
+            return self.request("POST", "/kv/batch", line, [("Content-Type", NDJSON)])
+        ms = (int(time.time()) + LONG) * 1000 + 1
+        for times in ({"expires_at_ms": ms}, {"expires_at_ms": ms, "expires_at": 5}):
+            self.assertEqual(post(**times).status, 200)
+            self.assertEqual(self.expiry(self.item("a")), ms)
+        for times in ({"expires_at_ms": 0}, {"expires_at_ms": ms, "ttl": 1},
+                      {"expires_at": 5, "ttl_ms": 1}, {"expires_at_ms": ms, "op": "put"}):
+            self.assert_problem(post(**times), 400, "invalid_body")
+
+    def test_key_is_gone_at_its_time(self):
+        ms = self.batch([self.put_op("a", b"") | {"ttl_ms": 900000}, self.op("get", "a"),
+                         self.put_op("a", b"") | {"ttl_ms": 30}])["results"][1]
+        time.sleep(max(0, (self.expiry(ms) - 900000 + 32) / 1000 - time.time()))
+        self.assertIsNone(self.get(self.key("a")))
+
+    def test_refusals(self):
+        target = "/kv/" + self.prefix
+        for members in ({"ttl_ms": 0}, {"ttl_ms": TTL_MAX * 1000 + 1}, {"ttl_ms": 1.5},
+                        {"ttl_ms": None}, {"ttl": 1, "ttl_ms": 1}):
+            problem = self.refused_and_kept("PUT", target, 400, {"value": ""} | members)
+            self.assertEqual(problem["errors"][0]["pointer"], "/ttl_ms")
+            self.refused("PUT", target + "?" + "&".join("%s=%s" % m for m in members.items()), 400,
+                         b"v", RAW, names="ttl_ms")
+        self.refused("PUT", target + "?ttl_ms=5", 400, {"value": ""}, names="ttl_ms")
+        self.refused("POST", "/kv/batch", 400, {"ops": [self.op("get", "a", ttl_ms=5)]})
+        self.assertIsNone(self.get(self.key()))

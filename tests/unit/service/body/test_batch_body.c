@@ -26,8 +26,8 @@ TEST(batch)
           "{\"op\":\"check\",\"key64\":\"YQ\",\"revision\":0}]}"),
         BATCH_OBJECT, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, 9);
-    ck_assert_uint_eq(ops.ops[5].ttl_s, 0);
-    ck_assert_uint_eq(ops.ops[6].ttl_s, 60);
+    ck_assert_uint_eq(ops.ops[5].lifetime.ttl_s, 0);
+    ck_assert_uint_eq(ops.ops[6].lifetime.ttl_s, 60);
     ck_assert_int_eq(ops.ops[7].kind, BATCH_CHECK);
     ck_assert_uint_eq(ops.ops[7].revision, INT64_MAX);
     ck_text(ops.ops[8].key, "a");
@@ -253,7 +253,7 @@ TEST(lines_of_a_stream)
     ck_ok(batch_body_parse(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     ck_assert_int_eq(ops.ops[0].kind, BATCH_PUT);
-    ck_assert_uint_eq(ops.ops[0].expires_at, 9);
+    ck_assert_uint_eq(ops.ops[0].lifetime.expires_at_s, 9);
     ck_assert_uint_eq(ops.ops[0].revision, 0);
     batch_ops_deinit(&ops);
     buf_deinit(&body);

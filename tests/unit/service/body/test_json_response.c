@@ -148,7 +148,7 @@ TEST(batch_results)
 
 TEST(expiring_values)
 {
-    const struct json_stamp stamp = {.revision = 3, .expires_at = 1900000000};
+    const struct json_stamp stamp = {.revision = 3, .expires_at_ms = 1900000000000};
     struct json_results results = {0};
     struct json_page page;
     struct buf out = {0};
@@ -167,7 +167,7 @@ TEST(expiring_values)
     ck_ok(json_results_add_get(&results, L(""), VALUE_UTF8, stamp));
     ck_ok(json_results_add_get(
         &results, L(""), VALUE_UTF8,
-        (struct json_stamp){.revision = JSON_REVISION_OF_BATCH, .expires_at = 1900000001}));
+        (struct json_stamp){.revision = JSON_REVISION_OF_BATCH, .expires_at_ms = 1900000001000}));
     ck_ok(json_results_finish(&results, 60, &out));
     ck_assert_uint_le(out.size, json_results_bytes_max(&results));
     ck_text(buf_slice(&out),
