@@ -257,7 +257,7 @@ paths:
       operationId: deleteKey
       summary: Remove a key
       description: Whether or not it is there, or under a condition.
-      parameters: &deleteParameters
+      parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -314,9 +314,47 @@ paths:
     delete:
       tags: [keys]
       operationId: deleteKeyByQuery
-      summary: Remove a key that the query names
-      description: As under `/kv/{key}`.
-      parameters: *deleteParameters
+      summary: Remove a key that the query names, or a range of keys
+      description: |
+        With `key`, as under `/kv/{key}`. With `prefix`, or with `start` and `end`, all keys of that
+        range are removed in one commit, which takes no longer for a million keys than for one.
+        Their space comes back as tables are compacted.
+
+        A bound is never empty or left out, so a variable that is not set deletes nothing. A range
+        cannot be combined with `key` or with a condition. The response is a 503 (`busy`) while
+        1,024 earlier deletions of ranges still wait for compaction.
+      parameters:
+        - name: prefix
+          in: query
+          description: All keys that begin with it. Not with start or end.
+          schema: {type: string, minLength: 1}
+          example: session/
+        - name: prefix64
+          in: query
+          description: As prefix, in base64url.
+          schema: {$ref: '#/components/schemas/Base64Url'}
+        - name: start
+          in: query
+          description: Inclusive; needs an end that is greater.
+          schema: {type: string, minLength: 1}
+          example: log/2025
+        - name: start64
+          in: query
+          description: As start, in base64url.
+          schema: {$ref: '#/components/schemas/Base64Url'}
+        - name: end
+          in: query
+          description: Exclusive; needs a start.
+          schema: {type: string, minLength: 1}
+          example: log/2026
+        - name: end64
+          in: query
+          description: As end, in base64url.
+          schema: {$ref: '#/components/schemas/Base64Url'}
+        - $ref: '#/components/parameters/sync'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/requestId'
       responses: *deleteResponses
   /kv/range:
     get:
@@ -524,6 +562,9 @@ paths:
         stays. A batch without a write commits nothing, and its revision is that of the view that it
         read.
 
+        `delete_range` removes the batch's earlier writes in its range too, but not its later ones. A
+        batch has at most 100 of them.
+
         GET, HEAD, PUT and DELETE of this path act on the key `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
@@ -539,6 +580,7 @@ paths:
                 - {op: delete, key: user/3}
                 - {op: get, key: user/1}
                 - {op: check, key: user/2, revision: 0}
+                - {op: delete_range, prefix: session/}
           application/x-ndjson:
             schema:
               type: string
@@ -572,6 +614,7 @@ paths:
                   - {op: delete}
                   - {op: get, found: true, value: QWRh, encoding: base64, revision: 42}
                   - {op: check}
+                  - {op: delete_range}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1218,6 +1261,7 @@ components:
             oneOf:
               - $ref: '#/components/schemas/PutOp'
               - $ref: '#/components/schemas/DeleteOp'
+              - $ref: '#/components/schemas/DeleteRangeOp'
               - $ref: '#/components/schemas/GetOp'
               - $ref: '#/components/schemas/CheckOp'
       additionalProperties: false
@@ -1242,6 +1286,21 @@ components:
       properties:
         op: {const: delete}
       unevaluatedProperties: false
+    DeleteRangeOp:
+      type: object
+      description: A prefix, or a start (inclusive) and an end (exclusive); each as text or base64url.
+      required: [op]
+      properties:
+        op: {const: delete_range}
+        prefix: {type: string, minLength: 1}
+        prefix64: {$ref: '#/components/schemas/Base64Url'}
+        start: {type: string, minLength: 1}
+        start64: {$ref: '#/components/schemas/Base64Url'}
+        end: {type: string, minLength: 1}
+        end64: {$ref: '#/components/schemas/Base64Url'}
+      minProperties: 2
+      maxProperties: 3
+      additionalProperties: false
     GetOp:
       allOf:
         - $ref: '#/components/schemas/OneKey'
@@ -1272,7 +1331,7 @@ components:
               - type: object
                 required: [op]
                 properties:
-                  op: {enum: [put, delete, check]}
+                  op: {enum: [put, delete, delete_range, check]}
                 additionalProperties: false
               - type: object
                 required: [op, found]

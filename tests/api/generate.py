@@ -16,6 +16,8 @@ NDJSON = "application/x-ndjson"
 
 # Operations that take the key from the query need one.
 QUERY_KEYS = {"key": "user/1"}
+# A range takes the place of that key, and needs both bounds.
+RANGES = {"prefix": [], "start": [("end", "~")], "end": [("start", "!")]}
 # Parameters that are only valid together with a certain body or Accept field.
 COMPANIONS = {"ttl": {"body": RAW}, "ttl_ms": {"body": RAW}, "skip_damaged": {"accept": NDJSON}}
 # Invalid values of these parameters cause no error: the server generates a new id.
@@ -105,6 +107,8 @@ class Generator:
         if parameter["in"] == "path":
             return request._replace(path={**request.path, parameter["name"]: text})
         query = [] if parameter["name"] in ("key", "key64") else list(request.query)
+        if operation.path == "/kv":
+            query = RANGES.get(parameter["name"].removesuffix("64"), query)
         flag = parameter.get("allowEmptyValue") and text == ""
         return request._replace(query=query + [(parameter["name"], None if flag else text)])
 

@@ -9,6 +9,8 @@
 #include <varve/options.h>
 #include <varve/slice.h>
 
+#include "base/slice.h"
+
 struct key_bound {
     uint8_t data[VARVE_KEY_BYTES_MAX];
     size_t size; /* 0: no bound */
@@ -22,14 +24,8 @@ static inline struct varve_slice key_bound_slice(const struct key_bound *bound)
 /* Sets the bound to the first key after all keys with this prefix; no bound if there is none. */
 static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_slice prefix)
 {
-    size_t size = prefix.size < sizeof bound->data ? prefix.size : sizeof bound->data;
-    while (size > 0 && prefix.data[size - 1] == 0xff)
-        size--;
-    if (size > 0) {
-        memmove(bound->data, prefix.data, size);
-        bound->data[size - 1]++;
-    }
-    bound->size = size;
+    prefix.size = prefix.size < sizeof bound->data ? prefix.size : sizeof bound->data;
+    bound->size = slice_prefix_end(prefix, bound->data).size;
 }
 
 /* Sets the bound to the first key after `key`; no bound if there is none. */

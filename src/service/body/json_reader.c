@@ -146,7 +146,9 @@ static const struct {
     {MEMBER(value), true},          {MEMBER(op), false},         {MEMBER(key), false},
     {MEMBER(key64), false},         {MEMBER(ttl), true},         {MEMBER(encoding), true},
     {MEMBER(revision), false},      {MEMBER(expires_at), false}, {MEMBER(ttl_ms), true},
-    {MEMBER(expires_at_ms), false},
+    {MEMBER(expires_at_ms), false}, {MEMBER(prefix), false},     {MEMBER(prefix64), false},
+    {MEMBER(start), false},         {MEMBER(start64), false},    {MEMBER(end), false},
+    {MEMBER(end64), false},
 };
 #undef MEMBER
 

@@ -93,6 +93,7 @@ bool json_member_is(const struct json_member *member, const char *text);
 struct json_members {
     struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, expires_at,
         expires_at_ms;
+    struct json_member prefix, prefix64, start, start64, end, end64;
 };
 /* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
  * names of a batch operation instead of those of a PUT body. */

@@ -364,24 +364,10 @@ static enum varve_status end_result(struct json_results *results, struct json_wr
     return status;
 }
 
-enum varve_status json_results_add_put(struct json_results *results)
+enum varve_status json_results_add(struct json_results *results, const char *op)
 {
     struct json_writer w;
-    begin_result(results, &w, "put");
-    return end_result(results, &w);
-}
-
-enum varve_status json_results_add_delete(struct json_results *results)
-{
-    struct json_writer w;
-    begin_result(results, &w, "delete");
-    return end_result(results, &w);
-}
-
-enum varve_status json_results_add_check(struct json_results *results)
-{
-    struct json_writer w;
-    begin_result(results, &w, "check");
+    begin_result(results, &w, op);
     return end_result(results, &w);
 }
 

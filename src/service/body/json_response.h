@@ -106,9 +106,8 @@ struct json_results {
 };
 #define JSON_REVISION_OF_BATCH 0u
 void json_results_deinit(struct json_results *results);
-MUST_CHECK enum varve_status json_results_add_put(struct json_results *results);
-MUST_CHECK enum varve_status json_results_add_delete(struct json_results *results);
-MUST_CHECK enum varve_status json_results_add_check(struct json_results *results);
+MUST_CHECK enum varve_status json_results_add(struct json_results *results,
+                                              const char *op); /* {"op":…} */
 /* If an earlier operation of the same batch wrote the value, pass JSON_REVISION_OF_BATCH as the
  * revision. */
 MUST_CHECK enum varve_status json_results_add_get(struct json_results *results,

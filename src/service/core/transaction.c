@@ -16,6 +16,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/slice.h"
 
 #define KEYS_WITHOUT_INDEX 8u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
@@ -38,6 +39,11 @@ struct transaction_copy {
 static struct transaction_write *writes_of(const struct transaction *transaction)
 {
     return (struct transaction_write *)(void *)transaction->writes.data;
+}
+
+static const size_t *ranges_of(const struct transaction *transaction)
+{
+    return (const size_t *)(const void *)transaction->ranges.data;
 }
 
 static struct transaction_condition *conditions_of(const struct transaction *transaction)
@@ -149,6 +155,9 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
 {
     transaction->writes.size = mark.writes * sizeof(struct transaction_write);
     transaction->conditions.size = mark.conditions * sizeof(struct transaction_condition);
+    while (transaction->ranges.size > 0 &&
+           ranges_of(transaction)[transaction_range_count(transaction) - 1] >= mark.writes)
+        transaction->ranges.size -= sizeof(size_t);
     transaction->bytes = mark.bytes;
     transaction->validated = 0;
     index_truncate(&transaction->write_index, mark.writes);
@@ -180,6 +189,7 @@ void transaction_clear(struct transaction *transaction, size_t kept_bytes)
     if (bytes < kept_bytes)
         return;
     buf_deinit(&transaction->writes);
+    buf_deinit(&transaction->ranges);
     buf_deinit(&transaction->conditions);
     varve_batch_free(transaction->batch);
     transaction->batch = NULL;
@@ -215,9 +225,10 @@ static bool may_read_on(void *context, size_t bytes)
 static enum varve_status add_write(struct transaction *transaction,
                                    const struct transaction_write *write)
 {
-    if (write->value.size > transaction->max_value_bytes)
+    if (!write->is_range && write->value.size > transaction->max_value_bytes)
         return VARVE_TOO_LARGE;
-    enum varve_status status = admit(transaction->work, write->key, NULL);
+    enum varve_status status =
+        admit(transaction->work, write->key, write->is_range ? &write->value : NULL);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
     if (status == VARVE_OK)
@@ -244,6 +255,29 @@ enum varve_status transaction_put_ms(struct transaction *transaction, struct var
 enum varve_status transaction_delete(struct transaction *transaction, struct varve_slice key)
 {
     return add_write(transaction, &(struct transaction_write){.key = key, .is_delete = true});
+}
+
+enum varve_status transaction_delete_range(struct transaction *transaction,
+                                           struct varve_slice start, struct varve_slice end)
+{
+    struct transaction_write write = {
+        .key = start, .value = end, .is_delete = true, .is_range = true};
+    size_t index = transaction_write_count(transaction);
+    if (transaction_range_count(transaction) == VARVE_BATCH_RANGES_MAX)
+        return VARVE_TOO_LARGE;
+    enum varve_status status = buf_reserve(&transaction->ranges, sizeof index);
+    if (status == VARVE_OK)
+        status = add_write(transaction, &write);
+    return status == VARVE_OK ? buf_append(&transaction->ranges, &index, sizeof index) : status;
+}
+
+enum varve_status transaction_delete_prefix(struct transaction *transaction,
+                                            struct varve_slice prefix)
+{
+    uint8_t *end = transaction_allocate(transaction, prefix.size);
+    return end != NULL
+               ? transaction_delete_range(transaction, prefix, slice_prefix_end(prefix, end))
+               : status_raise(VARVE_NO_MEMORY);
 }
 
 enum varve_status transaction_require(struct transaction *transaction,
@@ -307,6 +341,23 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     return status;
 }
 
+/* Returns the 1-based position of the last write that affects `key`. `position` is that of the last
+ * write with that very key, or 0. A range that begins with the key counts as one, and rightly so.
+ */
+static size_t find_last_write(struct transaction *transaction, struct varve_slice key,
+                              size_t position)
+{
+    const size_t *ranges = ranges_of(transaction);
+    for (size_t i = transaction_range_count(transaction); i > 0 && ranges[i - 1] >= position; i--) {
+        const struct transaction_write *range = &writes_of(transaction)[ranges[i - 1]];
+        work_charge(transaction->work, key.size);
+        if (varve_slice_compare(key, range->key) >= 0 &&
+            (range->value.size == 0 || varve_slice_compare(key, range->value) < 0))
+            return ranges[i - 1] + 1;
+    }
+    return position;
+}
+
 /* Returns the expiry that a read of the committed write would show; 0: never. */
 static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_write *write)
 {
@@ -346,6 +397,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
         status = index_find(&transaction->write_index, written, key, &position);
     if (status != VARVE_OK)
         return status;
+    position = find_last_write(transaction, key, position);
     if (position > 0)
         return read_written(transaction, position - 1, ret_value);
     status = read_store(transaction, key, ret_value);
@@ -439,7 +491,9 @@ enum varve_status transaction_fill(const struct transaction *transaction,
     }
     for (size_t i = begin.writes; status == VARVE_OK && i < end.writes; i++) {
         const struct transaction_write *write = &writes_of(transaction)[i];
-        if (write->is_delete)
+        if (write->is_range)
+            status = varve_batch_delete_range(*batch, write->key, write->value);
+        else if (write->is_delete)
             status = varve_batch_delete(*batch, write->key);
         else if (write->expires_at > 0 && write->in_ms)
             status =

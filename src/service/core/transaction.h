@@ -37,7 +37,8 @@ struct transaction {
     const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
     uint64_t revision;                     /* of the last snapshot */
     struct buf writes;                     /* owned: an array of struct transaction_write */
-    struct buf conditions;                 /* owned: an array of struct transaction_condition */
+    struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
+    struct buf conditions; /* owned: an array of struct transaction_condition */
     struct transaction_index write_index, condition_index;
     size_t validated;                /* conditions that transaction_seal has evaluated so far */
     size_t bytes;                    /* size of all written keys and values */
@@ -47,17 +48,22 @@ struct transaction {
     struct varve_batch *batch; /* owned: filled by transaction_seal */
 };
 
-/* A put or a delete. */
+/* A put, a delete, or the deletion of the range from `key` to `value`. */
 struct transaction_write {
     struct varve_slice key, value;
     uint64_t expires_at; /* for varve_batch_put_expiring or its _ms variant; 0: never */
     bool in_ms;
-    bool is_delete;
+    bool is_delete, is_range; /* a range deletion has both */
 };
 
 static inline size_t transaction_write_count(const struct transaction *transaction)
 {
     return transaction->writes.size / sizeof(struct transaction_write);
+}
+
+static inline size_t transaction_range_count(const struct transaction *transaction)
+{
+    return transaction->ranges.size / sizeof(size_t);
 }
 
 /* Undoes everything, and releases the snapshot. The memory is kept for reuse if it is at most about
@@ -98,6 +104,14 @@ MUST_CHECK enum varve_status transaction_put_ms(struct transaction *transaction,
                                                 uint64_t expires_at_ms);
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
+
+/* Like varve_batch_delete_range: an empty bound is open, and `start` is less than any other `end`.
+ * VARVE_TOO_LARGE: the transaction has VARVE_BATCH_RANGES_MAX ranges already. */
+MUST_CHECK enum varve_status transaction_delete_range(struct transaction *transaction,
+                                                      struct varve_slice start,
+                                                      struct varve_slice end);
+MUST_CHECK enum varve_status transaction_delete_prefix(struct transaction *transaction,
+                                                       struct varve_slice prefix);
 
 /* Adds a condition on the state before the transaction, as varve_batch_check does. */
 MUST_CHECK enum varve_status transaction_require(struct transaction *transaction,

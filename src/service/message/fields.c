@@ -23,8 +23,8 @@
 #include <strings.h>
 
 #define ALL_USES                                                                                   \
-    (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_POST)
-#define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_POST)
+    (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_WRITE)
+#define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_WRITE)
 
 _Static_assert(FIELD_COUNT <= 8 * sizeof(field_set), "field_set needs a bit for each field");
 
@@ -64,11 +64,11 @@ static const struct refusal refusals[] = {
     {FIELD_RANGE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "partial writes and deletes are not supported"},
     /* Many programs take this field for the character set. */
-    {FIELD_CONTENT_ENCODING, FIELD_USE_PUT | FIELD_USE_POST, "identity, none, utf-8, utf8",
+    {FIELD_CONTENT_ENCODING, FIELD_USE_PUT | FIELD_USE_WRITE, "identity, none, utf-8, utf8",
      PROBLEM_UNSUPPORTED_ENCODING, "send the body without a content coding"},
-    {FIELD_IF_MATCH, FIELD_USE_READ | FIELD_USE_POST, NULL, PROBLEM_UNSUPPORTED_HEADER,
+    {FIELD_IF_MATCH, FIELD_USE_READ | FIELD_USE_WRITE, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "only single keys have entity tags; in a batch, use a \"check\" operation"},
-    {FIELD_IF_NONE_MATCH, FIELD_USE_POST, NULL, PROBLEM_UNSUPPORTED_HEADER,
+    {FIELD_IF_NONE_MATCH, FIELD_USE_WRITE, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "only single keys have entity tags; in a batch, use a \"check\" operation"},
     {FIELD_IF_UNMODIFIED_SINCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "keys have no modification time; send If-Match with the key's ETag"},

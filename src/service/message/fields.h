@@ -107,8 +107,8 @@ enum field_use {
     FIELD_USE_GET = 1 << 0, /* reads a key */
     FIELD_USE_PUT = 1 << 1,
     FIELD_USE_DELETE = 1 << 2,
-    FIELD_USE_READ = 1 << 3, /* reads anything else */
-    FIELD_USE_POST = 1 << 4, /* a batch, or maintenance */
+    FIELD_USE_READ = 1 << 3,  /* reads anything else */
+    FIELD_USE_WRITE = 1 << 4, /* a batch, a range deletion, or maintenance */
 };
 
 /* Refuses the request if a header field asks for something unsupported for its kind (`use`). */

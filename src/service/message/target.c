@@ -91,6 +91,16 @@ static enum varve_status check_key_method(enum request_method method, struct pro
     return VARVE_OK;
 }
 
+static bool has_bound(const struct query *query)
+{
+    static const char *const names[] = {"prefix", "prefix64", "start", "start64", "end", "end64"};
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
+        if (query_find(query, names[i]) != NULL)
+            return true;
+    }
+    return false;
+}
+
 /* Parses /kv?key= and /kv?key64=. */
 static enum varve_status parse_query_key(struct target *target, enum request_method method,
                                          struct problem *ret_problem)
@@ -153,7 +163,9 @@ enum varve_status target_parse(struct target *target, enum request_method method
     enum varve_status status = query_parse(&target->query, query, ret_problem);
     if (status != VARVE_OK)
         return status;
-    if (slice_is(target->path, "/kv"))
+    if (slice_is(target->path, "/kv") && method == METHOD_DELETE && has_bound(&target->query))
+        target->kind = TARGET_RANGE;
+    else if (slice_is(target->path, "/kv"))
         return parse_query_key(target, method, ret_problem);
     if (target->path.size >= 4 && memcmp(target->path.data, "/kv/", 4) == 0)
         return parse_path_key(target, method, slice_skip(target->path, 4), ret_problem);
@@ -448,4 +460,18 @@ enum varve_status query_get_bound(struct query *query, const char *name, const c
                                  VARVE_KEY_BYTES_MAX);
     *ret_bound = bound;
     return VARVE_OK;
+}
+
+const char *deletion_check(const struct deletion *deletion)
+{
+    if (deletion->has_prefix && (deletion->has_start || deletion->has_end))
+        return "\"prefix\" cannot be combined with \"start\" or \"end\"";
+    if (deletion->has_prefix)
+        return deletion->prefix.size > 0 ? NULL : "\"prefix\" must not be empty";
+    if (deletion->start.size == 0 || deletion->end.size == 0)
+        return "a range deletion needs \"prefix\", or \"start\" and \"end\", which must not be "
+               "empty";
+    if (varve_slice_compare(deletion->start, deletion->end) >= 0)
+        return "\"start\" must be less than \"end\"";
+    return NULL;
 }

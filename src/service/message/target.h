@@ -138,4 +138,14 @@ MUST_CHECK enum varve_status target_check_params(const struct target *target,
                                                  const char *const *names,
                                                  struct problem *ret_problem);
 
+/* The keys that a range deletion names, in a query or in a batch. */
+struct deletion {
+    struct varve_slice prefix, start, end; /* borrowed */
+    bool has_prefix, has_start, has_end;
+};
+
+/* Returns what is wrong with the bounds, or NULL. An empty or missing bound is wrong, because a
+ * variable that is not set must not delete all keys. */
+const char *deletion_check(const struct deletion *deletion);
+
 #endif

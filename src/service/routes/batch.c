@@ -72,16 +72,20 @@ static enum varve_status execute_op(struct exchange *exchange, const struct batc
     switch (op->kind) {
     case BATCH_PUT:
         status = exchange_put(exchange, op->key, op->value, &op->lifetime);
-        return status == VARVE_OK ? json_results_add_put(&exchange->results) : status;
+        return status == VARVE_OK ? json_results_add(&exchange->results, "put") : status;
     case BATCH_DELETE:
         status = transaction_delete(transaction, op->key);
-        return status == VARVE_OK ? json_results_add_delete(&exchange->results) : status;
+        return status == VARVE_OK ? json_results_add(&exchange->results, "delete") : status;
+    case BATCH_DELETE_RANGE:
+        status = op->end.size > 0 ? transaction_delete_range(transaction, op->key, op->end)
+                                  : transaction_delete_prefix(transaction, op->key);
+        return status == VARVE_OK ? json_results_add(&exchange->results, "delete_range") : status;
     case BATCH_GET:
         return get(exchange, op);
     case BATCH_CHECK:
         break;
     }
-    return json_results_add_check(&exchange->results);
+    return json_results_add(&exchange->results, "check");
 }
 
 /* Parses the body and checks the token's scopes. Checks need the read scope only in a batch without
@@ -97,7 +101,7 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
     buf_deinit(&exchange->body); /* free it now, because it may be large */
     for (size_t i = 0; i < batch->ops.count; i++) {
         enum batch_op_kind kind = batch->ops.ops[i].kind;
-        batch->writes |= kind == BATCH_PUT || kind == BATCH_DELETE;
+        batch->writes |= kind != BATCH_GET && kind != BATCH_CHECK;
         batch->reads |= kind == BATCH_GET;
         batch->checks |= kind == BATCH_CHECK;
     }

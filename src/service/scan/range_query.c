@@ -12,6 +12,7 @@
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/hash.h"
+#include "base/slice.h"
 #include "service/config/limits.h"
 #include "json/base64.h"
 
@@ -37,11 +38,9 @@ void range_query_deinit(struct range_query *range)
  * there is no such key. */
 static enum varve_status prefix_successor(struct varve_slice prefix, struct buf *ret)
 {
-    while (prefix.size > 0 && prefix.data[prefix.size - 1] == 0xff)
-        prefix.size--;
     enum varve_status status = buf_assign(ret, prefix);
-    if (status == VARVE_OK && ret->size > 0)
-        ret->data[ret->size - 1]++;
+    if (status == VARVE_OK)
+        ret->size = slice_prefix_end(buf_slice(ret), ret->data).size;
     return status;
 }
 

@@ -128,11 +128,11 @@ TEST(batch_results)
     ck_ok(json_results_finish(&results, 60, &out));
     ck_text(buf_slice(&out), "{\"revision\":60,\"results\":[]}");
     buf_clear(&out);
-    ck_ok(json_results_add_put(&results));
+    ck_ok(json_results_add(&results, "put"));
     ck_ok(json_results_add_get(&results, L("hi"), VALUE_UTF8, AT(JSON_REVISION_OF_BATCH)));
     ck_ok(json_results_add_missing(&results));
     ck_ok(json_results_add_get(&results, L("hi"), VALUE_BASE64, AT(12)));
-    ck_ok(json_results_add_delete(&results));
+    ck_ok(json_results_add(&results, "delete"));
     ck_ok(json_results_add_get(&results, L(""), VALUE_BASE64, AT(JSON_REVISION_OF_BATCH)));
     ck_ok(json_results_finish(&results, UINT64_MAX, &out));
     ck_text(buf_slice(&out),
@@ -163,7 +163,7 @@ TEST(expiring_values)
             "{\"items\":[{\"key\":\"a\",\"size\":0,\"revision\":3,\"expires_at\":1900000000}],"
             "\"count\":1,\"truncated\":false,\"revision\":9}");
     buf_clear(&out);
-    ck_ok(json_results_add_check(&results));
+    ck_ok(json_results_add(&results, "check"));
     ck_ok(json_results_add_get(&results, L(""), VALUE_UTF8, stamp));
     ck_ok(json_results_add_get(
         &results, L(""), VALUE_UTF8,

@@ -3,9 +3,9 @@
 
 #include "support.h"
 
-#define EVERY (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_POST)
-#define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_POST)
-#define BODIES (FIELD_USE_PUT | FIELD_USE_POST)
+#define EVERY (FIELD_USE_GET | FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_READ | FIELD_USE_WRITE)
+#define WRITES (FIELD_USE_PUT | FIELD_USE_DELETE | FIELD_USE_WRITE)
+#define BODIES (FIELD_USE_PUT | FIELD_USE_WRITE)
 
 TEST(each_field_is_found)
 {
@@ -65,8 +65,8 @@ TEST(decisions)
         {"Content-Encoding", "aws-chunked", BODIES, PROBLEM_UNSUPPORTED_ENCODING},
         {"Content-Encoding", "Identity", 0, PROBLEM_COUNT},
         {"Content-Encoding", "", 0, PROBLEM_COUNT},
-        {"If-Match", "*", FIELD_USE_READ | FIELD_USE_POST, PROBLEM_UNSUPPORTED_HEADER},
-        {"If-None-Match", "*", FIELD_USE_POST, PROBLEM_UNSUPPORTED_HEADER},
+        {"If-Match", "*", FIELD_USE_READ | FIELD_USE_WRITE, PROBLEM_UNSUPPORTED_HEADER},
+        {"If-None-Match", "*", FIELD_USE_WRITE, PROBLEM_UNSUPPORTED_HEADER},
         {"If-Unmodified-Since", "x", WRITES, PROBLEM_UNSUPPORTED_HEADER},
         {"If", "([\"1\"])", WRITES, PROBLEM_UNSUPPORTED_HEADER},
         {"X-Amz-Copy-Source", "/a/b", WRITES, PROBLEM_UNSUPPORTED_HEADER},
