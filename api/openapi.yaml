@@ -76,6 +76,10 @@ info:
     and `/metrics`, `write` for PUT, DELETE and batches that write, `admin` for `/admin`. A batch
     that gets keys, or only checks them, needs `read`. `/version` and `/openapi.json` accept any
     valid token. Without a token file everyone has access.
+
+    A token may be limited to a prefix. Each key of a request, and each range as a whole, must then
+    lie inside it, also with a cursor. Anything else is a 403 (`insufficient_scope`), and so are
+    `/stats`, `/metrics` and `/admin`. A batch is refused as a whole.
 servers:
   - url: http://127.0.0.1:7070
     description: Where varved listens by default.
@@ -1075,7 +1079,7 @@ components:
     Challenge:
       description: |
         `Bearer` with a realm, and with `error` where a token was given: `invalid_token`, or
-        `insufficient_scope`, which also names the `scope`.
+        `insufficient_scope`, which names the `scope` if that is what is missing.
       required: true
       schema: {type: string, pattern: '^Bearer realm="varve"'}
     RetryAfter:
@@ -1761,7 +1765,9 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: invalid_token
     Forbidden:
-      description: The token lacks the scope. Closes if the request has a body, but for a batch's.
+      description: |
+        The token lacks the scope, or is for another prefix. Closes if the request has a body, but for
+        a batch's.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}

@@ -40,7 +40,8 @@ extern "C" {
     X(UNSUPPORTED, -12, "a newer or unknown format")                                               \
     X(HISTORY_GONE, -13, "the changes since that revision are not kept any more")                  \
     X(HISTORY_CHANGED, -14, "that revision is not part of the store's history")                    \
-    X(NO_THREADS, -15, "cannot start a thread")
+    X(NO_THREADS, -15, "cannot start a thread")                                                    \
+    X(DENIED, -16, "the token does not allow this")
 
 enum varve_status {
 #define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),

@@ -13,7 +13,7 @@
 #define LIMIT_QUERY_PARAMS 16u      /* query parameters of a request */
 #define LIMIT_REQUEST_ID_BYTES 128u /* length of a client's X-Request-Id */
 #define LIMIT_TOKENS 128u           /* tokens in the token file */
-#define LIMIT_TOKEN_FILE_BYTES (64u << 10)
+#define LIMIT_TOKEN_FILE_BYTES (256u << 10)
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_JSON_DEPTH 64u                      /* nesting depth of arrays and objects */
 #define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */

@@ -20,7 +20,8 @@
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf" /* some editors put it at the beginning of a file */
 #define DIGEST_PREFIX "sha256:"
-#define FIELDS 3
+#define PREFIX_NAME "prefix="
+#define FIELDS 4 /* the last one is optional */
 
 struct token_list {
     size_t count;
@@ -157,6 +158,29 @@ static const char *parse_token(const struct varve_slice fields[FIELDS], struct t
     return wrong;
 }
 
+static const char *parse_prefix(struct varve_slice field, struct token *token)
+{
+    struct token_prefix *prefix = &token->prefix;
+    if (!slice_begins(field, varve_slice_str(PREFIX_NAME)))
+        return "only " PREFIX_NAME " may follow the digest";
+    if ((token->scopes & TOKEN_ADMIN) != 0)
+        return "a token with a prefix cannot have the scope admin";
+    size_t at = strlen(PREFIX_NAME);
+    for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
+        int byte = field.data[at];
+        if (byte == '%') {
+            int high = at + 2 < field.size ? hex_digit_value(field.data[at + 1]) : -1;
+            int low = high >= 0 ? hex_digit_value(field.data[at + 2]) : -1;
+            if (low < 0)
+                return "the prefix has an invalid percent escape";
+            byte = high << 4 | low;
+            at += 2;
+        }
+        prefix->data[prefix->size++] = (uint8_t)byte;
+    }
+    return prefix->size > 0 && at == field.size ? NULL : "a prefix must have 1 to 256 bytes";
+}
+
 static const char *add_token(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
@@ -180,9 +204,12 @@ static const char *take_line(struct token_list *list, struct varve_slice line)
     size_t count = split(line, fields);
     if (count == 0 || fields[0].data[0] == '#')
         return NULL;
-    if (count != FIELDS)
-        return "a line must have a name, scopes and a digest, separated by blanks";
+    if (count < FIELDS - 1 || count > FIELDS)
+        return "a line must have a name, scopes and a digest, separated by blanks, and may have a "
+               "prefix";
     const char *wrong = parse_token(fields, &token);
+    if (wrong == NULL && count == FIELDS)
+        wrong = parse_prefix(fields[FIELDS - 1], &token);
     return wrong != NULL ? wrong : add_token(list, &token);
 }
 
@@ -256,7 +283,8 @@ bool token_list_has(const struct token_list *list, const struct token *token)
     for (size_t i = 0; i < list->count; i++) {
         const struct token *other = &list->tokens[i];
         if (strcmp(other->name, token->name) == 0)
-            return other->scopes == token->scopes &&
+            return other->scopes == token->scopes && other->prefix.size == token->prefix.size &&
+                   memcmp(other->prefix.data, token->prefix.data, token->prefix.size) == 0 &&
                    gnutls_memcmp(other->digest, token->digest, sizeof other->digest) == 0;
     }
     return false;
@@ -283,6 +311,7 @@ struct access token_access(const struct token *token)
     if (token == NULL)
         return access;
     access.scopes = token->scopes;
+    access.prefix = token->prefix;
     access.account = (token->digest[0] * 256u + token->digest[1]) % TOKEN_ACCOUNTS;
     memcpy(access.name, token->name, sizeof access.name);
     return access;

@@ -5,6 +5,9 @@
  *   # name   scopes       digest of the token, without a line feed
  *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
  *   backup   read,admin   sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
+ *   shop     read,write   sha256:fcde2b2edba56bf408601fb721fe9b5c338d10ee429ea04fae55... prefix=a/
+ *
+ * A token with a prefix, which is percent-encoded, opens only the keys that begin with it.
  *
  * A name has 1 to TOKEN_NAME_BYTES - 1 characters of A-Z a-z 0-9 . _ - and identifies the token in
  * the log. Fields are separated by blanks; lines that begin with # are comments. A list is
@@ -19,6 +22,7 @@
 
 #include <varve/slice.h>
 
+#include "base/slice.h"
 #include "base/status.h"
 
 #define TOKEN_NAME_BYTES 64u
@@ -31,10 +35,18 @@ enum token_scope {
 };
 #define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN)
 
+#define TOKEN_PREFIX_BYTES_MAX 256u
+
+struct token_prefix {
+    uint16_t size; /* 0: all keys */
+    uint8_t data[TOKEN_PREFIX_BYTES_MAX];
+};
+
 struct token {
     char name[TOKEN_NAME_BYTES];
     unsigned scopes; /* enum token_scope, or-ed */
     uint8_t digest[TOKEN_DIGEST_BYTES];
+    struct token_prefix prefix;
 };
 
 struct token_list;
@@ -57,7 +69,7 @@ size_t token_list_count(const struct token_list *list);
  * digest matched. */
 const struct token *token_list_find(const struct token_list *list, struct varve_slice text);
 
-/* Returns whether the list contains a token with the same name, scopes and digest. */
+/* Returns whether the list contains a token with the same name, scopes, digest and prefix. */
 bool token_list_has(const struct token_list *list, const struct token *token);
 
 /* "read", "write", "admin", "read write" and so on; static text. */
@@ -70,10 +82,31 @@ struct access {
     /* Below TOKEN_ACCOUNTS: under this number the token's use of memory is counted. It is a part of
      * the digest, so a reload does not change it. Two tokens rarely have the same. */
     unsigned account;
+    struct token_prefix prefix;
 };
 #define TOKEN_ACCOUNTS 4096u
 
 /* Returns the rights that a token gives. NULL stands for a client of a server without tokens. */
 struct access token_access(const struct token *token);
+
+/* Returns the prefix of all keys that the client may touch. It is empty for most clients. */
+static inline struct varve_slice access_prefix(const struct access *access)
+{
+    return varve_slice_of(access->prefix.data, access->prefix.size);
+}
+
+/* Returns whether the client may touch all keys from `start` to `*end` (exclusive), or the key
+ * `start` if `end` is NULL. Empty bounds are open. */
+static inline bool access_covers(const struct access *access, struct varve_slice start,
+                                 const struct varve_slice *end)
+{
+    uint8_t bytes[TOKEN_PREFIX_BYTES_MAX];
+    struct varve_slice prefix = access_prefix(access);
+    if (prefix.size == 0 || end == NULL)
+        return slice_begins(start, prefix);
+    struct varve_slice limit = slice_prefix_end(prefix, bytes);
+    return varve_slice_compare(start, prefix) >= 0 &&
+           (limit.size == 0 || (end->size > 0 && varve_slice_compare(*end, limit) <= 0));
+}
 
 #endif

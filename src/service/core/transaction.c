@@ -1,7 +1,7 @@
 /*
  * The way of a request:
  *
- *   1. admit() sees each key and range, before anything is read or written.
+ *   1. transaction_admit sees each key and range, before anything is read or written.
  *   2. A read looks among the transaction's writes, and then in the store (read_store).
  *   3. transaction_seal encodes conditions and writes as a batch.
  *   4. transaction_submit hands the batch to the store, which validates the conditions.
@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "service/config/tokens.h"
 
 #define KEYS_WITHOUT_INDEX 8u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
@@ -202,12 +203,12 @@ void transaction_deinit(struct transaction *transaction)
 
 /* Admission */
 
-/* Decides whether the request may touch the keys from `start` to `*end`, or only the key `start` if
- * `end` is NULL. Empty bounds are open. */
-static enum varve_status admit(struct work *work, struct varve_slice start,
-                               const struct varve_slice *end)
+enum varve_status transaction_admit(struct work *work, struct varve_slice start,
+                                    const struct varve_slice *end)
 {
     work_charge(work, WORK_ENTRY_BYTES + start.size + (end != NULL ? end->size : 0));
+    if (work->access != NULL && !access_covers(work->access, start, end))
+        return status_raise(VARVE_DENIED);
     return work_is_cancelled(work) ? VARVE_CLOSED : VARVE_OK;
 }
 
@@ -228,7 +229,7 @@ static enum varve_status add_write(struct transaction *transaction,
     if (!write->is_range && write->value.size > transaction->max_value_bytes)
         return VARVE_TOO_LARGE;
     enum varve_status status =
-        admit(transaction->work, write->key, write->is_range ? &write->value : NULL);
+        transaction_admit(transaction->work, write->key, write->is_range ? &write->value : NULL);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
     if (status == VARVE_OK)
@@ -285,7 +286,7 @@ enum varve_status transaction_require(struct transaction *transaction,
 {
     struct transaction_condition condition = {.check = *check, .revision = check->revisions[0]};
     struct varve_slice copy = {0};
-    enum varve_status status = admit(transaction->work, check->key, NULL);
+    enum varve_status status = transaction_admit(transaction->work, check->key, NULL);
     if (status == VARVE_OK && check->revision_count > 1)
         status = transaction_copy(
             transaction, varve_slice_of(check->revisions, check->revision_count * sizeof(uint64_t)),
@@ -392,7 +393,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     size_t position = 0;
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
         return VARVE_WOULD_BLOCK;
-    enum varve_status status = admit(transaction->work, key, NULL);
+    enum varve_status status = transaction_admit(transaction->work, key, NULL);
     if (status == VARVE_OK)
         status = index_find(&transaction->write_index, written, key, &position);
     if (status != VARVE_OK)
@@ -420,7 +421,7 @@ enum varve_status transaction_iterate(struct transaction *transaction,
                                       const struct varve_iterator_options *options,
                                       struct varve_iterator **ret_iterator)
 {
-    enum varve_status status = admit(transaction->work, options->start, &options->end);
+    enum varve_status status = transaction_admit(transaction->work, options->start, &options->end);
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;

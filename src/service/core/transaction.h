@@ -4,8 +4,8 @@
  * transaction that writes, every read becomes a condition of the commit (optimistic concurrency
  * control): after VARVE_CONFLICT it can be cleared and executed again. For one thread at a time.
  *
- * Functions that take a key or a range charge the transaction's work, and return VARVE_CLOSED if
- * that has been cancelled or has read too much.
+ * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
+ * return VARVE_CLOSED if the work has read too much.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -70,6 +70,13 @@ static inline size_t transaction_range_count(const struct transaction *transacti
  * `kept_bytes`. */
 void transaction_clear(struct transaction *transaction, size_t kept_bytes);
 void transaction_deinit(struct transaction *transaction);
+
+/* Decides whether the request may touch the keys from `start` to `*end`, or only the key `start` if
+ * `end` is NULL, and charges its work. Empty bounds are open. Call it yourself to refuse early, and
+ * before you follow keys. VARVE_DENIED: some are outside the token's prefix. VARVE_CLOSED: the work
+ * has been cancelled. */
+MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
+                                               const struct varve_slice *end);
 
 /* Reading */
 

@@ -90,6 +90,13 @@ void exchange_release_body(struct exchange *exchange)
     service_release_body(exchange->loop->service, &exchange->body_share);
 }
 
+enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
+                                 const struct varve_slice *end)
+{
+    enum varve_status status = transaction_admit(&exchange->work, start, end);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
 enum varve_status exchange_read_sync(struct exchange *exchange)
 {
     static const char name[] = "sync";

@@ -194,6 +194,10 @@ enum exchange_step exchange_refuse(struct exchange *exchange);
 /* Sends the error response that corresponds to `status`, an error from the store. */
 enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status status);
 
+/* Calls transaction_admit before the request is executed. On failure the problem is set. */
+MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
+                                            const struct varve_slice *end);
+
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
 

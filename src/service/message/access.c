@@ -12,11 +12,10 @@
 #include "service/message/target.h"
 
 #define SCHEME "Bearer"
-#define CHALLENGE SCHEME " realm=\"varve\""
 
 static const char *insufficient_challenge(unsigned scopes)
 {
-#define INSUFFICIENT(scope) CHALLENGE ", error=\"insufficient_scope\", scope=\"" scope "\""
+#define INSUFFICIENT(scope) PROBLEM_CHALLENGE ", error=\"insufficient_scope\", scope=\"" scope "\""
     switch (scopes) {
     case TOKEN_READ:
         return INSUFFICIENT("read");
@@ -25,7 +24,7 @@ static const char *insufficient_challenge(unsigned scopes)
     case TOKEN_ADMIN:
         return INSUFFICIENT("admin");
     default:
-        return CHALLENGE ", error=\"insufficient_scope\"";
+        return PROBLEM_CHALLENGE ", error=\"insufficient_scope\"";
     }
 #undef INSUFFICIENT
 }
@@ -58,7 +57,7 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
     const struct header *field = fields_find(fields, FIELD_AUTHORIZATION);
     struct varve_slice text = {0};
     if (field == NULL || !find_token(field->value, &text))
-        return refuse(ret_problem, PROBLEM_UNAUTHORIZED, CHALLENGE,
+        return refuse(ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
                       "send Authorization: Bearer with a token");
     *ret_token = token_list_find(tokens, text);
     return *ret_token != NULL ? VARVE_OK : access_refuse_token(ret_problem);
@@ -66,7 +65,7 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
 
 enum varve_status access_refuse_token(struct problem *ret_problem)
 {
-    return refuse(ret_problem, PROBLEM_INVALID_TOKEN, CHALLENGE ", error=\"invalid_token\"",
+    return refuse(ret_problem, PROBLEM_INVALID_TOKEN, PROBLEM_CHALLENGE ", error=\"invalid_token\"",
                   "the token is unknown");
 }
 

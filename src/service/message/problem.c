@@ -119,6 +119,8 @@ static enum problem_code code_of(enum varve_status status)
         return PROBLEM_READ_ONLY;
     case VARVE_OUTCOME_UNKNOWN:
         return PROBLEM_OUTCOME_UNKNOWN;
+    case VARVE_DENIED:
+        return PROBLEM_INSUFFICIENT_SCOPE;
     case VARVE_CLOSED:
         return PROBLEM_DRAINING;
     case VARVE_OK:
@@ -139,12 +141,16 @@ static const char *detail_of(enum varve_status status)
         return "a store file is damaged (see the server log); other keys can be read";
     if (status == VARVE_IO)
         return "a store file cannot be read or written; if this persists, see the server log";
+    if (status == VARVE_DENIED)
+        return "the token is for a prefix, and this request concerns other keys";
     return varve_status_text(status);
 }
 
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status)
 {
     struct problem fresh = {.code = code_of(status)};
+    if (status == VARVE_DENIED)
+        fresh.challenge = PROBLEM_CHALLENGE ", error=\"insufficient_scope\"";
     snprintf(fresh.detail, sizeof fresh.detail, "%s", detail_of(status));
     problem_deinit(ret_problem);
     *ret_problem = fresh;

@@ -129,6 +129,7 @@ bool problem_closes(const struct problem *problem);            /* respond with C
 unsigned problem_retry_after_s(const struct problem *problem); /* 0: no Retry-After */
 const char *problem_code_text(enum problem_code code);         /* for example "value_too_large" */
 
+#define PROBLEM_CHALLENGE "Bearer realm=\"varve\"" /* how each challenge begins */
 #define PROBLEM_CONTENT_TYPE "application/problem+json"
 
 /* Appends the response body. `request_id` is from request_id_choose. VARVE_NO_MEMORY. */

@@ -11,6 +11,7 @@
 
 #include <varve/iterator.h>
 
+#include "base/slice.h"
 #include "os/sync.h"
 #include "service/config/limits.h"
 
@@ -101,7 +102,8 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
 #define SCAN_KEYS_DEFAULT 10
 #define SCAN_KEYS_MAX 10000
 
-/* Opens the command's iterator at the first key from `start` on, or resumes it. */
+/* Opens the command's iterator at the first key from `start` on, or resumes it. A token for a
+ * prefix sees a store that has only its keys. */
 static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->progress.walk;
@@ -109,7 +111,13 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
         return VARVE_CLOSED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
-    struct varve_iterator_options options = {.start = start, .max_hidden = LIMIT_SCAN_STEP_HIDDEN};
+    uint8_t end[TOKEN_PREFIX_BYTES_MAX];
+    struct varve_slice prefix = access_prefix(&call->session->access);
+    struct varve_iterator_options options = {
+        .start = varve_slice_compare(start, prefix) > 0 ? start : prefix,
+        .end = slice_prefix_end(prefix, end),
+        .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
+    };
     enum varve_status status = transaction_iterate(call->transaction, &options, &walk->iterator);
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
@@ -143,12 +151,6 @@ static enum varve_status walk(struct call *call, struct varve_slice start,
             status = work_go_on(call->transaction->work);
     }
     return walk_rest(call, status);
-}
-
-static bool begins_with(struct varve_slice text, struct varve_slice prefix)
-{
-    return text.size >= prefix.size &&
-           (prefix.size == 0 || memcmp(text.data, prefix.data, prefix.size) == 0);
 }
 
 /* SCAN and KEYS */
@@ -197,6 +199,9 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
     if (number > 0)
         *ret_status = scan_cursors_find(call->session->loop->service->scan_cursors,
                                         (uint64_t)number, ret_start);
+    if (number > 0 && *ret_status == VARVE_OK &&
+        !access_covers(&call->session->access, buf_slice(ret_start), NULL))
+        *ret_status = VARVE_NOT_FOUND; /* it would tell where another client's key is */
     if (*ret_status != VARVE_NOT_FOUND)
         return *ret_status == VARVE_OK;
     *ret_status = VARVE_OK;
@@ -263,7 +268,7 @@ static enum varve_status collect(struct call *call, struct varve_slice key, cons
 {
     const struct scan_request *request = context;
     struct session_progress *progress = &call->session->progress;
-    if (!begins_with(key, request->prefix))
+    if (!slice_begins(key, request->prefix))
         return VARVE_END;
     if (progress->count == request->keys_max || progress->walk.found.size > LIMIT_RANGE_PAGE_BYTES)
         return VARVE_TOO_LARGE;

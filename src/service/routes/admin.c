@@ -82,6 +82,13 @@ const struct route admin_live_route = {
 
 /* /stats and /metrics */
 
+/* The figures tell of all keys. */
+static enum varve_status prepare_metrics(struct exchange *exchange)
+{
+    const struct varve_slice open = {0};
+    return exchange_admit(exchange, open, &open);
+}
+
 static enum exchange_step respond_metrics(struct exchange *exchange, bool as_text)
 {
     struct metrics *metrics = NULL;
@@ -126,6 +133,7 @@ const struct route admin_stats_route = {
     .meter = METER_STATS,
     .scopes = TOKEN_READ,
     .params = stats_params,
+    .prepare = prepare_metrics,
     .handle = handle_stats,
 };
 
@@ -138,6 +146,7 @@ const struct route admin_metrics_route = {
     .meter = METER_METRICS,
     .scopes = TOKEN_READ,
     .params = no_params,
+    .prepare = prepare_metrics,
     .handle = handle_metrics,
 };
 

@@ -55,11 +55,12 @@ static enum varve_status begin_scan(struct exchange *exchange)
     if (status != VARVE_OK)
         return problem_set_status(&exchange->problem, status);
     exchange->scan->slots = exchange->loop->settings->config.max_streams;
-    if (exchange->range_form != RANGE_PAGE)
-        status = take_slot(exchange);
-    return status == VARVE_OK ? range_query_parse(&exchange->scan->range, &exchange->target.query,
-                                                  exchange->range_form, &exchange->problem)
-                              : status;
+    struct range_query *range = &exchange->scan->range;
+    status =
+        range_query_parse(range, &exchange->target.query, exchange->range_form, &exchange->problem);
+    if (status == VARVE_OK) /* HEAD may end without an iterator */
+        status = exchange_admit(exchange, range->start, &range->end);
+    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? take_slot(exchange) : status;
 }
 
 static void run_again(struct exchange *exchange)

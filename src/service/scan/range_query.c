@@ -184,17 +184,20 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;
+    /* The bound behind the cursor still holds, even if the cursor is forged. */
     if (cursor.reverse) {
         range->start = cursor.ahead;
-        range->end = cursor.last_key;
+        if (range->end.size == 0 || varve_slice_compare(cursor.last_key, range->end) < 0)
+            range->end = cursor.last_key;
     } else {
         status = cursor.is_prefix ? prefix_successor(cursor.last_key, &range->bound)
                                   : key_successor(cursor.last_key, &range->bound);
         if (status != VARVE_OK)
             return problem_set_status(ret_problem, status);
-        range->start = buf_slice(&range->bound);
+        if (varve_slice_compare(buf_slice(&range->bound), range->start) > 0)
+            range->start = buf_slice(&range->bound);
         range->end = cursor.ahead;
-        range->none = range->start.size == 0;
+        range->none = range->bound.size == 0;
     }
     if (range->end.size > 0 && varve_slice_compare(range->start, range->end) >= 0)
         range->none = true;

@@ -68,7 +68,8 @@ MUST_CHECK enum varve_status range_query_next_cursor(const struct range_query *r
  * direction, the last key, the bound that the scan still moves towards, a hash of the other bound,
  * and a checksum. (A request target has no room for both bounds in full.) The checksum detects
  * mistakes, not forgery, but a forged cursor reaches only keys that the client could also request
- * with `start` and `end`. This file does not access the store. Thread safe.
+ * with `start` and `end`, and the same rights are checked. This file does not access the store.
+ * Thread safe.
  */
 
 /* The longest cursor: two keys, version, flags, lengths, hash and checksum, as base64url. */

@@ -88,8 +88,14 @@ TEST(bad_lines_are_named)
         {"\n\n# none\n", "no token"},
         {"a", "line 1: a line must"},
         {"\n#\na read", "line 3: a line must"},
-        {"a read " ONE " x", "line 1: a line must"},
+        {"a read " ONE " x", "line 1: only prefix="},
         {"a read " ONE " # x", "line 1: a line must"},
+        {"a read " ONE " prefix=a b", "line 1: a line must"},
+        {"a read " ONE " prefix=", "1 to 256 bytes"},
+        {"a read " ONE " prefix=%", "percent escape"},
+        {"a read " ONE " prefix=a%4", "percent escape"},
+        {"a read " ONE " prefix=%4g", "percent escape"},
+        {"a read,admin " ONE " prefix=a", "admin"},
         {"a read,write" ONE, "line 1: a line must"},
         {"a read one", "64 hexadecimal"},
         {"a read " ONE "0", "64 hexadecimal"},
@@ -121,6 +127,41 @@ TEST(bad_lines_are_named)
         ck_refused(varve_slice_str(cases[i].text), cases[i].word);
     ck_refused(L("a\0 read " ONE), "a name must");
     ck_refused(L("a re\0ad " ONE), "scopes");
+}
+
+static bool covers(const struct token *token, const char *start, const char *end)
+{
+    struct access access = token_access(token);
+    struct varve_slice bound = varve_slice_str(end != NULL ? end : "");
+    return access_covers(&access, varve_slice_str(start), end != NULL ? &bound : NULL);
+}
+
+TEST(prefixes)
+{
+    struct token_list *list =
+        ck_parse(L("a read " ONE " prefix=b%2f%FF\r\nb read " TWO " prefix=%ff"));
+    const struct token *one = token_list_find(list, L("one")),
+                       *two = token_list_find(list, L("two"));
+    ck_assert(covers(one, "b/\xff", NULL) && covers(one, "b/\xff\xff", NULL));
+    ck_assert(!covers(one, "b/", NULL) && !covers(one, "b0", NULL) && !covers(one, "", NULL));
+    ck_assert(covers(one, "b/\xff", "b0") && covers(one, "b/\xff!", "b/\xff~"));
+    ck_assert(!covers(one, "b/\xff", "") && !covers(one, "b/\xff", "b0!"));
+    ck_assert(!covers(one, "b/\xfe", "b0") && !covers(one, "", "b0"));
+    ck_assert(covers(two, "\xff", "") && !covers(two, "\xfe", "") && covers(NULL, "", ""));
+
+    struct token changed = *one;
+    ck_assert(token_list_has(list, &changed));
+    changed.prefix.data[0]++;
+    ck_assert(!token_list_has(list, &changed));
+    changed.prefix.size = 0;
+    ck_assert(!token_list_has(list, &changed));
+    token_list_free(list);
+
+    char text[400];
+    snprintf(text, sizeof text, "a read " ONE " prefix=%0*d", (int)TOKEN_PREFIX_BYTES_MAX, 0);
+    token_list_free(ck_parse(varve_slice_str(text)));
+    snprintf(text, sizeof text, "a read " ONE " prefix=%0*d", (int)TOKEN_PREFIX_BYTES_MAX + 1, 0);
+    ck_refused(varve_slice_str(text), "1 to 256 bytes");
 }
 
 TEST(limits)
