@@ -114,7 +114,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
     else
         reply_ok(call->reply);
     if (options->keeps_ttl)
-        options->expiry.at = old.expires_at;
+        options->expiry.at = old.expires_at_ms;
     varve_value_release(&old);
     if (status != VARVE_OK || !writes)
         return status;
@@ -205,7 +205,7 @@ enum varve_status string_getex(struct call *call)
     if (status != VARVE_OK)
         return status;
     struct varve_slice copy = {0};
-    bool writes = call->count > 2 && (!persists || value.expires_at > 0);
+    bool writes = call->count > 2 && (!persists || value.expires_at_ms > 0);
     status = call_reply_value(call, value.data);
     if (writes && status == VARVE_OK)
         status = transaction_copy(call->transaction, value.data, &copy);
@@ -328,7 +328,7 @@ enum varve_status string_setrange(struct call *call)
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
-    struct command_expiry expiry = {.at = old.expires_at};
+    struct command_expiry expiry = {.at = old.expires_at_ms};
     size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
     uint8_t *text = NULL;
     if (part.size > 0) {
@@ -357,7 +357,7 @@ enum varve_status string_append(struct call *call)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     size_t size = old.data.size;
-    struct command_expiry expiry = {.at = old.expires_at};
+    struct command_expiry expiry = {.at = old.expires_at_ms};
     uint8_t *text = transaction_allocate(call->transaction, size + more.size);
     if (text != NULL && size > 0)
         memcpy(text, old.data.data, size);
@@ -370,9 +370,9 @@ enum varve_status string_append(struct call *call)
     return call_put(call, call_argument(call, 1), varve_slice_of(text, size + more.size), &expiry);
 }
 
-static enum varve_status put_number(struct call *call, int64_t number, uint64_t expires_at)
+static enum varve_status put_number(struct call *call, int64_t number, uint64_t expires_at_ms)
 {
-    struct command_expiry expiry = {.at = expires_at};
+    struct command_expiry expiry = {.at = expires_at_ms};
     uint8_t *text = transaction_allocate(call->transaction, DIGITS_MAX + 1);
     if (text == NULL)
         return VARVE_NO_MEMORY;
@@ -392,13 +392,13 @@ static enum varve_status add(struct call *call, int64_t amount)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     bool is_number = status == VARVE_NOT_FOUND || command_parse_integer(old.data, &number);
-    uint64_t expires_at = old.expires_at;
+    uint64_t expires_at_ms = old.expires_at_ms;
     varve_value_release(&old);
     if (!is_number)
         return call_refuse_integer(call);
     if (__builtin_add_overflow(number, amount, &number))
         return call_refuse(call, "ERR increment or decrement would overflow");
-    return put_number(call, number, expires_at);
+    return put_number(call, number, expires_at_ms);
 }
 
 enum varve_status string_incr(struct call *call)

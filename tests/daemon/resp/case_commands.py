@@ -198,19 +198,31 @@ class Commands(CommandCase):
             ("get a", None), ("set a 1 ex 0", ReplyError), ("setex a -1 1", ReplyError),
             ("set a 1 ex 5 px 5", ReplyError),
         ])
-        begin = time.monotonic()
-        conn.call("set", "a", 1, "px", 1)  # rounded up to a second
-        self.assertTrue(conn.call("exists", "a") or time.monotonic() - begin > 0.9)
-        deadline = time.monotonic() + 30
-        while conn.call("exists", "a") and time.monotonic() < deadline:
-            time.sleep(0.05)
+
+    def test_expiry_is_exact_to_the_millisecond(self):
+        conn, at = self.resp(), (int(time.time()) + 9000) * 1000 + 499
+        self.assert_calls(conn, [
+            ("set a 1 pxat %d" % at, "OK"), ("pexpiretime a", at), ("expiretime a", at // 1000),
+            ("incr a", 2), ("append a 0", 2), ("setrange a 0 1", 2), ("set a 1 keepttl", "OK"),
+            ("pexpiretime a", at), ("pexpireat a %d gt" % at, 0),
+            ("pexpireat a %d gt" % (at + 1), 1),
+            ("expiretime a", at // 1000 + 1), ("getex a pxat %d" % at, b"1"), ("pexpiretime a", at),
+            ("pexpire a 315360000001", ReplyError), ("expire a 9223372036854775807", ReplyError),
+        ])
+        for call in (("set", "a", 1, "px", 900001), ("psetex", "a", 900001, 1),
+                     ("pexpire", "a", 900001)):
+            inside = conn.pipeline([("multi",), call, ("pttl", "a"), ("exec",)])[-1][1]
+            self.assertTrue(800000 < conn.call("pttl", "a") <= inside <= 900001, call)
+        conn.call("set", "a", 1, "px", 20)
+        time.sleep(0.025)
         self.assertIsNone(conn.call("get", "a"))
 
     def test_http_and_resp_share_the_data(self):
         conn, key = self.resp(), self.key("both")
         conn.call("set", key, "1", "ex", "1000")
         answer = self.request("GET", "/kv/" + percent(key)).json()
-        self.assertEqual(answer["expires_at"], conn.call("expiretime", key))
+        self.assertEqual(answer.get("expires_at_ms", answer["expires_at"] * 1000),
+                         conn.call("pexpiretime", key))
         conn.call("watch", key)
         self.assertGreater(self.put(key, b"2"), answer["revision"])
         self.assertEqual(conn.call("get", key), b"2")
