@@ -108,7 +108,7 @@ enum request_method request_method_parse(const char *text); /* case-sensitive */
 enum target_kind {
     TARGET_OTHER, /* not under /kv; see `path` */
     TARGET_KEY,
-    TARGET_RANGE, /* GET|HEAD /kv/range */
+    TARGET_RANGE, /* GET|HEAD /kv/range, or DELETE /kv with bounds */
     TARGET_BATCH, /* POST /kv/batch */
 };
 

@@ -13,9 +13,11 @@
 /* Above this size, further commands wait for the next transaction. */
 #define COMMANDS_TRANSACTION_BYTES (1u << 20)
 
+/* A range deletion fills it too, because a batch can have only a few. */
 static inline bool transaction_is_full(const struct transaction *transaction)
 {
-    return transaction->bytes + transaction->copied_bytes > COMMANDS_TRANSACTION_BYTES;
+    return transaction->bytes + transaction->copied_bytes > COMMANDS_TRANSACTION_BYTES ||
+           transaction_range_count(transaction) > 0;
 }
 
 enum commands_outcome {

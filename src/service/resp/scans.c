@@ -327,42 +327,6 @@ enum varve_status walk_dbsize(struct call *call)
     return VARVE_OK;
 }
 
-#define FLUSH_KEYS 1000u
-
-static enum varve_status delete_key(struct call *call, struct varve_slice key, const void *context)
-{
-    if (transaction_write_count(call->transaction) == FLUSH_KEYS)
-        return VARVE_WOULD_BLOCK;
-    enum varve_status status = transaction_copy(call->transaction, key, &key);
-    return status == VARVE_OK ? transaction_delete(call->transaction, key) : status;
-}
-
-/*
- * Deletes the keys that existed when the command started. Uses several batches, because the deletes
- * may not fit into one.
- */
-enum varve_status walk_flushdb(struct call *call)
-{
-    if (call->count > 2 ||
-        (call->count == 2 && !call_is(call, 1, "sync") && !call_is(call, 1, "async")))
-        return call_refuse_syntax(call);
-    if (!call->session->progress.is_paused)
-        logger_print(call->session->loop->service->logger, VARVE_LOG_INFO,
-                     "resp_listen: %s is deleting all keys",
-                     call->session->access.name[0] != '\0' ? call->session->access.name
-                                                           : "a client");
-    enum varve_status status = walk(call, (struct varve_slice){0}, delete_key, NULL);
-    enum varve_status written = transaction_commit(call->transaction, VARVE_SYNC_DEFAULT, NULL);
-    transaction_clear(call->transaction, SIZE_MAX);
-    if (written != VARVE_OK) {
-        reply_status(call->reply, written);
-        return VARVE_OK;
-    }
-    if (status == VARVE_END)
-        reply_ok(call->reply);
-    return status == VARVE_END ? VARVE_OK : status;
-}
-
 /* RANDOMKEY */
 
 /*

@@ -410,6 +410,22 @@ class Commands(CommandCase):
         self.assertIn("EXECABORT", str(replies[-1]))
         self.assertEqual(self.resp().call("get", "1"), b"kept")
 
+    def test_flushdb_is_one_write(self):
+        conn, watcher = self.resp(), self.resp()
+        conn.call("mset", "a", 1, "b", 1)
+        watcher.call("watch", "a")
+        before = self.scan("")["revision"]
+        replies = conn.pipeline([("multi",), ("set", "c", 1), ("flushdb",), ("incr", "b"),
+                                 ("mget", "a", "b", "c"), ("exec",), ("keys", "*")])
+        self.assertEqual(replies[-2:], [["OK", "OK", 1, [None, b"1", None]], [b"b"]])
+        self.assertEqual(self.scan("")["revision"], before + 1)
+        self.assertIsNone(watcher.pipeline([("multi",), ("set", "a", 2), ("exec",)])[-1])
+        watcher.call("watch", "b")
+        self.assertEqual(self.request("DELETE", "/kv?prefix=b").status, 204)
+        self.assertIsNone(watcher.pipeline([("multi",), ("set", "a", 2), ("exec",)])[-1])
+        replies = conn.pipeline([("incr", "a"), ("flushall", "async"), ("get", "a")] * 150)
+        self.assertEqual(replies, [1, "OK", None] * 150)
+
     def test_transaction_does_not_run_without_its_watch(self):
         conn, transaction = self.resp(), [("multi",), ("set", "watched", 1), ("exec",)]
         self.assertIn("EXECABORT", str(conn.pipeline([("watch", "a", ""), *transaction])[-1]))
