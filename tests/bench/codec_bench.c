@@ -49,8 +49,8 @@ static void run_decode_library(void)
 static void run_parse_own(void)
 {
     static struct problem problem;
-    uint64_t ttl_s = 0;
-    must_ok(json_body_parse_put(buf_slice(&body), VALUE_BYTES, &out, &ttl_s, &problem));
+    struct lifetime lifetime = {0};
+    must_ok(json_body_parse_put(buf_slice(&body), VALUE_BYTES, &out, &lifetime, &problem));
 }
 
 static void run_parse_library(void)

@@ -18,6 +18,9 @@
 
 static const char *const seeds[] = {
     "{\"value\":\"QWRh\",\"encoding\":\"base64\",\"ttl\":60}",
+    "{\"ops\":[{\"op\":\"delete_range\",\"prefix\":\"a\"},{\"op\":\"delete_range\","
+    "\"start64\":\"YQ\",\"end\":\"b\"},{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"ttl_ms\":5}]"
+    "}",
     "{\"value\":\"\\u00e9\\ud83d\\ude00\\\\ \",\"encoding\":\"utf8\"}",
     "{\"name\":\"monday-1.full\"}",
     "{\"ops\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"QQ==\",\"ttl\":1},"
@@ -85,8 +88,9 @@ static void try_put(struct varve_slice body)
 {
     struct problem problem = {0};
     struct buf value = {0};
-    uint64_t ttl = 0;
-    enum varve_status status = json_body_parse_put(body, VALUE_BYTES_MAX, &value, &ttl, &problem);
+    struct lifetime lifetime = {0};
+    enum varve_status status =
+        json_body_parse_put(body, VALUE_BYTES_MAX, &value, &lifetime, &problem);
     must(status != VARVE_OK || value.size <= VALUE_BYTES_MAX);
     buf_deinit(&value);
     response_check(status, &problem);
