@@ -130,6 +130,7 @@ class Full(Daemon):
         self.kill()
         if self.mounted:
             subprocess.run(["umount", self.data_dir], check=True)
+        self.mounted = False
         super().remove()
 
 

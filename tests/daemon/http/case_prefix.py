@@ -92,9 +92,12 @@ class PrefixCase(CommandCase):
 class Routes(PrefixCase):
     def test_each_route(self):
         tried = 0
-        for path, item in self.request("GET", "/openapi.json", None, APP).json()["paths"].items():
+        document = self.request("GET", "/openapi.json", None, APP).json()
+        shared = document["components"]["parameters"]
+        for path, item in document["paths"].items():
             for method in sorted(item.keys() & {"get", "head", "put", "delete", "post"}):
-                names = {each.get("name") for each in
+                names = {shared.get(each.get("$ref", "").rpartition("/")[2], each)["name"]
+                         for each in
                          item.get("parameters", []) + item[method].get("parameters", [])}
                 if path in KNOW_NO_KEYS:
                     self.assertEqual(self.request(method.upper(), path, None, APP).status, 200)
