@@ -75,5 +75,6 @@ foreach name : ['loop', 'commit_wait', 'leave', 'work']
     executable('test_daemon_' + name, 'loop/test_' + name + '.c', link_with: one_loop_lib,
       dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
       link_args: wrap_args),
-    suite: ['daemon', 'concurrent'], env: test_env, timeout: 300)
+    suite: name == 'work' ? 'daemon' : ['daemon', 'concurrent'],
+    env: test_env, timeout: 300)
 endforeach

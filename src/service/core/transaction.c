@@ -394,7 +394,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
         return VARVE_WOULD_BLOCK;
     enum varve_status status = transaction_admit(transaction->work, key, NULL);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && written.count > 0)
         status = index_find(&transaction->write_index, written, key, &position);
     if (status != VARVE_OK)
         return status;

@@ -361,6 +361,7 @@ class Commands(CommandCase):
                          sorted(keys)[:10])
         self.assertEqual(conn.call("exists", conn.call("randomkey")), 1)
         self.assertEqual(conn.call("keys", "sc[ac]n/000?"), sorted(keys)[:10])
+        self.assertEqual(conn.call("scan", "0", "match", "", "count", "9999"), [b"0", []])
         self.assertRaises(ReplyError, conn.call, "scan", "12345")
         self.assertRaises(ReplyError, conn.call, "flushdb", "scan/*")
         self.assertGreater(conn.call("dbsize"), 1000)
