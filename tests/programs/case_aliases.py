@@ -187,6 +187,15 @@ class Dump(harness.unittest.TestCase):
         self.assertEqual(keys, ["%03d" % i for i in range(len(keys))])
         self.assertGreater(len(keys), 150)
 
+    def test_ranges_and_milliseconds(self):
+        store = os.path.join(os.path.dirname(__file__), "../golden/data/format-2/killed/")
+        log = self.dump("wal", store + "000004.wal", 0)
+        self.assertIn(r'delete range from "r\xe6" to "r\xff" at revision 4', log)
+        self.assertIn("| 7258118400.024 |", log)
+        manifest = self.dump("manifest", store + "manifest-000001", 0)
+        self.assertIn(r'+ range from "r\x14" to "r\xc8" at revision 2', manifest)
+        self.assertIn(" applied 2", manifest)
+
     def test_check_while_keys_expire(self):
         """A key expires whenever the tool reads the clock."""
         put = b'{"op": "put", "key": "k%d", "value": "", "ttl": %d}\n'

@@ -299,6 +299,11 @@ static void do_read_unsteadily(struct history *h)
     for (unsigned jobs = pick(h, 3); jobs > 0; jobs--)
         (void)db_step(h->db);
     fault_env_set_rule(h->fault, NULL);
+    /* Until a failed compaction is retried, writes are refused if level 0 is full. */
+    if (h->db->background.mu.compaction_failure != VARVE_OK) {
+        background_schedule_compaction(&h->db->background);
+        rig_run_jobs(h->db);
+    }
 }
 
 static void table_path(uint64_t id, char path[FILENAME_BYTES_MAX])

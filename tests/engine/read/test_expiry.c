@@ -773,18 +773,20 @@ TEST_LOOP(milliseconds_are_exact, 0, 6)
     world_deinit(&world);
 }
 
-/* The step back is too small to count as a step of the clock. */
+/* The step back is too small to count as a step of the clock. The log is so long that recovery
+ * writes a table, and so reads the clock, before it has seen the last commit. */
 TEST(a_key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
 {
     struct world world;
     world_init(&world);
+    for (size_t i = 0; i <= world.options.memtable_entries; i++)
+        put(&world, "k", "");
     put_until_ms(&world, "lock", varve_expiry_after_ms(world.db, 40));
     crash_env_pass_ms(world.crash, 50);
     ck_assert_uint_eq(ms_left(&world, "lock"), 0);
     put(&world, "taken over", "1");
-    db_abandon(world.db);
     crash_env_set_wall_ms(world.crash, START_S * 1000ull + 10);
-    world.db = rig_open(crash_env_env(world.crash), &world.options);
+    power_cut(&world);
     ck_assert_uint_ge(core_store_time_ms(&world.db->core), START_S * 1000ull + 50);
     ck_assert_uint_eq(ms_left(&world, "lock"), 0);
     world_deinit(&world);

@@ -5,8 +5,10 @@
 #include <stdio.h>
 
 #include "budget.h"
+#include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
 #include "fault_env.h"
+#include "format/wal.h"
 #include "must.h"
 #include "recovery_rig.h"
 #include "suite.h"
@@ -108,4 +110,28 @@ TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
         fixture_deinit(&f);
     }
     ck_assert_uint_gt(tombstones, 10);
+}
+
+/* It is no damage, so no recovery mode and no repair may drop it. */
+TEST(an_operation_of_a_newer_version_is_unsupported)
+{
+    static const uint8_t batch[] = {1, 0, 0, 0, ENTRY_DELETE_RANGE + 1, 1, 'k', 0};
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_ignore};
+    struct repair_result result;
+    struct prng prng = prng_make(1);
+    struct fixture f;
+    fixture_init(&f);
+    struct wal_writer *writer = &f.db->wal.writer;
+    ck_ok(wal_writer_begin(writer, 1, 0));
+    ck_ok(wal_writer_add(writer, varve_slice_of(batch, sizeof batch)));
+    ck_ok(wal_writer_commit(writer));
+    die(&f);
+    expect_refused(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
+    f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    f.options.accept_data_loss = true;
+    expect_refused(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
+    ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, NULL, NULL), VARVE_UNSUPPORTED);
+    ck_assert(harm(&f, "manifest", false, &prng));
+    ck_status(store_repair(f.env, RIG_STORE, &options, &result, NULL), VARVE_UNSUPPORTED);
+    fixture_deinit(&f);
 }
