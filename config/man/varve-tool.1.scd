@@ -24,7 +24,8 @@ for *varved* and *varve*, too.
 	Print keys alone.
 
 *--start* _KEY_, *--end* _KEY_
-	Print entries from this key on, and those before that one.
+	Print entries from this key on, and those before that one. A range deletion
+	in a log is printed if it overlaps them.
 
 # OPTIONS OF REPAIR
 
