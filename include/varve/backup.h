@@ -38,11 +38,14 @@ enum varve_backup_flag {
      * with zeros in place of unreadable parts, omits any whose file cannot be opened, and verifies
      * all other tables. A store restored from this backup is damaged to the same extent. */
     VARVE_BACKUP_SALVAGE = 1 << 0,
+    /* For a replica (varve/replica.h): the copy is a replica too, with the same history, revisions
+     * and position. Excludes VARVE_BACKUP_SALVAGE. */
+    VARVE_BACKUP_REPLICA = 1 << 1,
 };
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums.
  * `flags` is 0 or a mask of enum varve_backup_flag. Fails like varve_checkpoint, with VARVE_INVALID
- * for an unknown flag, and with VARVE_CORRUPT if the store is damaged. When salvaging, that means
+ * for unfit flags, and with VARVE_CORRUPT if the store is damaged. When salvaging, that means
  * damage that was not known before; try again when the statistics show it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_create(struct varve_db *db,
                                                                  const char *path, unsigned flags,

@@ -97,12 +97,12 @@ uint64_t varve_store_time_ms(struct varve_db *db)
 
 uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds)
 {
-    return expiry_mark((core_store_time_ms(&db->core) + 999) / 1000 + seconds);
+    return expiry_mark((core_clock_ms(&db->core) + 999) / 1000 + seconds);
 }
 
 uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 {
-    const uint64_t now_ms = core_store_time_ms(&db->core);
+    const uint64_t now_ms = core_clock_ms(&db->core);
     return expiry_mark(now_ms + min_u64(ms, UINT64_MAX - now_ms));
 }
 
@@ -181,10 +181,11 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
         return error_set(
             ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
             "the store was opened by the parent process and cannot be used after fork");
-    if ((flags & ~(unsigned)VARVE_BACKUP_SALVAGE) != 0)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
-                         flags);
-    return backup_create(&db->copies, path, flags == VARVE_BACKUP_SALVAGE, ret_info, ret_error);
+    if (flags != 0 && flags != VARVE_BACKUP_SALVAGE &&
+        (flags != VARVE_BACKUP_REPLICA || !core_is_replica(&db->core)))
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "unknown flags, or such that do not fit this store: %#x", flags);
+    return backup_create(&db->copies, path, flags, ret_info, ret_error);
 }
 
 /*
@@ -215,4 +216,71 @@ enum varve_status varve_watch_open(struct varve_db *db, const struct varve_inter
 {
     return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED)
                                      : watch_open(&db->feed, interest, ret_watch);
+}
+
+/*
+ * Replicas.
+ */
+
+enum varve_status varve_replica_begin(struct varve_db *db)
+{
+    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED) : replica_begin(&db->replica);
+}
+
+bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
+                            struct varve_position *ret_synced)
+{
+    struct positions *positions = &db->core.positions;
+    if (core_is_forked(&db->core) || !core_is_replica(&db->core))
+        return false;
+    if (ret_synced != NULL) { /* first, so that it is never ahead */
+        mutex_lock(&positions->mu.lock);
+        *ret_synced = positions->mu.synced;
+        mutex_unlock(&positions->mu.lock);
+    }
+    if (ret_applied != NULL)
+        *ret_applied = core_position(&db->core);
+    return true;
+}
+
+static enum varve_status replica_check(const struct varve_db *db)
+{
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return core_is_replica(&db->core) ? VARVE_OK : status_raise(VARVE_INVALID);
+}
+
+enum varve_status varve_replica_sync(struct varve_db *db)
+{
+    enum varve_status status = replica_check(db);
+    return status == VARVE_OK ? replica_sync(&db->replica) : status;
+}
+
+uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_lead_ms)
+{
+    *ret_lead_ms = 0;
+    if (replica_check(db) != VARVE_OK)
+        return 0;
+    *ret_lead_ms = replica_clock_measure(&db->core.clock);
+    return replica_clock_ms(&db->core.clock);
+}
+
+void varve_replica_clock_resume(struct varve_db *db)
+{
+    if (replica_check(db) == VARVE_OK)
+        replica_clock_resume(&db->core.clock, core_store_time_ms(&db->core));
+}
+
+enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
+                                     struct varve_proposal *ret_proposal)
+{
+    enum varve_status status = replica_check(db);
+    return status == VARVE_OK ? replica_encode(&db->replica, batch, ret_proposal) : status;
+}
+
+enum varve_status varve_apply(struct varve_db *db, struct varve_position *position,
+                              struct varve_applied *batches, size_t count)
+{
+    enum varve_status status = replica_check(db);
+    return status == VARVE_OK ? replica_apply(&db->replica, position, batches, count) : status;
 }

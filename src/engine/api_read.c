@@ -23,17 +23,17 @@ _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->res
                "the pin must fit into a value's reserved words");
 
 /* Returns VARVE_NOT_FOUND if the entry that was found is a tombstone or has expired. Otherwise
- * moves its expiry time, if any, from the front of lookup->value to lookup->expiry. */
-static enum varve_status lookup_resolve(struct lookup *lookup,
-                                        const struct varve_snapshot *snapshot)
+ * moves its expiry time, if any, from the front of lookup->value to lookup->expiry. `now_ms` is 0
+ * for the current time. */
+static enum varve_status lookup_resolve(struct lookup *lookup, uint64_t now_ms)
 {
     const enum entry_kind kind = entry_tag_kind(lookup->tag);
     if (!entry_kind_expires(kind))
         return kind == ENTRY_DELETE ? VARVE_NOT_FOUND : VARVE_OK;
     if (!entry_take_expiry(kind, &lookup->value, &lookup->expiry))
         return status_raise(VARVE_CORRUPT);
-    const uint64_t now_ms =
-        snapshot != NULL ? snapshot->time_ms : core_store_time_ms(lookup->env->core);
+    if (now_ms == 0)
+        now_ms = core_store_time_ms(lookup->env->core);
     if (!expiry_has_passed(lookup->expiry, now_ms))
         return VARVE_OK;
     enum varve_status status =
@@ -86,12 +86,27 @@ static void get_account(const struct lookup *lookup, enum varve_status status)
         COUNT(counters->get_blocks, lookup->blocks);
 }
 
+/* Also returns a replica's time at that sequence, and 0 for any other store. Log time moves in
+ * steps, and a later one could expire an entry that has been replaced in time. */
+static struct read_state *read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence,
+                                                   uint64_t *ret_time_ms)
+{
+    const _Atomic uint64_t *time_ms = &db->core.positions.applied_ms;
+    for (;;) {
+        *ret_time_ms = atomic_load(time_ms);
+        struct read_state *state = read_state_slot_acquire(&db->versions.read_state, ret_sequence);
+        if (*ret_time_ms == atomic_load(time_ms))
+            return state;
+        read_state_unref(state);
+    }
+}
+
 static enum varve_status get(struct varve_db *db, struct varve_slice key,
                              const struct varve_snapshot *snapshot, bool must_not_wait,
                              struct varve_value *ret_value)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
-    uint64_t sequence = 0;
+    uint64_t sequence = 0, time_ms = 0;
 
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
@@ -101,13 +116,13 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .must_not_wait = must_not_wait};
-    lookup.read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    lookup.read_state = read_state_acquire_timed(db, &sequence, &time_ms);
     if (snapshot != NULL)
         sequence = snapshot->sequence;
     lookup.target = lookup_target(target, key, sequence);
     enum varve_status status = lookup_find(&lookup);
     if (status == VARVE_OK)
-        status = lookup_resolve(&lookup, snapshot);
+        status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms);
     if (status == VARVE_OK)
         value_pin(db, &lookup, ret_value);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)

@@ -25,4 +25,8 @@ void db_idle(struct varve_db *db);
 /* Frees a store without flushing or sealing anything, to simulate a process crash in tests. */
 void db_abandon(struct varve_db *db);
 
+/* varve_replica_leave with an environment as an argument. */
+MUST_CHECK enum varve_status db_replica_leave(const char *path, struct env *env,
+                                              struct varve_error *ret_error);
+
 #endif

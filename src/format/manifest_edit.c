@@ -35,6 +35,8 @@ enum edit_tag {
     TAG_KEPT = 21, /* may be repeated */
     TAG_FIRST_KEPT_SEGMENT = 22,
     TAG_NEEDED_SEQUENCE = 23,
+    TAG_REPLICA = 24,
+    TAG_POSITION = 25,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
@@ -245,6 +247,18 @@ static enum varve_status feed_encode(const struct manifest_edit *edit, struct bu
     return status;
 }
 
+static enum varve_status replica_encode(const struct manifest_edit *edit, struct buf *out)
+{
+    const struct varve_position *p = &edit->position;
+    enum varve_status status = VARVE_OK;
+    if (edit->has_replica)
+        status = NUMBERS_ENCODE(out, TAG_REPLICA, edit->replica);
+    if (edit->has_position && status == VARVE_OK)
+        status = NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
+                                p->entry_hash, p->running_hash, (uint64_t)p->lead_ms);
+    return status;
+}
+
 enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct buf *out)
 {
     enum varve_status status = singles_encode(edit, TAG_NEXT_FILE_ID, TAG_LAST_SEGMENT, out);
@@ -284,7 +298,7 @@ enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct 
         status = feed_encode(edit, out);
     if (status == VARVE_OK)
         status = singles_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out);
-    return status;
+    return status == VARVE_OK ? replica_encode(edit, out) : status;
 }
 
 static bool numbers_take(struct varve_slice *in, uint64_t *ret_numbers, size_t count)
@@ -418,6 +432,16 @@ static enum varve_status kept_decode(struct varve_slice *in, struct manifest_edi
     return manifest_edit_add_kept(edit, &(struct manifest_segment){n[0], n[1], n[2], n[3], n[4]});
 }
 
+static enum varve_status position_decode(struct varve_slice *in, struct manifest_edit *edit)
+{
+    uint64_t n[6] = {0};
+    if (!numbers_take(in, n, ARRAY_COUNT(n)))
+        return status_raise(VARVE_CORRUPT);
+    edit->has_position = true;
+    edit->position = (struct varve_position){n[0], n[1], n[2], n[3], n[4], (int64_t)n[5]};
+    return VARVE_OK;
+}
+
 static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
                                        struct manifest_edit *edit)
 {
@@ -485,6 +509,10 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return flag_decode(in, &edit->has_feed_in_use, &edit->feed_in_use);
     case TAG_KEPT:
         return kept_decode(in, edit);
+    case TAG_REPLICA:
+        return flag_decode(in, &edit->has_replica, &edit->replica);
+    case TAG_POSITION:
+        return position_decode(in, edit);
     default:
         return status_raise(VARVE_UNSUPPORTED);
     }

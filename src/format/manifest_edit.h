@@ -21,12 +21,15 @@
  *    20 the change feed is in use (1 byte, 0 or 1)
  *    21* kept segment:    id, length, revision before it, last revision, store time ms
  *    22 first kept segment
- *    23 needed sequence
+ *    23 needed sequence   24 the store is a replica (1 byte, 0 or 1)
+ *    25 position:         version, log revision, log time ms, entry hash, running hash, lead ms
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H
 #define FORMAT_MANIFEST_EDIT_H
+
+#include <varve/replica.h>
 
 #include "base/buf.h"
 #include "format/compress.h"
@@ -106,6 +109,10 @@ struct manifest_edit {
     uint64_t first_kept_segment; /* earlier ones are not kept any more */
     struct manifest_segment *kept;
     size_t kept_count;
+
+    bool has_replica, has_position;
+    bool replica;
+    struct varve_position position; /* all commits up to it are in tables and sealed segments */
 };
 void manifest_edit_deinit(struct manifest_edit *edit); /* a zeroed edit is allowed */
 /* VARVE_NO_MEMORY leaves the edit unchanged. */

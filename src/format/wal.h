@@ -10,7 +10,8 @@
  *            (fixed64), first sequence (fixed64), commit time ms (fixed64), synced_offset
  *            (fixed64), batch count (fixed32), masked crc32c of the header (fixed32), payload,
  *            zeros up to the next multiple of 8
- *   payload: per batch: length (fixed32), the batch (batch_codec.h)
+ *   payload: per batch: length (fixed32), the batch (batch_codec.h); then, if the batch count has
+ *            the flag WAL_FRAME_HAS_POSITION, a replica's position (six times fixed64)
  *
  * Batch i of a frame has the sequence first + i. A frame without batches is a sync marker: it only
  * records synced_offset, and its first sequence is the one that the next batch will get.
@@ -35,6 +36,8 @@
 #define WAL_FRAME_HEADER_BYTES 48u
 #define WAL_FRAME_ALIGN 8u
 #define WAL_BATCH_PREFIX_BYTES 4u
+#define WAL_FRAME_HAS_POSITION (1u << 31)
+#define WAL_POSITION_BYTES 48u
 
 /* Offsets of fields in the segment's header. */
 enum wal_header_field {

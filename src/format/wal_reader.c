@@ -163,7 +163,8 @@ static const uint8_t *window_at(const struct wal_reader *reader, uint64_t offset
 /* A frame header whose crc matched. */
 struct frame_header {
     struct wal_frame frame; /* all fields but the payload */
-    uint32_t payload_bytes;
+    uint32_t payload_bytes; /* without the position */
+    bool has_position;
     uint32_t crc_stored;
     uint32_t crc_so_far; /* over the salt and the header, up to the header's crc */
 };
@@ -184,7 +185,9 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         return false;
     uint32_t payload_bytes = fixed32_decode(at + WAL_FRAME_PAYLOAD_BYTES);
     uint64_t frame_bytes = wal_frame_bytes(payload_bytes);
-    if (frame_bytes > limit - offset)
+    const uint32_t count = fixed32_decode(at + WAL_FRAME_BATCH_COUNT);
+    const uint32_t position_bytes = (count & WAL_FRAME_HAS_POSITION) != 0 ? WAL_POSITION_BYTES : 0;
+    if (frame_bytes > limit - offset || payload_bytes < position_bytes)
         return false;
     struct wal_frame frame = {
         .offset = offset,
@@ -192,7 +195,7 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         .first_sequence = fixed64_decode(at + WAL_FRAME_SEQUENCE),
         .commit_time_ms = fixed64_decode(at + WAL_FRAME_TIME),
         .synced_offset = fixed64_decode(at + WAL_FRAME_SYNCED),
-        .batch_count = fixed32_decode(at + WAL_FRAME_BATCH_COUNT),
+        .batch_count = count & ~WAL_FRAME_HAS_POSITION,
     };
     if (frame.first_sequence < next_sequence || frame.first_sequence > ENTRY_SEQUENCE_MAX ||
         frame.batch_count > ENTRY_SEQUENCE_MAX + 1 - frame.first_sequence ||
@@ -204,11 +207,20 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         return false;
     *ret = (struct frame_header){
         .frame = frame,
-        .payload_bytes = payload_bytes,
+        .payload_bytes = payload_bytes - position_bytes,
+        .has_position = position_bytes > 0,
         .crc_stored = crc32c_unmask(fixed32_decode(at + WAL_FRAME_CRC)),
         .crc_so_far = crc,
     };
     return true;
+}
+
+static struct varve_position position_decode(const uint8_t *at)
+{
+    uint64_t n[WAL_POSITION_BYTES / sizeof(uint64_t)];
+    for (size_t i = 0; i < ARRAY_COUNT(n); i++)
+        n[i] = fixed64_decode(at + i * sizeof n[0]);
+    return (struct varve_position){n[0], n[1], n[2], n[3], n[4], (int64_t)n[5]};
 }
 
 /* Loads the frame at `offset` into the window. *ret_valid is false if no valid frame begins
@@ -237,6 +249,8 @@ static enum varve_status frame_load(struct wal_reader *reader, uint64_t offset, 
     if (crc != header.crc_stored)
         return VARVE_OK;
     header.frame.payload = varve_slice_of(at + WAL_FRAME_HEADER_BYTES, header.payload_bytes);
+    if (header.has_position)
+        header.frame.position = position_decode(header.frame.payload.data + header.payload_bytes);
     *ret_frame = header.frame;
     *ret_valid = true;
     return VARVE_OK;

@@ -5,6 +5,8 @@
 #ifndef FORMAT_WAL_READER_H
 #define FORMAT_WAL_READER_H
 
+#include <varve/replica.h>
+
 #include "base/buf.h"
 #include "format/wal.h"
 #include "os/env.h"
@@ -15,7 +17,8 @@ struct wal_frame {
     uint64_t commit_time_ms;
     uint64_t synced_offset;
     uint32_t batch_count;
-    struct varve_slice payload; /* valid until the next call on the reader */
+    struct varve_slice payload;     /* the batches; valid until the next call on the reader */
+    struct varve_position position; /* a replica's, after this frame; zero if it has none */
 };
 
 struct wal_reader {

@@ -197,6 +197,24 @@ enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice b
     return VARVE_OK;
 }
 
+enum varve_status wal_writer_add_position(struct wal_writer *writer,
+                                          const struct varve_position *position)
+{
+    const uint64_t numbers[] = {position->version,      position->log_revision,
+                                position->time_ms,      position->entry_hash,
+                                position->running_hash, (uint64_t)position->lead_ms};
+    struct buf *frame = &writer->frame;
+    if (frame->size > UINT32_MAX - WAL_FRAME_ALIGN - WAL_POSITION_BYTES)
+        return status_raise(VARVE_TOO_LARGE);
+    enum varve_status status = buf_reserve(frame, WAL_POSITION_BYTES + PADDING_BYTES_MAX);
+    if (status != VARVE_OK)
+        return status;
+    for (size_t i = 0; i < ARRAY_COUNT(numbers); i++, frame->size += sizeof numbers[0])
+        fixed64_encode(frame->data + frame->size, numbers[i]);
+    writer->batch_count |= WAL_FRAME_HAS_POSITION;
+    return VARVE_OK;
+}
+
 /* Pads the frame and fills in the header fields that depend on the whole frame. */
 static void frame_finish(struct wal_writer *writer)
 {

@@ -8,6 +8,8 @@
 #ifndef FORMAT_WAL_WRITER_H
 #define FORMAT_WAL_WRITER_H
 
+#include <varve/replica.h>
+
 #include "base/buf.h"
 #include "format/wal.h"
 #include "os/env.h"
@@ -65,6 +67,9 @@ void wal_writer_trim(struct wal_writer *writer);
 MUST_CHECK enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
                                               uint64_t commit_time_ms);
 MUST_CHECK enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice batch);
+/* Ends the frame's payload with a replica's position. Fails like wal_writer_add. */
+MUST_CHECK enum varve_status wal_writer_add_position(struct wal_writer *writer,
+                                                     const struct varve_position *position);
 MUST_CHECK enum varve_status wal_writer_commit(struct wal_writer *writer);
 
 /* Syncs all frames written so far. Allowed on a writer that a failed write has damaged: the frames

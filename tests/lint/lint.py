@@ -24,7 +24,7 @@ USERS = {'json': {'client', 'service', 'programs'}, 'client': {'programs'}}
 # directly in the layer stand above all of its folders.
 FOLDERS = {
     'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
-               'changes', 'compaction', 'jobs', 'recovery', 'backup', 'repair'],
+               'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
     'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
                 'http', 'routes'],
     'programs': ['common', 'bench', 'cli', 'tool'],

@@ -136,11 +136,13 @@ static void place_in_store(const struct core *core, const char *dir, struct varv
 }
 
 enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
-                                bool salvages, struct varve_backup_info *ret_info,
+                                unsigned flags, struct varve_backup_info *ret_info,
                                 struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
-    struct checkpoint checkpoint = {.salvages = salvages};
+    const bool salvages = flags == VARVE_BACKUP_SALVAGE;
+    struct checkpoint checkpoint = {.salvages = salvages,
+                                    .is_replica = flags == VARVE_BACKUP_REPLICA};
     struct backup_list list = {0};
     struct core *core = source->core;
 

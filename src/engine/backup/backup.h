@@ -14,7 +14,7 @@ struct checkpoint_source;
 
 /* Implements varve_backup_create. */
 MUST_CHECK enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
-                                           bool salvages, struct varve_backup_info *ret_info,
+                                           unsigned flags, struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);
 MUST_CHECK enum varve_status backup_verify(const char *path, struct env *env,
                                            struct varve_backup_info *ret_info,

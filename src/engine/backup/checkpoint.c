@@ -94,7 +94,9 @@ static enum varve_status cut_take_locked(const struct checkpoint_source *source,
     if (status != VARVE_OK)
         return status;
     state->last_segment--;
-    state->clean_shutdown = state->copy = true;
+    state->clean_shutdown = true;
+    state->replica = checkpoint->is_replica;
+    state->copy = !state->replica;
     state->feed_in_use = false; /* a copy begins its own history */
     state->kept_count = 0;
     assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
@@ -204,7 +206,8 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                   struct varve_error *ret_error)
 {
     const char *dir = staged->partial, *what = "testing hard links";
-    *checkpoint = (struct checkpoint){.env = staged->env, .salvages = checkpoint->salvages};
+    *checkpoint = (struct checkpoint){
+        .env = staged->env, .salvages = checkpoint->salvages, .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";

@@ -36,6 +36,7 @@ struct checkpoint {
     uint64_t manifest_id;
     bool copies;     /* hard links failed, so files are copied */
     bool salvages;   /* unreadable quarantined tables may be left out */
+    bool is_replica; /* the copy of a replica remains one */
     struct env *env; /* the environment of the target directory */
 };
 /* Releases the checkpoint's manifest state. That may delete obsolete table files of the store, so
@@ -47,9 +48,10 @@ void checkpoint_deinit(struct checkpoint *checkpoint);
 void checkpoint_clear_beside(struct core *core, const char *path);
 
 /* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
- * is durable, but the parent directory is not synced. The caller sets `checkpoint->salvages` first
- * (the other fields are overwritten), holds no lock, and always calls checkpoint_deinit afterwards.
- * On failure the caller removes the files. Fails like varve_checkpoint. */
+ * is durable, but the parent directory is not synced. The caller first sets `salvages` and
+ * `is_replica` (the other fields are overwritten), holds no lock, and always calls
+ * checkpoint_deinit afterwards. On failure the caller removes the files. Fails like
+ * varve_checkpoint. */
 MUST_CHECK enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                              const struct staged_dir *staged,
                                              struct checkpoint *checkpoint,

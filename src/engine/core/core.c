@@ -32,11 +32,13 @@ enum varve_status core_init(struct core *core, const char *path,
     core->stepped = stepped;
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);
+    mutex_init(&core->positions.mu.lock);
     return VARVE_OK;
 }
 
 void core_deinit(struct core *core)
 {
+    mutex_deinit(&core->positions.mu.lock);
     mutex_deinit(&core->state_mu.lock);
     store_clock_deinit(&core->clock);
     store_dir_close(&core->home);
@@ -140,9 +142,59 @@ enum varve_status core_check_interrupted(struct core *core)
     return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CLOSED : VARVE_OK;
 }
 
+void core_replica_start(struct core *core, const struct varve_position *position)
+{
+    replica_clock_start(&core->clock, position->time_ms, position->lead_ms);
+    core_position_applied(core, position);
+    core_position_synced(core, position);
+    atomic_store_explicit(&core->positions.is_replica, true, memory_order_release);
+}
+
+struct varve_position core_position(struct core *core)
+{
+    if (!core_is_replica(core))
+        return (struct varve_position){0};
+    mutex_lock(&core->positions.mu.lock);
+    struct varve_position position = core->positions.mu.applied;
+    mutex_unlock(&core->positions.mu.lock);
+    position.lead_ms = store_clock_lead_ms(&core->clock);
+    return position;
+}
+
+void core_position_applied(struct core *core, const struct varve_position *position)
+{
+    mutex_lock(&core->positions.mu.lock);
+    core->positions.mu.applied = *position;
+    atomic_store(&core->positions.applied_ms, position->time_ms);
+    mutex_unlock(&core->positions.mu.lock);
+}
+
+void core_position_synced(struct core *core, const struct varve_position *position)
+{
+    mutex_lock(&core->positions.mu.lock);
+    if (position->version >= core->positions.mu.synced.version) {
+        core->positions.mu.synced = *position;
+        atomic_store(&core->positions.synced_ms, position->time_ms);
+    }
+    mutex_unlock(&core->positions.mu.lock);
+}
+
+uint64_t core_durable_time_ms(struct core *core)
+{
+    return core_is_replica(core) ? atomic_load(&core->positions.synced_ms)
+                                 : core_store_time_ms(core);
+}
+
+uint64_t core_clock_ms(struct core *core)
+{
+    return core_is_replica(core) ? replica_clock_ms(&core->clock) : core_store_time_ms(core);
+}
+
 uint64_t core_store_time_ms(struct core *core)
 {
     bool stepped = false;
+    if (core_is_replica(core))
+        return atomic_load(&core->positions.applied_ms);
     uint64_t time_ms = store_clock_ms(&core->clock, &stepped);
     if (stepped)
         core->nudge(core); /* housekeeping saves the clock jump in the manifest */
@@ -153,7 +205,7 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool 
 {
     const uint64_t saved_ms =
         atomic_load_explicit(&core->figures.saved_time_ms, memory_order_relaxed);
-    if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK)
+    if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK || core_is_replica(core))
         return VARVE_OK;
     if (expires_ms > saved_ms + STORE_CLOCK_LEASE_MS) {
         if (!may_wait)

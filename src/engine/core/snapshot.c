@@ -37,6 +37,14 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
     mutex_unlock(&snapshots->mu.lock);
 }
 
+void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms)
+{
+    mutex_lock(&snapshots->mu.lock);
+    if (snapshots->mu.latest_ms < time_ms)
+        snapshots->mu.latest_ms = time_ms;
+    mutex_unlock(&snapshots->mu.lock);
+}
+
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot)
 {

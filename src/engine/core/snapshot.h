@@ -37,6 +37,9 @@ void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left *
  * a compaction may already have dropped entries that expired before then. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
+/* Gives all later snapshots at least this time. A replica calls it before it publishes an entry, so
+ * that no snapshot has the entry's writes and an earlier time. */
+void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms);
 /* Unregisters the snapshot. Returns true if compactions can now drop more: the snapshot was the
  * oldest, has `held_back` set, and removing it advances the GC horizon. */
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,

@@ -18,15 +18,15 @@
 #define STEP_TOLD_MS_MIN 1000
 /* The year 2020. A clock before that has not been set since the machine started. */
 #define CLOCK_SET_MS ((int64_t)1577836800000)
-/* Sums of times below this do not overflow, not even in microseconds. */
-#define TIME_MS_MAX ((int64_t)1 << 52)
+/* A replica's lead may be off by this much: entries bring the time with a delay. */
+#define REPLICA_SKEW_MS 500
 
 #define EXPIRY_MARK ((uint64_t)1 << 63)
 #define EXPIRY_MARKED_MAX ((uint64_t)1 << 62) /* larger marked values are read as unix time */
 
 static int64_t clamp_ms(uint64_t time_ms)
 {
-    return time_ms < (uint64_t)TIME_MS_MAX ? (int64_t)time_ms : TIME_MS_MAX;
+    return time_ms < (uint64_t)STORE_CLOCK_MS_MAX ? (int64_t)time_ms : STORE_CLOCK_MS_MAX;
 }
 
 static int64_t read_wall_ms(const struct store_clock *clock)
@@ -187,18 +187,24 @@ static int64_t passed_since(int64_t then_ms, int64_t lead_ms, int64_t wall_ms)
     return lead_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
 }
 
+/* The store time at the wall clock reading `now_ms`, if it was `store_ms` at `then_ms`. */
+static int64_t time_resumed(int64_t store_ms, int64_t then_ms, int64_t now_ms)
+{
+    const int64_t lead_ms = store_ms - then_ms;
+    store_ms += passed_since(then_ms, lead_ms, now_ms);
+    bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
+    return lead_ms >= 0 && store_ms < now_ms && was_set ? now_ms : store_ms;
+}
+
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
 {
     mutex_lock(&clock->lock);
-    int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
-    int64_t store_ms = clamp_ms(time_ms), lead_ms = store_ms - then_ms;
+    const int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
+    const int64_t store_ms = time_resumed(clamp_ms(time_ms), then_ms, now_ms);
+    int64_t lead_ms = clamp_ms(time_ms) - then_ms;
 
-    const int64_t passed_ms = passed_since(then_ms, lead_ms, now_ms);
-    clock->was_behind = llabs(now_ms - then_ms - passed_ms) > STEP_MS_MIN;
-    store_ms += passed_ms;
-    bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
-    if (lead_ms >= 0 && store_ms < now_ms && was_set)
-        store_ms = now_ms;
+    clock->was_behind =
+        llabs(now_ms - then_ms - passed_since(then_ms, lead_ms, now_ms)) > STEP_MS_MIN;
     atomic_store(&clock->offset_us, store_ms * 1000 - read_uptime_us(clock));
     atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
     set_lead_locked(clock, store_ms - now_ms);
@@ -220,6 +226,67 @@ void store_clock_pass_lease(struct store_clock *clock)
 int64_t store_clock_lead_ms(const struct store_clock *clock)
 {
     return atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+}
+
+void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms)
+{
+    const bool is_sane = lead_ms > -STORE_CLOCK_MS_MAX && lead_ms < STORE_CLOCK_MS_MAX;
+    mutex_lock(&clock->lock);
+    atomic_store(&clock->offset_us, clamp_ms(time_ms) * 1000 - read_uptime_us(clock));
+    atomic_store(&clock->latest_ms, clamp_ms(time_ms));
+    atomic_store(&clock->lead_ms, is_sane ? lead_ms : 0);
+    mutex_unlock(&clock->lock);
+}
+
+uint64_t replica_clock_ms(struct store_clock *clock)
+{
+    return time_give(clock, read_store_us(clock) / 1000);
+}
+
+static void replica_raise_locked(struct store_clock *clock, int64_t time_ms)
+{
+    const int64_t behind_us = time_ms * 1000 - read_store_us(clock);
+    if (behind_us > 0)
+        offset_raise_locked(clock, behind_us);
+}
+
+/* True if the clock is about `lead_ms` ahead of the wall clock, however long reading them takes. */
+static bool lead_fits(const struct store_clock *clock, int64_t lead_ms)
+{
+    const int64_t before_ms = read_wall_ms(clock), now_ms = read_store_us(clock) / 1000;
+    return lead_ms <= now_ms - before_ms + REPLICA_SKEW_MS &&
+           lead_ms >= now_ms - read_wall_ms(clock) - REPLICA_SKEW_MS;
+}
+
+void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms)
+{
+    mutex_lock(&clock->lock);
+    replica_raise_locked(clock, clamp_ms(time_ms));
+    const int64_t own_ms = store_clock_lead_ms(clock);
+    if (lead_ms != own_ms && lead_fits(clock, lead_ms) &&
+        (llabs(lead_ms) < llabs(own_ms) || !lead_fits(clock, own_ms)))
+        atomic_store(&clock->lead_ms, lead_ms);
+    mutex_unlock(&clock->lock);
+}
+
+void replica_clock_resume(struct store_clock *clock, uint64_t time_ms)
+{
+    mutex_lock(&clock->lock);
+    const int64_t store_ms = clamp_ms(time_ms), then_ms = store_ms - store_clock_lead_ms(clock);
+    replica_raise_locked(clock, time_resumed(store_ms, then_ms, read_wall_ms(clock)));
+    mutex_unlock(&clock->lock);
+}
+
+int64_t replica_clock_measure(struct store_clock *clock)
+{
+    mutex_lock(&clock->lock);
+    if (!lead_fits(clock, store_clock_lead_ms(clock))) {
+        atomic_store(&clock->lead_ms,
+                     lead_fits(clock, 0) ? 0 : read_store_us(clock) / 1000 - read_wall_ms(clock));
+        atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
+    }
+    mutex_unlock(&clock->lock);
+    return store_clock_lead_ms(clock);
 }
 
 /* The lead in the unit of an expiry. Seconds are rounded up, so that nothing expires too early. */

@@ -16,6 +16,8 @@
 
 /* Reads may rely on a store time that is this far beyond the saved one (core_expiry_seen). */
 #define STORE_CLOCK_LEASE_MS 1000u
+/* Sums of times below this do not overflow, not even in microseconds. */
+#define STORE_CLOCK_MS_MAX ((int64_t)1 << 52)
 
 struct store_clock {
     struct env *env;
@@ -47,6 +49,22 @@ void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
 int64_t store_clock_lead_ms(const struct store_clock *clock);
+
+/*
+ * A replica's clock runs by uptime alone, and only these functions and store_clock_lead_ms are used
+ * on it. See "Time" in engine/replica/README.md.
+ */
+
+/* Sets the clock and the lead to stored values. */
+void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms);
+uint64_t replica_clock_ms(struct store_clock *clock);
+/* Raises the clock to an entry's time. Adopts its lead, if that is smaller and fits the wall clock.
+ */
+void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms);
+/* Raises the clock by what the wall clock says has passed since `time_ms`. */
+void replica_clock_resume(struct store_clock *clock, uint64_t time_ms);
+/* Returns the lead, after correcting it if it does not fit the wall clock any more. */
+int64_t replica_clock_measure(struct store_clock *clock);
 
 /* In a batch, an expiry is either in Unix time or, if flagged by expiry_mark, in store time. Stored
  * entries always contain store time, without the flag. All three keep the unit of the time. An

@@ -565,7 +565,7 @@ static bool log_trim(struct housekeeping *own)
 static void expired_collect(struct housekeeping *own)
 {
     uint64_t due_s = atomic_load(&own->core->figures.garbage_due_s);
-    uint64_t now_ms = core_store_time_ms(own->core), sequence = 0;
+    uint64_t now_ms = core_durable_time_ms(own->core), sequence = 0;
     if (due_s == 0 || now_ms / 1000 < due_s)
         return;
     if (version_set_keep(own->versions).time_ms / 1000 < due_s)

@@ -121,6 +121,10 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         state->history = edit->history;
     if (edit->has_copy)
         state->copy = edit->copy;
+    if (edit->has_replica)
+        state->replica = edit->replica;
+    if (edit->has_position)
+        state->position = edit->position;
 
     for (size_t i = 0; i < edit->sealed_count; i++)
         state->sealed[state->sealed_count++] = edit->sealed[i];
@@ -209,6 +213,8 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->history = state->history;
     edit->has_copy = edit->copy = state->copy;
     edit->has_feed_in_use = edit->feed_in_use = state->feed_in_use;
+    edit->has_replica = edit->has_position = edit->replica = state->replica;
+    edit->position = state->position;
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
         status =

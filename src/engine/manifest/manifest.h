@@ -27,6 +27,8 @@ struct manifest_state {
     uint64_t history; /* random id of the revision history; 0: the store predates this field */
     bool copy;        /* a checkpoint that has never been opened */
     bool feed_in_use;
+    bool replica;
+    struct varve_position position; /* of a replica, at its last seal */
     /* Kept segments, sorted by id. Any of them may have been removed since: see store_check_kept.
      */
     struct manifest_segment *kept;

@@ -73,6 +73,8 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
         replay->first_sequence = frame->first_sequence;
     if (replay->commit_time_ms < frame->commit_time_ms)
         replay->commit_time_ms = frame->commit_time_ms;
+    if (frame->position.version != 0)
+        replay->position = frame->position;
     replay->frames++;
     return VARVE_OK;
 }

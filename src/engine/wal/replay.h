@@ -43,7 +43,8 @@ struct log_replay {
     bool has_gap;           /* frames are missing here, so the next one may have a later sequence */
     uint64_t commit_time_ms; /* the latest commit time of the replayed frames */
     uint64_t segments, frames;
-    uint64_t first_sequence; /* of the first frame of the last segment; 0: it has none */
+    uint64_t first_sequence;        /* of the first frame of the last segment; 0: it has none */
+    struct varve_position position; /* of the last frame that has one */
 };
 
 /* The frames of a segment end at `offset`. If `torn` is not NULL, the bytes from there to
@@ -72,6 +73,13 @@ static inline uint64_t log_replay_last_sequence(const struct log_replay *replay)
 {
     uint64_t last = replay->state->last_sequence;
     return replay->next_sequence > last + 1 ? replay->next_sequence - 1 : last;
+}
+
+/* The position of a replica, as far as it was replayed. */
+static inline struct varve_position log_replay_position(const struct log_replay *replay)
+{
+    return replay->position.version > replay->state->position.version ? replay->position
+                                                                      : replay->state->position;
 }
 
 #endif

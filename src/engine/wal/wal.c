@@ -379,10 +379,14 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
     edit.has_last_segment = edit.has_last_sequence = true;
     edit.last_segment = writer->segment_id + 1;
     edit.last_sequence = wal->full.last_sequence;
+    edit.has_position = core_is_replica(wal->core);
+    edit.position = wal->full.position;
     if (status == VARVE_OK && writer->segment_id != wal->sealed_id)
         status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
     if (status == VARVE_OK)
         status = version_set_install(wal->versions, &edit, NULL);
+    if (status == VARVE_OK && edit.has_position)
+        core_position_synced(wal->core, &edit.position);
     manifest_edit_deinit(&edit);
     return failure_resolve(wal, status, "sealing a log segment");
 }
@@ -455,6 +459,8 @@ static enum varve_status active_finish_locked(struct wal_set *wal)
         return status;
     edit.has_clean_shutdown = edit.clean_shutdown = edit.has_last_sequence = true;
     edit.last_sequence = wal->last_sequence;
+    edit.has_position = core_is_replica(wal->core);
+    edit.position = core_position(wal->core);
     status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
     if (status == VARVE_OK)
         status = version_set_install(wal->versions, &edit, NULL);
@@ -569,6 +575,7 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
     if (status == VARVE_OK) {
         wal->full.writer = wal->writer;
         wal->full.last_sequence = wal->last_sequence;
+        wal->full.position = core_position(wal->core);
         atomic_store_explicit(&wal->core->figures.full_bytes, wal->writer.offset,
                               memory_order_relaxed);
     }

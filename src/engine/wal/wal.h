@@ -96,9 +96,10 @@ struct wal_set {
     bool must_flush;           /* flush now, while the table still fits on the disk */
     bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
     struct {
-        struct mutex lock;        /* held while sealing the segment */
-        struct wal_writer writer; /* the previous segment; its file is NULL once sealed */
-        uint64_t last_sequence;   /* of its last frame */
+        struct mutex lock;              /* held while sealing the segment */
+        struct wal_writer writer;       /* the previous segment; its file is NULL once sealed */
+        uint64_t last_sequence;         /* of its last frame */
+        struct varve_position position; /* of a replica, at the rotation */
         /* WAL tails that recovery truncated but had no space to save. They are saved before a
          * segment is sealed or created. */
         struct lost_tail tails[2];

@@ -255,6 +255,17 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
     return VARVE_OK;
 }
 
+enum varve_status batch_check_limits(const struct varve_batch *batch,
+                                     const struct varve_options *options)
+{
+    if (batch == NULL || batch->count == 0)
+        return status_raise(VARVE_INVALID);
+    if (batch->bytes.size > options->max_batch_bytes ||
+        batch->value_bytes_max > options->max_value_bytes)
+        return status_raise(VARVE_TOO_LARGE);
+    return VARVE_OK;
+}
+
 void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms)
 {
     size_t begin = batch->given_offset != 0 ? batch->given_offset : BATCH_HEADER_BYTES;
@@ -292,4 +303,25 @@ enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret
         .entry_bytes = batch->bytes.size,
     };
     return VARVE_OK;
+}
+
+enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice encoded)
+{
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+    struct batch_sealed sealed = {0};
+
+    enum varve_status status = batch_reader_init(&reader, encoded);
+    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+        if (op.kind == ENTRY_DELETE_RANGE && batch->ranges++ == VARVE_BATCH_RANGES_MAX)
+            return status_raise(VARVE_CORRUPT);
+        batch->puts = batch->puts || (op.kind != ENTRY_DELETE && op.kind != ENTRY_DELETE_RANGE);
+    }
+    if (status == VARVE_END)
+        status = buf_assign(&batch->bytes, encoded);
+    if (status != VARVE_OK)
+        return status;
+    batch->count = reader.count;
+    batch->distinct = false;
+    return batch_seal(batch, &sealed);
 }

@@ -5,6 +5,7 @@
 #define ENGINE_WRITE_BATCH_H
 
 #include <varve/batch.h>
+#include <varve/options.h>
 
 #include "base/buf.h"
 
@@ -29,7 +30,7 @@ struct varve_batch {
         varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
-    struct buf scratch; /* temporary space for batch_seal, kept for reuse */
+    struct buf scratch; /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
 
 /* What the log and the memtable need to know of a sealed batch. */
@@ -40,6 +41,15 @@ struct batch_sealed {
     bool puts;          /* a put was added to the batch */
     size_t entry_bytes; /* space that its keys and values need in the memtable */
 };
+
+/* VARVE_INVALID if the batch is NULL or has no operations; VARVE_TOO_LARGE if it exceeds a limit of
+ * the options. */
+MUST_CHECK enum varve_status batch_check_limits(const struct varve_batch *batch,
+                                                const struct varve_options *options);
+
+/* Fills an empty batch with a copy of an encoded one, whose expiries are in store time, and seals
+ * it. Fails like batch_reader_next, and with VARVE_NO_MEMORY; the batch must then be cleared. */
+MUST_CHECK enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice encoded);
 
 /* Converts expiries to store time, which is ahead of the wall clock by `lead_ms`. Each is converted
  * only once, so they remain correct if the batch is written again or extended. */

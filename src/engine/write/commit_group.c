@@ -135,6 +135,18 @@ static void results_set(struct commit_group *group, enum varve_status status)
     }
 }
 
+void commit_group_account(struct commit_env *env, const struct commit_group *group,
+                          enum varve_status status)
+{
+    struct core *core = env->core;
+    if (status == VARVE_OK && group->size.puts)
+        core_space_back(core, CORE_NO_SPACE_LOG);
+    if (status == VARVE_OK)
+        histogram_record(&core->latencies[VARVE_LATENCY_GROUP],
+                         env_mono_us(core->env) - group->began_us);
+    stall_account_group(env->stall, status);
+}
+
 void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
 {
     struct core *core = env->core;
@@ -152,14 +164,9 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
     }
     if (status == VARVE_OK)
         status = env->write(env, group);
-    if (status == VARVE_OK) {
+    if (status == VARVE_OK)
         env->publish(env, group);
-        if (group->size.puts)
-            core_space_back(core, CORE_NO_SPACE_LOG);
-        histogram_record(&core->latencies[VARVE_LATENCY_GROUP],
-                         env_mono_us(core->env) - group->began_us);
-    }
-    stall_account_group(env->stall, status);
+    commit_group_account(env, group, status);
     results_set(group, status);
 }
 

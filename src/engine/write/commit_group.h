@@ -16,6 +16,7 @@ struct commit_group {
     struct write_size size; /* total size of the accepted requests (members) */
     uint64_t began_us;      /* monotonic start time, taken before the lock is acquired */
     bool conditional;       /* at least one member has conditions */
+    const struct varve_position *position; /* of a replica, after the group; otherwise NULL */
 };
 
 struct core;
@@ -54,6 +55,10 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 
 /* Commits the group, or fails it. Sets the status and revision of every member. */
 void commit_group_run_locked(struct commit_env *env, struct commit_group *group);
+
+/* Accounts for a group that has been published, or has failed with `status`. */
+void commit_group_account(struct commit_env *env, const struct commit_group *group,
+                          enum varve_status status);
 
 /* Removes and returns the asynchronous requests whose condition keys must be reread. If there are
  * any, *ret_count is their number. Blocking callers check the verdict and requeue their own

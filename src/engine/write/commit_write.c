@@ -67,13 +67,16 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     struct wal_set *wal = write->wal;
     struct wal_writer *writer = &wal->writer;
     uint64_t offset = writer->offset;
-    enum varve_status status =
-        wal_writer_begin(writer, wal->last_sequence + 1, core_store_time_ms(core));
+    enum varve_status status = wal_writer_begin(writer, wal->last_sequence + 1,
+                                                group->position != NULL ? group->position->time_ms
+                                                                        : core_store_time_ms(core));
 
     for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
          r = r->next)
         if (pending_of(r)->verdict == COMMIT_ACCEPTED)
             status = wal_writer_add(writer, pending_of(r)->sealed.bytes);
+    if (status == VARVE_OK && group->position != NULL)
+        status = wal_writer_add_position(writer, group->position);
     if (status == VARVE_OK)
         status = wal_writer_commit(writer);
     if (status != VARVE_OK)
@@ -83,7 +86,7 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     atomic_store_explicit(&core->figures.active_allocated_bytes, writer->written_until,
                           memory_order_relaxed);
     leader_count(&core->counters.wal_bytes, writer->offset - offset);
-    leader_count(&core->counters.wal_groups, 1);
+    leader_count(&core->counters.wal_groups, group->size.count > 0);
     return VARVE_OK;
 }
 
@@ -230,6 +233,17 @@ static void do_idle_work(struct commit_env *env)
     if (sync_marker_is_due(write->wal))
         sync_marker_append(write);
     write_room_rotate_if_disk_full_locked(write->room);
+}
+
+enum varve_status commit_write_position_locked(struct commit_write *write,
+                                               const struct varve_position *position)
+{
+    const struct commit_group marker = {.size = {.bytes = WAL_POSITION_BYTES, .sync = true},
+                                        .position = position};
+    enum varve_status status = write_room_find_locked(write->room, &marker.size);
+    if (status == VARVE_OK)
+        status = frame_append(write, &marker);
+    return status == VARVE_OK ? frame_sync(write) : status;
 }
 
 void commit_write_init(struct commit_write *write)

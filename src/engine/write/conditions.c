@@ -99,11 +99,6 @@ static const struct key_state *key_index_find(const struct key_index *index, str
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
-static struct condition *condition_at(const struct varve_batch *batch, size_t index)
-{
-    return (struct condition *)(void *)batch->conditions.checks.data + index;
-}
-
 static struct varve_slice condition_key(const struct varve_batch *batch,
                                         const struct condition *condition)
 {
@@ -137,6 +132,57 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
     }
     batch->conditions.count++;
     return VARVE_OK;
+}
+
+enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
+{
+    enum varve_status status = buf_append_varint(out, batch->conditions.count);
+    for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
+        const struct condition *condition = condition_at(batch, i);
+        const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
+        status = buf_append_byte(out, condition->negated);
+        if (status == VARVE_OK)
+            status = buf_append_prefixed(out, condition_key(batch, condition));
+        if (status == VARVE_OK)
+            status = buf_append_varint(out, condition->revision_count);
+        for (size_t r = 0; status == VARVE_OK && r < condition->revision_count; r++)
+            status = buf_append_varint(out, fixed64_decode(revisions + r * sizeof(uint64_t)));
+    }
+    return status;
+}
+
+static enum varve_status condition_decode(struct varve_batch *batch, struct varve_slice *in)
+{
+    struct buf *revisions = &batch->scratch;
+    struct varve_check check = {0};
+    uint64_t count = 0, revision = 0;
+    uint8_t kind = 0;
+
+    if (slice_take_byte(in, &kind) && kind > 1)
+        return status_raise(VARVE_UNSUPPORTED);
+    if (!slice_take_prefixed(in, &check.key) || !slice_take_varint(in, &count))
+        return status_raise(VARVE_CORRUPT);
+    enum varve_status status = VARVE_OK;
+    for (buf_clear(revisions); status == VARVE_OK && check.revision_count < count;
+         check.revision_count++)
+        status = slice_take_varint(in, &revision)
+                     ? buf_append(revisions, &revision, sizeof revision)
+                     : VARVE_CORRUPT;
+    check.kind = kind == 1 ? VARVE_CHECK_IS_NOT : VARVE_CHECK_IS;
+    check.revisions = (const uint64_t *)(void *)revisions->data;
+    if (status == VARVE_OK)
+        status = varve_batch_check(batch, &check);
+    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+}
+
+enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slice *in)
+{
+    uint64_t count = 0;
+    enum varve_status status =
+        slice_take_varint(in, &count) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    for (uint64_t i = 0; status == VARVE_OK && i < count; i++)
+        status = condition_decode(batch, in);
+    return status;
 }
 
 void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on, void *context)

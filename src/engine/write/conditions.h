@@ -51,6 +51,17 @@ struct condition {
     uint64_t current;          /* the key's revision at validation */
 };
 
+static inline struct condition *condition_at(const struct varve_batch *batch, size_t index)
+{
+    return (struct condition *)(void *)batch->conditions.checks.data + index;
+}
+
+/* Appends the batch's conditions to `out`, as FORMAT.md says under "Batch". VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out);
+/* Takes conditions from the front of `in`, and adds them to the batch. VARVE_CORRUPT,
+ * VARVE_UNSUPPORTED, VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slice *in);
+
 /* Reads the keys of all conditions from one read state. Fails with VARVE_IO, VARVE_CORRUPT,
  * VARVE_NO_MEMORY, VARVE_NO_FILES or VARVE_CLOSED (see varve_batch_set_check_fn). With
  * `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the disk or there is too much data to

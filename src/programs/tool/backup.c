@@ -17,6 +17,7 @@ static int run_backup(char **operands, const struct flag_value *values)
 
     varve_options_init(&options);
     options.create_if_missing = false;
+    options.replica = true;
     enum varve_status status = varve_open(operands[0], &options, &db, &error);
     if (status != VARVE_OK)
         return tool_fail("cannot open the store", status, &error);

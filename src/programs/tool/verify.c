@@ -291,6 +291,7 @@ static int check_copy(const char *path, const char *scratch)
     struct pass forwards = {0}, back = {0};
     varve_options_init(&options);
     options.create_if_missing = false;
+    options.replica = true;
     options.level0_trigger = LEVEL0_TRIGGER;
     options.level0_stop = 2 * LEVEL0_TRIGGER;
     enum varve_status status = varve_open(scratch, &options, &db, &error);

@@ -1,0 +1,111 @@
+/*
+ * varve/replica.h: a store that follows a replicated log (state machine replication: Schneider,
+ * 1990). Every replica applies the same entries in the same order, and so has the same keys,
+ * values, revisions and expiries, whatever its disk, clock, settings and compactions do. The log
+ * itself is the caller's; src/cluster/README.md describes varved's.
+ *
+ * A replica opens only with the option `replica`, which needs the recovery mode tail or strict. It
+ * never skips revisions or changes its history, and refuses all writes but varve_apply with
+ * VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and backups
+ * are plain stores, except with VARVE_BACKUP_REPLICA. Thread safe, except where noted.
+ */
+#ifndef VARVE_REPLICA_H
+#define VARVE_REPLICA_H
+
+#include <varve/db.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* How far a replica has applied the log. Version 0: it has applied nothing. */
+struct varve_position {
+    uint64_t version;      /* the entry's number in the log, from 1 */
+    uint64_t log_revision; /* where the log keeps the entry; opaque to the store */
+    uint64_t time_ms;      /* log time: the highest time of an entry so far, in store time */
+    uint64_t entry_hash;
+    uint64_t running_hash; /* of all entries so far, and of their results */
+    /* Store time minus the wall clock; it converts expiries for clients, and affects no data. It
+     * differs between replicas only if their wall clocks do. */
+    int64_t lead_ms;
+};
+
+/* Turns a store that was opened with the option `replica` into a replica, durably, with its data
+ * and its history. Nobody may write meanwhile. Does nothing if it is one. VARVE_INVALID without the
+ * option; otherwise fails like varve_flush. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_begin(struct varve_db *db);
+
+/* Turns the closed replica in `path` into a plain store with a new history, whose revisions are far
+ * above those of the log. Fails like varve_open, and with VARVE_INVALID if it is no replica. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_leave(const char *path,
+                                                                 struct varve_error *ret_error);
+
+/* Returns the last applied position, and the last one that survives a power cut; either may be
+ * NULL. False: the store is not a replica. Never waits for the disk. */
+VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
+                                      struct varve_position *ret_synced);
+
+/* Makes the applied position durable. The store still counts as idle. For the thread that applies.
+ * Fails like varve_apply. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
+
+/* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
+ * and that varve_apply raises to each entry's time. varve_expiry_after uses it too. Also
+ * compares it with the wall clock, so call it only while the node knows the time. The new entry
+ * carries both the result and `*ret_lead_ms`. */
+VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_lead_ms);
+/* Raises the clock by the wall-clock time that has passed since the log time was stored. Call it
+ * only if no other node knows the time. */
+VARVE_API void varve_replica_clock_resume(struct varve_db *db);
+
+/* A batch with its conditions, as it travels in an entry. */
+struct varve_proposal {
+    struct varve_slice bytes; /* borrowed until the batch changes or is freed */
+    bool has_puts;
+    bool ends_entry; /* no batch may follow it in its entry */
+};
+
+/* Checks the batch against this node's limits, converts its expiries, and encodes it. Never waits
+ * for the disk. VARVE_INVALID (no operations), VARVE_TOO_LARGE, VARVE_BUSY (the list of range
+ * tombstones is full), VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
+                   struct varve_proposal *ret_proposal);
+
+/* Replaces the content of `batch` by a copy of `bytes`, which are not trusted. No setting affects
+ * the result. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_decode(struct varve_batch *batch,
+                                                                struct varve_slice bytes);
+
+/* Makes varve_batch_check_held say of `batch` what it says of `applied`, its decoded copy. */
+VARVE_API void varve_batch_copy_results(struct varve_batch *batch,
+                                        const struct varve_batch *applied);
+
+struct varve_applied {
+    struct varve_batch *batch; /* from varve_batch_decode; borrowed during the call */
+    enum varve_status status;  /* result: VARVE_OK or VARVE_CONFLICT */
+    uint64_t revision;         /* result: 0 after a conflict */
+};
+
+/*
+ * Applies one entry: validates the conditions of its batches in order, and writes the accepted ones
+ * as one frame, without a sync. Each gets the next revision. `count` may be 0. For one thread at a
+ * time; it may wait for the disk and for write stalls.
+ *
+ * The caller fills `position` but for `running_hash`; its `time_ms` and `lead_ms` are the entry's,
+ * or 0 if that has none. On success `position` is the store's new position.
+ *
+ * After a failure nothing is written. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
+ * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CLOSED: see varve_interrupt.
+ * After any other failure the replica cannot follow; VARVE_INVALID: the version is not the next
+ * one, or a batch follows one that ends an entry.
+ */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_apply(struct varve_db *db,
+                                                         struct varve_position *position,
+                                                         struct varve_applied *batches,
+                                                         size_t count);
+
+#ifdef __cplusplus
+}
+#endif
+#endif

@@ -1,0 +1,302 @@
+/*
+ * An entry is a commit group that bypasses the write queue. Nobody else writes, so its conditions
+ * are validated without a lock, and before room is made for the batches that remain.
+ */
+#include "engine/replica/replica.h"
+
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "engine/changes/feed.h"
+#include "engine/compaction/manual.h"
+#include "engine/core/background.h"
+#include "engine/manifest/version_set.h"
+#include "engine/wal/wal.h"
+#include "engine/write/commit_write.h"
+#include "engine/write/conditions.h"
+#include "engine/write/room.h"
+#include "engine/write/stall.h"
+
+/* Of a batch with its conditions. No setting allows as much. */
+#define ENCODED_BYTES_MAX ((size_t)1 << 31)
+
+/* After this many sync markers the segment is rotated, so that an idle replica's log is short. */
+#define SEGMENT_MARKERS_MAX 2048u
+
+/*
+ * Becoming a replica.
+ */
+
+/* Flushes all segments. They may have positions in a log that the store has followed before. */
+static enum varve_status log_empty(const struct manual *manual)
+{
+    mutex_lock(&manual->wal->lock);
+    const uint64_t segment_id = manual->wal->writer.segment_id;
+    enum varve_status status = write_room_rotate_locked(manual->room);
+    mutex_unlock(&manual->wal->lock);
+    return status == VARVE_OK ? manual_flush_wait(manual, segment_id) : status;
+}
+
+enum varve_status replica_begin(struct replication *replica)
+{
+    struct core *core = replica->core;
+    struct wal_set *wal = replica->write->wal;
+    struct manifest_edit edit = {.has_replica = true, .replica = true, .has_position = true};
+
+    if (!core->options.replica)
+        return status_raise(VARVE_INVALID);
+    if (core_is_replica(core))
+        return VARVE_OK;
+    enum varve_status status = log_empty(replica->manual);
+    if (status != VARVE_OK)
+        return status;
+    mutex_lock(&wal->lock);
+    status = wal_seal_locked(wal);
+    if (status == VARVE_OK) {
+        /* Time stops before the edit, so that no compaction goes by a later one. */
+        edit.position.time_ms = core_store_time_ms(core);
+        edit.position.lead_ms = store_clock_lead_ms(&core->clock);
+        core_replica_start(core, &edit.position);
+        status = version_set_install(wal->versions, &edit, NULL);
+    }
+    if (status != VARVE_OK) {
+        atomic_store(&core->positions.is_replica, false);
+        atomic_store(&core->positions.applied_ms, 0);
+    }
+    mutex_unlock(&wal->lock);
+    if (status != VARVE_OK)
+        return status;
+    feed_tend(replica->feed);
+    core->nudge(core); /* the commit thread sleeps less from now on */
+    return VARVE_OK;
+}
+
+/*
+ * Batches in the log.
+ */
+
+static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
+{
+    uint64_t sequence = 0;
+    struct read_state *read_state = read_state_slot_acquire(&wal->versions->read_state, &sequence);
+    const bool fits = read_state_range_count(read_state) + ranges <= RANGE_TOMBSTONES_MAX;
+    read_state_unref(read_state);
+    if (fits)
+        return VARVE_OK;
+    background_schedule_compaction(wal->background); /* what kept the list long may be gone */
+    return status_raise(VARVE_BUSY);
+}
+
+enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
+                                 struct varve_proposal *ret_proposal)
+{
+    struct batch_sealed sealed = {0};
+    enum varve_status status = batch_check_limits(batch, &replica->core->options);
+    if (status == VARVE_OK && batch->has_given_expiries)
+        batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
+    if (status == VARVE_OK)
+        status = batch_seal(batch, &sealed);
+    if (status == VARVE_OK && sealed.ranges > 0)
+        status = ranges_admit(replica->write->wal, sealed.ranges);
+    if (status != VARVE_OK)
+        return status;
+    buf_clear(&batch->scratch);
+    status = conditions_encode(batch, &batch->scratch);
+    if (status == VARVE_OK && batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
+        status = status_raise(VARVE_TOO_LARGE);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&batch->scratch, sealed.bytes);
+    if (status == VARVE_OK)
+        *ret_proposal = (struct varve_proposal){.bytes = buf_slice(&batch->scratch),
+                                                .has_puts = sealed.puts,
+                                                .ends_entry = sealed.ranges > 0};
+    return status;
+}
+
+enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_slice bytes)
+{
+    varve_batch_clear(batch);
+    enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
+                                                               : status_raise(VARVE_CORRUPT);
+    if (status == VARVE_OK)
+        status = batch_assign(batch, bytes);
+    if (status != VARVE_OK)
+        varve_batch_clear(batch);
+    return status;
+}
+
+void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied)
+{
+    for (size_t i = 0; i < min_u64(batch->conditions.count, applied->conditions.count); i++) {
+        condition_at(batch, i)->held = condition_at(applied, i)->held;
+        condition_at(batch, i)->current = condition_at(applied, i)->current;
+    }
+}
+
+/*
+ * Applying.
+ */
+
+struct entry {
+    struct varve_applied *batches;
+    size_t count;
+    struct varve_position position;       /* after the entry */
+    struct varve_write_request *requests; /* owned; one for each batch */
+    struct commit_group group;            /* the accepted ones */
+};
+
+static void hash_add(struct entry *entry, uint64_t number)
+{
+    entry->position.running_hash = hash_mix(entry->position.running_hash + 1) ^ hash_mix(number);
+}
+
+/* Validates a batch as if those in `pending` were committed. */
+static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
+                                        struct varve_batch *batch, const struct key_index *pending,
+                                        bool *ret_hold)
+{
+    uint64_t sequence = 0;
+    *ret_hold = true;
+    if (batch->conditions.count == 0)
+        return VARVE_OK;
+    enum varve_status status = conditions_observe(write->lookups, batch, false);
+    if (status != VARVE_OK)
+        return status;
+    struct read_state *read_state = read_state_slot_acquire(write->env.read_state, &sequence);
+    status = conditions_validate(batch, read_state, pending, entry->position.time_ms, ret_hold);
+    read_state_unref(read_state);
+    for (size_t i = 0; i < batch->conditions.count; i++)
+        hash_add(entry, condition_at(batch, i)->current);
+    return status;
+}
+
+/* Sets the results and the running hash, and gathers the accepted batches. */
+static enum varve_status entry_validate(const struct commit_write *write, struct entry *entry)
+{
+    struct key_index pending = {0};
+    uint64_t revision = atomic_load(&write->env.read_state->visible);
+    size_t last_conditional = 0;
+    enum varve_status status = VARVE_OK;
+
+    for (size_t i = 0; i < entry->count; i++) {
+        const struct varve_batch *batch = entry->batches[i].batch;
+        /* Conditions do not see the range deletions of their own group. */
+        if (batch->count == 0 || batch->has_given_expiries ||
+            (batch->ranges > 0 && i + 1 < entry->count))
+            return status_raise(VARVE_INVALID);
+        last_conditional = batch->conditions.count > 0 ? i : last_conditional;
+    }
+    hash_add(entry, entry->position.entry_hash);
+    hash_add(entry, revision);
+    for (size_t i = 0; status == VARVE_OK && i < entry->count; i++) {
+        struct varve_applied *applied = &entry->batches[i];
+        struct varve_write_request *request = &entry->requests[i];
+        bool holds = false;
+        request->batch = applied->batch;
+        status = batch_seal(applied->batch, &pending_of(request)->sealed);
+        if (status == VARVE_OK)
+            status = batch_validate(write, entry, applied->batch, &pending, &holds);
+        applied->status = holds ? VARVE_OK : VARVE_CONFLICT;
+        applied->revision = holds ? ++revision : 0;
+        hash_add(entry, applied->revision);
+        if (status != VARVE_OK || !holds)
+            continue;
+        request_take(request);
+        request_list_push(&entry->group.requests, request);
+        commit_group_count(&entry->group, request, false);
+        if (i < last_conditional)
+            status = key_index_set_batch(&pending, pending_of(request)->sealed.bytes, revision);
+    }
+    key_index_deinit(&pending);
+    return status;
+}
+
+/* A frame of unknown fate does no harm: if a recovery finds it, its position says so, and otherwise
+ * it is sealed off before the next attempt. */
+static enum varve_status failure_resolve(const struct core *core, enum varve_status status)
+{
+    return core_lacks_space(core, status) ? VARVE_NO_SPACE : status;
+}
+
+static enum varve_status entry_commit_locked(struct commit_write *write, struct entry *entry)
+{
+    struct commit_env *env = &write->env;
+    struct commit_group *group = &entry->group;
+    const bool writes = group->size.count > 0;
+    enum varve_status status = VARVE_OK;
+
+    if (core_state(env->core) == VARVE_STATE_READ_ONLY)
+        return status_raise(VARVE_READ_ONLY);
+    if (writes) {
+        atomic_store(&env->core->figures.last_commit_us, group->began_us);
+        group->position = &entry->position;
+        group->size.bytes += WAL_POSITION_BYTES;
+        status = env->find_room(env, &group->size);
+    }
+    if (writes && status == VARVE_OK)
+        status = env->write(env, group);
+    if (status == VARVE_OK) { /* the time first: the writes were accepted at that time */
+        snapshots_raise_time(&write->wal->versions->snapshots, entry->position.time_ms);
+        core_position_applied(env->core, &entry->position);
+    }
+    if (writes && status == VARVE_OK)
+        env->publish(env, group);
+    if (writes)
+        commit_group_account(env, group, status);
+    return failure_resolve(env->core, status);
+}
+
+enum varve_status replica_apply(struct replication *replica, struct varve_position *position,
+                                struct varve_applied *batches, size_t count)
+{
+    struct core *core = replica->core;
+    struct commit_env *env = &replica->write->env;
+    const struct varve_position before = core_position(core);
+    struct entry entry = {batches, count, *position, .group.began_us = env_mono_us(core->env)};
+
+    if (position->version != before.version + 1 || position->time_ms > STORE_CLOCK_MS_MAX)
+        return status_raise(VARVE_INVALID);
+    if (count > 0 && (entry.requests = calloc(count, sizeof *entry.requests)) == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    if (position->time_ms != 0)
+        replica_clock_follow(&core->clock, position->time_ms, position->lead_ms);
+    entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
+    entry.position.running_hash = before.running_hash;
+    entry.position.lead_ms = store_clock_lead_ms(&core->clock);
+
+    atomic_store(&env->stall->busy_since_us, entry.group.began_us);
+    enum varve_status status = entry_validate(replica->write, &entry);
+    if (status == VARVE_OK) {
+        mutex_lock(env->lock);
+        status = entry_commit_locked(replica->write, &entry);
+        mutex_unlock(env->lock);
+    }
+    atomic_store(&env->stall->busy_since_us, 0);
+    free(entry.requests);
+    if (status == VARVE_OK)
+        *position = entry.position;
+    return status;
+}
+
+enum varve_status replica_sync(struct replication *replica)
+{
+    struct wal_set *wal = replica->write->wal;
+    const struct varve_position position = core_position(replica->core);
+    enum varve_status status = VARVE_OK;
+
+    mutex_lock(&wal->lock);
+    if (replica->marked_segment == wal->writer.segment_id &&
+        replica->markers >= SEGMENT_MARKERS_MAX)
+        status = write_room_rotate_locked(replica->write->room);
+    if (status == VARVE_OK)
+        status = commit_write_position_locked(replica->write, &position);
+    if (status == VARVE_OK) {
+        replica->markers =
+            replica->marked_segment == wal->writer.segment_id ? replica->markers + 1 : 1;
+        replica->marked_segment = wal->writer.segment_id;
+        core_position_synced(replica->core, &position);
+    }
+    mutex_unlock(&wal->lock);
+    return failure_resolve(replica->core, status);
+}
