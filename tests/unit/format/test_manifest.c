@@ -158,7 +158,7 @@ TEST(truncated_edits)
         }
         free(cut);
     }
-    ck_assert_uint_eq(whole_prefixes, 11 + 15 + 4 + 3);
+    ck_assert_uint_eq(whole_prefixes, 11 + 15 + 4 + 3 + 7);
     manifest_edit_deinit(&edit);
     buf_deinit(&bytes);
 }
