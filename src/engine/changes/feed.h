@@ -52,6 +52,7 @@ struct feed {
         struct log_place read; /* how far the reader has read */
         uint64_t matched;      /* every listener that a commit up to this one concerns is woken */
         bool is_reading;
+        uint64_t wakes;                        /* counts those by the reader */
         struct chunk *recent[FEED_RECENT_MAX]; /* a ring, oldest first */
         size_t recent_first, recent_count, recent_bytes;
         struct chunk *large; /* held chunks above CHUNK_BYTES */
