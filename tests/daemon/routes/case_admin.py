@@ -251,7 +251,7 @@ class DamagedTable(unittest.TestCase):
         for _ in range(2):
             answer = self.daemon.request("POST", "/admin/compact?wait=true")
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
-        self.assertIn("varve-tool repair", self.daemon.request("GET", "/health").json()["reason"])
+        self.assertIn("discard-damaged", self.daemon.request("GET", "/health").json()["reason"])
         self.put("b")
         for _ in range(2):
             self.assert_told()
