@@ -4,7 +4,7 @@
 
 # shellcheck disable=SC2034 # for those who read this file
 build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-dev libgnutls28-dev
-    libjansson-dev
+    libjansson-dev libnghttp2-dev libprotobuf-c-dev protobuf-c-compiler
     libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
     libzstd-dev libcurl4-openssl-dev libedit-dev scdoc
     python3-yaml"

@@ -15,6 +15,14 @@ for *varved* and *varve*, too.
 
 @help@
 
+# LEAVING A CLUSTER
+
+The store of a node opens only with its cluster's settings. *cluster leave* makes it a store of its
+own, for a single *varved* or to create a cluster from. It has what the node had applied, so choose
+the most advanced node. It gets a new history and skips revisions, and cannot return to the cluster.
+*restore* gives such a store too, and so does *repair* if it changes anything. *backup*, *verify*,
+*check* and *dump* leave a node's store as it is.
+
 # OPTIONS OF DUMP
 
 *--json*

@@ -26,6 +26,9 @@ struct varve_write_request {
     struct varve_batch *batch; /* borrowed until delivered */
     struct varve_write_receiver *receiver;
     enum varve_sync sync;
+    /* For a batch that is made anew after each conflict: 1 plus its conflicts so far; otherwise 0.
+     * A store ignores it; the nodes of a cluster take turns by it. */
+    uint32_t tries;
     /* set on delivery */
     enum varve_status status; /* as varve_write returns it */
     uint64_t revision;

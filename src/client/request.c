@@ -68,10 +68,14 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
         attempt->moved = down + up;
         attempt->moved_ms = now_ms();
     }
-    if (attempt->request->may_take_long || now_ms() - attempt->moved_ms < client->timeout_ms)
+    const struct request *request = attempt->request;
+    const uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
+    if (request->stops != NULL && atomic_load(request->stops))
+        return 1;
+    if (request->may_take_long || now_ms() - attempt->moved_ms < timeout_ms)
         return 0;
     snprintf(attempt->own_error, sizeof attempt->own_error, "no data was transferred for %u ms",
-             client->timeout_ms);
+             timeout_ms);
     return 1;
 }
 

@@ -6,6 +6,7 @@
 #define CLIENT_REQUEST_H
 
 #include <curl/curl.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -39,6 +40,8 @@ struct request {
     const char *method;
     bool writes;                              /* libcurl must not resend the request */
     bool may_take_long;                       /* the timeout applies only to connecting */
+    uint32_t wait_ms;                         /* if not 0, replaces the timeout after connecting */
+    const atomic_bool *stops;                 /* if not NULL, ends the request when set */
     bool has_body;                            /* the body is client->body */
     const char *headers[REQUEST_HEADERS_MAX]; /* at least one; the others may be NULL */
     request_part_fn part;                     /* NULL: the body is stored in client->response */

@@ -177,7 +177,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
     return status;
 }
 
-static enum varve_status list_read(struct env *env, const char *dir, struct backup_list *ret_list,
+enum varve_status backup_read_list(struct env *env, const char *dir, struct backup_list *ret_list,
                                    struct varve_error *ret_error)
 {
     struct buf path = {0}, text = {0};
@@ -274,7 +274,7 @@ enum varve_status backup_verify(const char *path, struct env *env,
     struct env_lock *lock = NULL;
     struct varve_verify_report report = {0};
 
-    enum varve_status status = list_read(env, path, &list, ret_error);
+    enum varve_status status = backup_read_list(env, path, &list, ret_error);
     if (status == VARVE_OK)
         status = store_lock_if_any(env, path, &lock, ret_error);
     for (size_t i = 0; status == VARVE_OK && i < list.count; i++)
@@ -325,7 +325,7 @@ enum varve_status backup_restore(const char *backup_path, const char *store_path
     struct env_lock *lock = NULL;
     struct staged_dir dir = {0};
 
-    enum varve_status status = list_read(env, backup_path, &list, ret_error);
+    enum varve_status status = backup_read_list(env, backup_path, &list, ret_error);
     if (status == VARVE_OK)
         status = store_lock_if_any(env, backup_path, &lock, ret_error);
     if (status == VARVE_OK) {
@@ -350,7 +350,7 @@ enum varve_status backup_remove(const char *path, struct env *env, struct varve_
     struct backup_list list = {0};
     struct env_lock *lock = NULL;
 
-    enum varve_status status = list_read(env, path, &list, ret_error);
+    enum varve_status status = backup_read_list(env, path, &list, ret_error);
     backup_list_deinit(&list);
     if (status == VARVE_OK)
         status = store_lock_if_any(env, path, &lock, ret_error);
@@ -404,7 +404,7 @@ enum varve_status varve_backup_read(const char *path, struct varve_backup_info *
 {
     struct backup_list list = {0};
     uint64_t history = 0;
-    enum varve_status status = list_read(env_posix(), path, &list, ret_error);
+    enum varve_status status = backup_read_list(env_posix(), path, &list, ret_error);
     if (status == VARVE_OK)
         status = history_read(path, &list, &history, ret_error);
     if (status == VARVE_OK && ret_info != NULL) {

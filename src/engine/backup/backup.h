@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "os/env.h"
 
+struct backup_list;
 struct checkpoint_source;
 
 /* Implements varve_backup_create. */
@@ -24,5 +25,10 @@ MUST_CHECK enum varve_status backup_remove(const char *path, struct env *env,
 MUST_CHECK enum varve_status backup_restore(const char *backup_path, const char *store_path,
                                             struct env *env, struct varve_backup_info *ret_info,
                                             struct varve_error *ret_error);
+
+/* Reads a backup's list of files, which the caller frees. Fails like varve_backup_read. */
+MUST_CHECK enum varve_status backup_read_list(struct env *env, const char *dir,
+                                              struct backup_list *ret_list,
+                                              struct varve_error *ret_error);
 
 #endif

@@ -93,6 +93,11 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
         status = current_decode(content.data, content.size, ret_manifest_id);
     if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
         text = "a repair was interrupted; run varve-tool repair again";
+    if (slice_is(buf_slice(&content), CURRENT_IN_FETCH)) {
+        status = VARVE_INVALID;
+        text = "a node of a cluster has not finished fetching this store: start it with that "
+               "cluster's settings, or empty the directory";
+    }
     if (status == VARVE_IO)
         text = status_reason(status);
     buf_deinit(&content);

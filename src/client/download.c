@@ -1,0 +1,186 @@
+/* A file goes to disk piece by piece, and no byte beyond its listed size is written. */
+#include "client/download.h"
+
+#include <jansson.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/crc32c.h"
+#include "os/env.h"
+
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+
+/* Writing back begins after each piece of this size, so that the final sync is short. */
+#define WRITE_BACK_BYTES ((uint64_t)4 << 20)
+
+void download_list_deinit(struct download_list *list)
+{
+    free(list->files);
+    *list = (struct download_list){0};
+}
+
+static bool name_take(const char *text, char ret_name[DOWNLOAD_NAME_BYTES])
+{
+    const size_t size = strspn(text, NAME_CHARACTERS);
+    if (size == 0 || size >= DOWNLOAD_NAME_BYTES || text[size] != '\0' || text[0] == '.')
+        return false;
+    memcpy(ret_name, text, size + 1);
+    return true;
+}
+
+static bool file_take(json_t *json, struct download_file *ret_file)
+{
+    const char *name = NULL;
+    json_int_t bytes = 0, crc = 0;
+    if (json_unpack(json, "{s:s, s:I, s:I}", "name", &name, "bytes", &bytes, "crc32c", &crc) != 0 ||
+        bytes < 0 || crc < 0 || crc > UINT32_MAX)
+        return false;
+    *ret_file = (struct download_file){.bytes = (uint64_t)bytes, .crc = (uint32_t)crc};
+    return name_take(name, ret_file->name);
+}
+
+/* A file begins with its name. */
+static int name_compare(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+static enum varve_status list_take(json_t *json, struct download_list *list)
+{
+    const char *id = NULL;
+    json_t *files = NULL;
+    if (json == NULL || json_unpack(json, "{s:s, s:o}", "id", &id, "files", &files) != 0 ||
+        !name_take(id, list->id) || json_array_size(files) == 0)
+        return status_raise(VARVE_CORRUPT);
+    list->files = calloc(json_array_size(files), sizeof *list->files);
+    if (list->files == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    for (; list->count < json_array_size(files); list->count++)
+        if (!file_take(json_array_get(files, list->count), &list->files[list->count]))
+            return status_raise(VARVE_CORRUPT);
+    qsort(list->files, list->count, sizeof *list->files, name_compare);
+    for (size_t i = 1; i < list->count; i++)
+        if (strcmp(list->files[i - 1].name, list->files[i].name) == 0)
+            return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
+}
+
+enum varve_status download_list_decode(struct varve_slice text, struct download_list *ret_list)
+{
+    json_t *json = json_loadb((const char *)text.data, text.size, JSON_REJECT_DUPLICATES, NULL);
+    *ret_list = (struct download_list){0};
+    enum varve_status status = list_take(json, ret_list);
+    json_decref(json);
+    if (status != VARVE_OK)
+        download_list_deinit(ret_list);
+    return status;
+}
+
+const struct download_file *download_list_find(const struct download_list *list, const char *name)
+{
+    return bsearch(name, list->files, list->count, sizeof *list->files, name_compare);
+}
+
+static enum varve_status list_part(void *context, struct varve_slice part)
+{
+    struct buf *text = context;
+    return text->size + part.size > DOWNLOAD_LIST_BYTES_MAX ? status_raise(VARVE_TOO_LARGE)
+                                                            : buf_append_slice(text, part);
+}
+
+enum varve_status download_list(const struct download *download, const char *method,
+                                uint32_t wait_ms, struct download_list *ret_list)
+{
+    struct varve_client *client = download->client;
+    struct buf text = {0};
+    struct request request = {.method = method,
+                              .wait_ms = wait_ms,
+                              .stops = download->stops,
+                              .headers = {"Accept: application/json"},
+                              .part = list_part,
+                              .context = &text};
+
+    enum varve_status status = target_begin(client, download->route);
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    /* Only the body of a 200 goes to list_part. */
+    const struct buf *body = text.size > 0 ? &text : &client->response;
+    if (status == VARVE_OK &&
+        (status = body->size > DOWNLOAD_LIST_BYTES_MAX
+                      ? VARVE_TOO_LARGE
+                      : download_list_decode(buf_slice(body), ret_list)) != VARVE_OK)
+        (void)request_fail(client, status, "its list of files cannot be used: %s",
+                           varve_status_text(status));
+    buf_deinit(&text);
+    return status;
+}
+
+struct receiver {
+    const struct download *download;
+    struct env_file *file;
+    uint64_t offset, max_bytes, written_back;
+    uint32_t crc;
+    enum varve_status disk_status;
+};
+
+static enum varve_status file_part(void *context, struct varve_slice part)
+{
+    struct receiver *to = context;
+    if (part.size > to->max_bytes - to->offset)
+        return status_raise(VARVE_TOO_LARGE);
+    to->disk_status = env_file_write(to->file, to->offset, part);
+    to->offset += part.size;
+    to->crc = crc32c_extend(to->crc, part.data, part.size);
+    if (to->offset >= to->written_back + WRITE_BACK_BYTES) {
+        env_file_will_sync(to->file, to->written_back, to->offset - to->written_back);
+        to->written_back = to->offset;
+    }
+    if (to->download->bytes != NULL)
+        *to->download->bytes += part.size;
+    return to->disk_status;
+}
+
+static enum varve_status file_receive(const struct download_list *list,
+                                      const struct download_file *file, struct receiver *to)
+{
+    struct varve_client *client = to->download->client;
+    struct request request = {.method = "GET",
+                              .stops = to->download->stops,
+                              .headers = {"Accept: application/octet-stream"},
+                              .part = file_part,
+                              .context = to};
+
+    enum varve_status status = target_begin(client, to->download->route);
+    if (status == VARVE_OK &&
+        buf_append_format(&client->target, "/%s/%s", list->id, file->name) != VARVE_OK)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    if (request.part_status == VARVE_TOO_LARGE ||
+        (status == VARVE_OK && (to->offset != file->bytes || to->crc != file->crc)))
+        return request_fail(client, VARVE_CORRUPT, "%s does not have the listed size and checksum",
+                            file->name);
+    return status;
+}
+
+enum varve_status download_file(const struct download *download, const struct download_list *list,
+                                const struct download_file *file, const char *path)
+{
+    struct receiver to = {.download = download, .max_bytes = file->bytes};
+    enum varve_status status = to.disk_status = env_open(
+        env_posix(), path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &to.file);
+    const bool is_made = status == VARVE_OK;
+
+    if (status == VARVE_OK)
+        status = file_receive(list, file, &to);
+    if (status == VARVE_OK)
+        status = to.disk_status = env_file_sync(to.file);
+    if (to.disk_status != VARVE_OK)
+        (void)request_fail(download->client, status, "cannot write %s: %s", path,
+                           status_reason(status));
+    if (is_made)
+        (void)env_file_close(to.file); /* it is synced, or about to be removed */
+    if (is_made && status != VARVE_OK)
+        (void)!env_remove(env_posix(), path); /* if it stays, its checksum gives it away */
+    return status;
+}

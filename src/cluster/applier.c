@@ -1,0 +1,368 @@
+/*
+ * The thread that reads the log, and the store's only writer:
+ * 1. It reads past revisions until it is near the head, beginning with the entry at its position.
+ * 2. It starts a watch at the head, reads what lies before that, and follows the watch.
+ * 3. If it falls behind, it ends the watch and begins again.
+ * There is no queue between etcd and the store: the connection's flow control is one.
+ */
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "cluster/node.h"
+
+#define BEHIND_ENTRIES 500u
+#define IDLE_MS 50u
+#define SYNC_EVERY_MS 1000u
+#define RETRY_MS 100u
+#define KEPT_BATCH_BYTES 4096u /* larger decoded batches are freed after use */
+#define LARGE_BATCH_BYTES_MAX ((uint64_t)1 << 32)
+
+struct applier {
+    struct link link;
+    struct cluster *cluster;
+    struct varve_db *db;
+    struct varve_position position;
+    uint64_t origin_revision;
+    uint64_t progress_ms, synced_ms; /* when it last got on; when it last synced */
+    uint64_t head;                   /* the newest revision that it knows of */
+    struct buf batches;              /* an array of struct varve_applied, which own their batches */
+    enum varve_status event_status;  /* of the last entry that the watch has brought */
+};
+
+static struct varve_applied *batches_of(struct applier *applier, size_t *ret_count)
+{
+    *ret_count = applier->batches.size / sizeof(struct varve_applied);
+    return (struct varve_applied *)(void *)applier->batches.data;
+}
+
+static bool may_pass(enum varve_status status)
+{
+    return status == VARVE_NO_SPACE || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES ||
+           status == VARVE_BUSY;
+}
+
+/* Ends the node because it cannot do with an entry what its peers do. */
+static enum varve_status give_up(struct applier *applier, const struct log_entry *entry,
+                                 enum varve_status status, const char *what)
+{
+    return node_end(applier->cluster, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
+                    "cannot %s entry %" PRIu64 " of the log: %s", what, entry->version,
+                    status_reason(status));
+}
+
+/* Decoding */
+
+/* Reads the parts of a large batch. Its entry has deleted them, so they are read as of before. */
+static enum varve_status read_large(struct applier *applier, const struct log_entry *entry,
+                                    const char *node, const Record__Batch *batch, struct buf *out)
+{
+    if (batch->parts_bytes > LARGE_BATCH_BYTES_MAX)
+        return give_up(applier, entry, VARVE_TOO_LARGE, "decode");
+    enum varve_status status = log_read_parts(&applier->link.channel, node, entry->revision - 1,
+                                              batch->parts_bytes, NODE_CALL_MS, out);
+    uint64_t hash = 0;
+    for (size_t at = 0; status == VARVE_OK && at < out->size; at += LOG_ENTRY_BYTES)
+        hash = log_hash_part(
+            hash, varve_slice_of(out->data + at, min_u64(LOG_ENTRY_BYTES, out->size - at)));
+    if (status == VARVE_OK && hash != batch->parts_hash)
+        return give_up(applier, entry, VARVE_CORRUPT, "assemble");
+    return status;
+}
+
+static enum varve_status decode_batch(struct applier *applier, const struct log_entry *entry,
+                                      size_t index, struct varve_slice bytes)
+{
+    size_t count = 0;
+    batches_of(applier, &count);
+    enum varve_status status =
+        index < count ? VARVE_OK
+                      : buf_append_zeros(&applier->batches, sizeof(struct varve_applied));
+    struct varve_applied *batches = batches_of(applier, &count);
+    if (status == VARVE_OK && batches[index].batch == NULL)
+        status = varve_batch_new(&batches[index].batch);
+    if (status == VARVE_OK)
+        status = varve_batch_decode(batches[index].batch, bytes);
+    if (status == VARVE_NO_MEMORY)
+        return grpc_fail(&applier->link.channel, status, "out of memory");
+    return status == VARVE_OK ? status : give_up(applier, entry, status, "decode");
+}
+
+static enum varve_status decode_batches(struct applier *applier, const struct log_entry *entry,
+                                        const Record__Entry *record)
+{
+    if (record == NULL ||
+        (record->format == LOG_FORMAT && !log_name_is_valid(varve_slice_str(record->node))))
+        return give_up(applier, entry, VARVE_CORRUPT, "decode");
+    if (record->format != LOG_FORMAT)
+        return give_up(applier, entry, VARVE_UNSUPPORTED, "decode");
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
+        const Record__Batch *batch = record->batches[i];
+        struct varve_slice bytes = varve_slice_of(batch->encoded.data, batch->encoded.len);
+        struct buf large = {0};
+        if (i == 0 && batch->parts_bytes > 0) {
+            status = read_large(applier, entry, record->node, batch, &large);
+            bytes = buf_slice(&large);
+        }
+        if (status == VARVE_OK)
+            status = decode_batch(applier, entry, i, bytes);
+        buf_deinit(&large);
+    }
+    return status;
+}
+
+/* Frees those of the first `count` batches that have at least `bytes`. */
+static void free_batches(struct applier *applier, size_t count, size_t bytes)
+{
+    size_t all = 0;
+    struct varve_applied *batches = batches_of(applier, &all);
+    for (size_t i = 0; i < min_u64(count, all); i++) {
+        if (batches[i].batch != NULL && varve_batch_bytes(batches[i].batch) >= bytes) {
+            varve_batch_free(batches[i].batch);
+            batches[i].batch = NULL;
+        }
+    }
+}
+
+/* Applying */
+
+static enum varve_status sync_if_due(struct applier *applier)
+{
+    uint64_t now_ms = grpc_now_ms();
+    if (now_ms < applier->synced_ms + SYNC_EVERY_MS)
+        return VARVE_OK;
+    applier->synced_ms = now_ms;
+    struct varve_position synced = {0};
+    varve_replica_position(applier->db, NULL, &synced);
+    enum varve_status status =
+        synced.version < applier->position.version ? varve_replica_sync(applier->db) : VARVE_OK;
+    if (status == VARVE_OK || may_pass(status)) /* until it passes, etcd keeps more of the log */
+        return VARVE_OK;
+    return node_end(applier->cluster, VARVE_CORRUPT, "cannot sync the store: %s",
+                    status_reason(status));
+}
+
+/* The rule is in README.md, under "Time". */
+static void learn_time_locked(struct applier *applier, const Record__Entry *record, bool is_own)
+{
+    struct cluster *cluster = applier->cluster;
+    if (cluster->mu.claim_applied_ms == 0) {
+        cluster->mu.claim_applied_ms = is_own ? applier->progress_ms : 0;
+    } else if (record->time_ms != 0) {
+        cluster->mu.knows_time = true;
+    } else if (is_own && cluster->mu.probe_number != 0 &&
+               record->number >= cluster->mu.probe_number) {
+        varve_replica_clock_resume(applier->db);
+        cluster->mu.knows_time = true;
+    }
+}
+
+/* Tells the other threads and the waiting requests that an entry has been applied. */
+static void publish(struct applier *applier, const struct log_entry *entry,
+                    const Record__Entry *record)
+{
+    struct cluster *cluster = applier->cluster;
+    struct requests finished = {0};
+    size_t count = 0;
+    bool is_own =
+        record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
+    mutex_lock(&cluster->mu.lock);
+    bool had_rival = cluster->mu.queue.rival.until_ms != 0, knew_time = cluster->mu.knows_time;
+    queue_applied(&cluster->mu.queue, record, is_own, batches_of(applier, &count),
+                  applier->progress_ms, &finished);
+    if (!knew_time)
+        learn_time_locked(applier, record, is_own);
+    if (is_own) {
+        cluster->mu.applied.number = record->number;
+        cluster->mu.applied.revision = entry->revision;
+        cluster->mu.applied.at_ms = applier->progress_ms;
+        if (record->time_ms != 0 && record->number == cluster->mu.queue.flight.number)
+            node_set_state_locked(cluster, CLUSTER_READY);
+    }
+    if (is_own || had_rival || !knew_time)
+        cond_signal(&cluster->mu.proposer_wake);
+    if (cluster->mu.first_hashed == 0)
+        cluster->mu.first_hashed = entry->version;
+    cluster->mu.last_hashed = entry->version;
+    cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
+    cluster->mu.stats.entries_applied++;
+    cluster->mu.stats.batches_applied += record->n_batches;
+    cluster->mu.stats.bytes_applied +=
+        entry->bytes.size + (record->n_batches > 0 ? record->batches[0]->parts_bytes : 0);
+    applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+}
+
+static enum varve_status apply(struct applier *applier, const struct log_entry *entry,
+                               const Record__Entry *record)
+{
+    for (;;) {
+        size_t count = 0;
+        struct varve_position position = {.version = entry->version,
+                                          .log_revision = entry->revision,
+                                          .time_ms = record->time_ms,
+                                          .lead_ms = record->lead_ms,
+                                          .entry_hash = hash_slice(entry->bytes)};
+        enum varve_status status =
+            varve_apply(applier->db, &position, batches_of(applier, &count), record->n_batches);
+        if (status == VARVE_OK) {
+            applier->position = position;
+            applier->progress_ms = grpc_now_ms();
+            publish(applier, entry, record);
+            return sync_if_due(applier);
+        }
+        if (!may_pass(status))
+            return give_up(applier, entry, status, "apply");
+        node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
+                  entry->version, status_reason(status));
+        if (!node_sleep(applier->cluster, RETRY_MS))
+            return VARVE_CLOSED;
+    }
+}
+
+/* Applies the entry if it is the next one. Of an older one, checks that it fits the position. */
+static enum varve_status on_entry(void *context, const struct log_entry *entry)
+{
+    struct applier *applier = context;
+    const struct varve_position *at = &applier->position;
+    bool fits =
+        entry->version < at->version ? entry->revision < at->log_revision
+        : entry->version == at->version
+            ? entry->revision == at->log_revision && hash_slice(entry->bytes) == at->entry_hash
+            : entry->version == at->version + 1 && entry->revision > at->log_revision;
+    if (!fits)
+        return node_end(applier->cluster, VARVE_CORRUPT,
+                        "the log in etcd is not the one that this store has applied: the store is "
+                        "at entry %" PRIu64 " (revision %" PRIu64
+                        "), and etcd has another entry %" PRIu64 " (revision %" PRIu64 ")",
+                        at->version, at->log_revision, entry->version, entry->revision);
+    if (node_stops(applier->cluster))
+        return VARVE_CLOSED;
+    if (entry->version <= at->version)
+        return VARVE_OK;
+    Record__Entry *record = record__entry__unpack(NULL, entry->bytes.size, entry->bytes.data);
+    enum varve_status status = decode_batches(applier, entry, record);
+    if (status == VARVE_OK)
+        status = apply(applier, entry, record);
+    free_batches(applier, record != NULL ? record->n_batches : 0, KEPT_BATCH_BYTES);
+    grpc_message_free(record);
+    return status;
+}
+
+/* Following */
+
+static uint64_t own_revision(const struct applier *applier)
+{
+    return applier->position.version > 0 ? applier->position.log_revision
+                                         : applier->origin_revision;
+}
+
+static bool is_far_behind(const struct applier *applier)
+{
+    return applier->head > own_revision(applier) + BEHIND_ENTRIES;
+}
+
+/* VARVE_END: the watch has skipped an entry, or is too far behind. */
+static enum varve_status on_event(void *context, const struct log_entry *entry)
+{
+    struct applier *applier = context;
+    if (entry->version > applier->position.version + 1 || is_far_behind(applier))
+        return applier->event_status = VARVE_END;
+    return applier->event_status = on_entry(applier, entry);
+}
+
+/* True if an entry of this node has been in the log for long, and the watch has not brought it. */
+static bool is_watch_silent(struct applier *applier)
+{
+    struct cluster *cluster = applier->cluster;
+    mutex_lock(&cluster->mu.lock);
+    bool is_silent = cluster->mu.committed.revision > own_revision(applier) &&
+                     grpc_now_ms() > max_u64(cluster->mu.committed.at_ms, applier->progress_ms) +
+                                         atomic_load(&cluster->wait_ms);
+    mutex_unlock(&cluster->mu.lock);
+    return is_silent;
+}
+
+static enum varve_status follow_watch(struct applier *applier, struct grpc_call *watch)
+{
+    struct grpc_channel *channel = &applier->link.channel;
+    enum varve_status status = VARVE_OK;
+    applier->progress_ms = grpc_now_ms();
+    while (status == VARVE_OK) {
+        applier->event_status = VARVE_OK;
+        status = log_next(channel, watch, grpc_now_ms() + IDLE_MS, on_event, applier);
+        if (status == VARVE_BUSY && applier->event_status == VARVE_OK)
+            status = is_watch_silent(applier)
+                         ? grpc_fail(channel, VARVE_BUSY, "its watch has fallen silent")
+                         : sync_if_due(applier);
+    }
+    return status;
+}
+
+static enum varve_status read_to_head(struct applier *applier)
+{
+    return log_read(&applier->link.channel, own_revision(applier), applier->head, NODE_CALL_MS,
+                    on_entry, applier);
+}
+
+/* Follows the log until that fails, or with VARVE_END until it has to begin again. */
+static enum varve_status follow(struct applier *applier)
+{
+    struct grpc_channel *channel = &applier->link.channel;
+    struct grpc_call *watch = NULL;
+    enum varve_status status = link_connect(&applier->link, grpc_now_ms() + NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_head(channel, grpc_now_ms() + NODE_CALL_MS, &applier->head);
+    if (status == VARVE_OK && is_far_behind(applier))
+        return (status = read_to_head(applier)) == VARVE_OK ? VARVE_END : status;
+    if (status == VARVE_OK)
+        status = log_follow(channel, grpc_now_ms() + NODE_CALL_MS, &watch, &applier->head);
+    if (status == VARVE_OK)
+        status = read_to_head(applier);
+    if (status == VARVE_OK) {
+        applier->link.failures = 0;
+        status = follow_watch(applier, watch);
+    }
+    if (watch != NULL)
+        grpc_end(channel, watch);
+    return status;
+}
+
+/* The store is given up only once a peer has shown that it can replace it. */
+static void replace_store(struct applier *applier)
+{
+    struct cluster *cluster = applier->cluster;
+    log_write(&cluster->options.log, VARVE_LOG_WARNING,
+              "etcd has trimmed the log after entry %" PRIu64 ", so this node needs a peer's store",
+              applier->position.version);
+    if (node_fetch(cluster, false))
+        node_end(cluster, VARVE_HISTORY_GONE, "this node is too far behind to follow the log");
+}
+
+void *applier_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct applier applier = {.cluster = cluster, .db = atomic_load(&cluster->db)};
+    link_init(&applier.link, cluster);
+    varve_replica_position(applier.db, &applier.position, NULL);
+    mutex_lock(&cluster->mu.lock);
+    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stops(cluster))
+        cond_wait(&cluster->mu.changed, &cluster->mu.lock);
+    applier.origin_revision = cluster->mu.origin_revision;
+    mutex_unlock(&cluster->mu.lock);
+
+    while (!node_stops(cluster)) {
+        enum varve_status status = follow(&applier);
+        if (status == VARVE_HISTORY_GONE)
+            replace_store(&applier);
+        else if (status != VARVE_END)
+            link_failed(&applier.link, status);
+    }
+    grpc_close(&applier.link.channel);
+    free_batches(&applier, SIZE_MAX, 0);
+    buf_deinit(&applier.batches);
+    return NULL;
+}

@@ -1,0 +1,249 @@
+/* A slot is claimed under the lock, and filled or emptied without it. */
+#include "cluster/checkpoints.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+
+#include "base/slice.h"
+#include "engine/backup/backup.h"
+#include "engine/backup/staged_dir.h"
+#include "json/json_writer.h"
+
+#define FOLDER "checkpoints"
+
+/* If no slot is free, a checkpoint that has not been used for this long gives way. */
+#define GIVES_WAY_MS 10000u
+
+static uint64_t now_ms(void)
+{
+    return env_mono_us(env_posix()) / 1000;
+}
+
+/* The path of a checkpoint; with "", that of their folder. */
+static enum varve_status path_make(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
+                                   const char *id)
+{
+    const int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/" FOLDER "%s%s", data_dir,
+                              id[0] != '\0' ? "/" : "", id);
+    return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+}
+
+/* Removing */
+
+static enum varve_status name_gather(void *names, const char *name)
+{
+    return buf_append(names, name, strlen(name) + 1);
+}
+
+enum varve_status checkpoints_clear(const char *data_dir)
+{
+    char folder[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
+    struct buf names = {0};
+    uint64_t count = 0;
+
+    enum varve_status status = path_make(folder, data_dir, "");
+    if (status == VARVE_OK)
+        status = varve_backup_clear(folder, &count);
+    if (status == VARVE_OK)
+        status = env_list(env_posix(), folder, name_gather, &names);
+    for (size_t at = 0; status == VARVE_OK && at < names.size;) {
+        const char *name = (const char *)names.data + at;
+        at += strlen(name) + 1;
+        status = path_make(path, data_dir, name);
+        if (status == VARVE_OK)
+            status = staged_dir_remove(env_posix(), path);
+    }
+    buf_deinit(&names);
+    if (status == VARVE_OK)
+        status = env_remove_dir(env_posix(), folder);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* The caller has claimed the slot. What cannot be removed stays until the next start. */
+static void files_remove(const struct checkpoints *checkpoints, struct checkpoint_slot *slot)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = path_make(path, checkpoints->data_dir, slot->id);
+    if (status == VARVE_OK)
+        status = staged_dir_remove(env_posix(), path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(checkpoints->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
+                  status_reason(status));
+    backup_list_deinit(&slot->list);
+}
+
+/* Removes the checkpoint that has been unused for longest, if its last use is before `before_ms`.
+ */
+static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
+{
+    struct checkpoint_slot *oldest = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        struct checkpoint_slot *slot = &checkpoints->mu.slots[i];
+        if (slot->is_ready && slot->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
+            oldest = slot;
+    }
+    if (oldest != NULL)
+        oldest->is_ready = false;
+    mutex_unlock(&checkpoints->mu.lock);
+    if (oldest == NULL)
+        return false;
+    files_remove(checkpoints, oldest);
+    mutex_lock(&checkpoints->mu.lock);
+    *oldest = (struct checkpoint_slot){0};
+    mutex_unlock(&checkpoints->mu.lock);
+    return true;
+}
+
+void checkpoints_tend(struct checkpoints *checkpoints, uint64_t at_ms)
+{
+    while (at_ms > CHECKPOINT_UNUSED_MS && oldest_remove(checkpoints, at_ms - CHECKPOINT_UNUSED_MS))
+        ;
+}
+
+void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log)
+{
+    *checkpoints = (struct checkpoints){.data_dir = data_dir, .log = log};
+    mutex_init(&checkpoints->mu.lock);
+}
+
+void checkpoints_deinit(struct checkpoints *checkpoints)
+{
+    char folder[FILENAME_BYTES_MAX];
+    checkpoints_tend(checkpoints, UINT64_MAX);
+    if (path_make(folder, checkpoints->data_dir, "") == VARVE_OK)
+        (void)!env_remove_dir(env_posix(), folder); /* it may not exist */
+    mutex_deinit(&checkpoints->mu.lock);
+}
+
+/* Making */
+
+static struct checkpoint_slot *slot_claim(struct checkpoints *checkpoints, uint64_t id)
+{
+    struct checkpoint_slot *slot = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; slot == NULL && i < CHECKPOINTS_MAX; i++)
+        if (checkpoints->mu.slots[i].id[0] == '\0')
+            slot = &checkpoints->mu.slots[i];
+    if (slot != NULL)
+        snprintf(slot->id, sizeof slot->id, "%016" PRIx64, id);
+    mutex_unlock(&checkpoints->mu.lock);
+    return slot;
+}
+
+static enum varve_status slot_describe(const struct checkpoint_slot *slot, struct buf *out)
+{
+    char path[FILENAME_BYTES_MAX] = "";
+    struct json_writer json;
+    enum varve_status status = VARVE_OK;
+
+    json_writer_init(&json, out);
+    json_write_object_begin(&json);
+    json_member_text(&json, "id", slot->id);
+    json_write_name(&json, "files");
+    json_write_array_begin(&json);
+    for (size_t i = 0; status == VARVE_OK && i < slot->list.count; i++) {
+        const struct backup_file *file = &slot->list.files[i];
+        status = filename_path(path, "", file->kind, file->id);
+        json_write_object_begin(&json);
+        json_member_text(&json, "name", path + 1);
+        json_member_uint(&json, "bytes", file->bytes);
+        json_member_uint(&json, "crc32c", file->crc);
+        json_write_object_end(&json);
+    }
+    json_write_array_end(&json);
+    json_write_object_end(&json);
+    return status == VARVE_OK ? json_writer_status(&json) : status;
+}
+
+static enum varve_status slot_fill(const char *data_dir, struct checkpoint_slot *slot,
+                                   struct varve_db *db, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = path_make(path, data_dir, "");
+    if (status == VARVE_OK)
+        status = env_make_dir(env_posix(), path);
+    if (status == VARVE_OK || status == VARVE_EXISTS)
+        status = path_make(path, data_dir, slot->id);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
+                         status_reason(status));
+    status = varve_backup_create(db, path, VARVE_BACKUP_REPLICA, NULL, ret_error);
+    return status == VARVE_OK ? backup_read_list(env_posix(), path, &slot->list, ret_error)
+                              : status;
+}
+
+enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct varve_db *db,
+                                     struct buf *json, struct varve_error *ret_error)
+{
+    uint64_t id = 0;
+    enum varve_status status = env_random(env_posix(), &id, sizeof id);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
+                         status_reason(status));
+    struct checkpoint_slot *slot = slot_claim(checkpoints, id);
+    if (slot == NULL && now_ms() > GIVES_WAY_MS &&
+        oldest_remove(checkpoints, now_ms() - GIVES_WAY_MS))
+        slot = slot_claim(checkpoints, id);
+    if (slot == NULL)
+        return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
+                         "%u checkpoints are in use already", CHECKPOINTS_MAX);
+    status = slot_fill(checkpoints->data_dir, slot, db, ret_error);
+    if (status == VARVE_OK && (status = slot_describe(slot, json)) != VARVE_OK)
+        (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+    if (status != VARVE_OK)
+        files_remove(checkpoints, slot);
+    mutex_lock(&checkpoints->mu.lock);
+    slot->is_ready = true;
+    slot->used_ms = now_ms();
+    if (status != VARVE_OK)
+        *slot = (struct checkpoint_slot){0};
+    mutex_unlock(&checkpoints->mu.lock);
+    return status;
+}
+
+/* Sending */
+
+/* Writes the path of the slot's file, if it lists one of that kind and id. */
+static enum varve_status file_find_locked(const char *data_dir, const struct checkpoint_slot *slot,
+                                          struct backup_file *file,
+                                          char ret_path[FILENAME_BYTES_MAX])
+{
+    char dir[FILENAME_BYTES_MAX];
+    for (size_t i = 0; i < slot->list.count; i++) {
+        if (slot->list.files[i].kind != file->kind || slot->list.files[i].id != file->id)
+            continue;
+        *file = slot->list.files[i];
+        enum varve_status status = path_make(dir, data_dir, slot->id);
+        return status == VARVE_OK ? filename_path(ret_path, dir, file->kind, file->id) : status;
+    }
+    return VARVE_NOT_FOUND;
+}
+
+enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct varve_slice id,
+                                        struct varve_slice name, int *ret_fd, uint64_t *ret_bytes)
+{
+    char text[32] = "", path[FILENAME_BYTES_MAX];
+    struct backup_file file = {0};
+    enum varve_status status = VARVE_NOT_FOUND;
+
+    if (name.size < sizeof text)
+        slice_copy((uint8_t *)text, name);
+    if (strlen(text) != name.size || !filename_parse(text, &file.kind, &file.id))
+        return VARVE_NOT_FOUND;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        struct checkpoint_slot *slot = &checkpoints->mu.slots[i];
+        if (slot->is_ready && slice_is(id, slot->id)) {
+            slot->used_ms = now_ms();
+            status = file_find_locked(checkpoints->data_dir, slot, &file, path);
+        }
+    }
+    mutex_unlock(&checkpoints->mu.lock);
+    if (status != VARVE_OK)
+        return status;
+    *ret_fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+    *ret_bytes = file.bytes;
+    return *ret_fd >= 0 ? VARVE_OK : status_of_errno(errno);
+}

@@ -1,0 +1,395 @@
+/* A node from outside: its options, its start and end, and the way in for requests. */
+#include "cluster/cluster.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/random.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "cluster/fetch.h"
+#include "cluster/node.h"
+#include "os/loopback.h"
+
+#define TICK_MS 50u
+#define FORGET_AFTER_MS 10000u
+
+/* Options */
+
+#define REFUSE(ret_error, ...)                                                                     \
+    error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+
+static enum varve_status parse_members(const struct cluster_options *options,
+                                       struct grpc_address ret_members[NODE_MEMBERS_MAX],
+                                       size_t *ret_count, struct varve_error *ret_error)
+{
+    struct varve_slice rest = varve_slice_str(options->endpoints), url = {0};
+    bool has_tls = false;
+    for (*ret_count = 0; slice_take_part(&rest, ',', &url); ++*ret_count) {
+        if (*ret_count == NODE_MEMBERS_MAX)
+            return REFUSE(ret_error, "etcd_endpoints has more than %u URLs", NODE_MEMBERS_MAX);
+        struct grpc_address *member = &ret_members[*ret_count];
+        if (!grpc_address_parse(url, member))
+            return REFUSE(ret_error, "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
+                          (int)url.size, (const char *)url.data);
+        if (!member->has_tls && !options->insecure && !host_is_loopback(member->authority))
+            return REFUSE(ret_error,
+                          "etcd_endpoints: %s is another machine, so use https, or set insecure",
+                          member->authority);
+        has_tls |= member->has_tls;
+    }
+    if (*ret_count == 0)
+        return REFUSE(ret_error, "etcd_endpoints is empty");
+    if ((options->cert_file[0] == '\0') != (options->key_file[0] == '\0'))
+        return REFUSE(ret_error, "etcd_cert_file and etcd_key_file belong together");
+    const struct grpc_tls_files files = {options->ca_file, options->cert_file, options->key_file};
+    return has_tls ? grpc_tls_check(&files, ret_error) : VARVE_OK;
+}
+
+enum varve_status cluster_check(const struct cluster_options *options,
+                                struct varve_error *ret_error)
+{
+    struct grpc_address members[NODE_MEMBERS_MAX];
+    size_t count = 0;
+    if (!log_name_is_valid(varve_slice_str(options->name)))
+        return REFUSE(ret_error, "cluster must be 1 to 32 of a-z, 0-9 and -");
+    if (!log_name_is_valid(varve_slice_str(options->node_name)))
+        return REFUSE(ret_error, "a cluster needs a node_name: 1 to 32 of a-z, 0-9 and -");
+    if (!log_url_is_valid(options->peer_url))
+        return REFUSE(ret_error, "a cluster needs a peer_url like https://HOST:PORT, at which "
+                                 "other nodes reach this one");
+    return parse_members(options, members, &count, ret_error);
+}
+
+enum varve_status cluster_new(const struct cluster_options *options, struct cluster **ret_cluster,
+                              struct varve_error *ret_error)
+{
+    enum varve_status status = cluster_check(options, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    struct cluster *cluster = calloc(1, sizeof *cluster);
+    uint64_t *hashes = calloc(NODE_HASHES, sizeof *hashes);
+    if (cluster == NULL || hashes == NULL)
+        status = error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
+        status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
+                           strerror(errno));
+    else
+        status = parse_members(options, cluster->members, &cluster->member_count, ret_error);
+    if (status != VARVE_OK) {
+        free(cluster);
+        free(hashes);
+        return status;
+    }
+    cluster->options = *options;
+    cluster->tls_files =
+        (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
+    cluster->wait_ms = NODE_WAIT_MS_MIN;
+    mutex_init(&cluster->mu.lock);
+    cond_init(&cluster->mu.proposer_wake);
+    cond_init(&cluster->mu.changed);
+    cluster->mu.queue = (struct queue){options->node_name, options->timeout_ms};
+    cluster->mu.hashes = hashes;
+    checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
+    *ret_cluster = cluster;
+    return VARVE_OK;
+}
+
+/* Threads */
+
+/* Ends the requests whose time is up. It never waits for etcd, a name server or the disk. */
+static void *timer_main(void *context)
+{
+    struct cluster *cluster = context;
+    while (node_sleep(cluster, TICK_MS)) {
+        struct requests finished = {0};
+        mutex_lock(&cluster->mu.lock);
+        uint64_t now_ms = grpc_now_ms();
+        cluster->mu.stats.timeouts +=
+            queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
+        if (finished.first != NULL)
+            cond_signal(&cluster->mu.proposer_wake);
+        if (cluster_state(cluster) == CLUSTER_READY &&
+            now_ms > cluster->mu.applied.at_ms + cluster->options.timeout_ms)
+            node_set_state_locked(cluster, CLUSTER_CUT_OFF);
+        mutex_unlock(&cluster->mu.lock);
+        requests_deliver(&finished);
+    }
+    return NULL;
+}
+
+static void start_thread(struct cluster *cluster, enum node_thread which)
+{
+    static const struct {
+        void *(*main)(void *cluster);
+        const char *name;
+    } threads[NODE_THREADS] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
+                               [NODE_APPLIER] = {applier_main, "cluster-apply"},
+                               [NODE_KEEPER] = {keeper_main, "cluster-keep"},
+                               [NODE_TIMER] = {timer_main, "cluster-timer"}};
+    if (cluster->thread_runs[which])
+        return;
+    enum varve_status status = thread_start(&cluster->threads[which], threads[which].main, cluster);
+    if (status != VARVE_OK) {
+        node_end(cluster, status, "%s", status_reason(status));
+        return;
+    }
+    cluster->thread_runs[which] = true;
+    pthread_setname_np(cluster->threads[which], threads[which].name);
+}
+
+void cluster_join(struct cluster *cluster)
+{
+    if (atomic_load(&cluster->db) != NULL)
+        varve_interrupt(atomic_load(&cluster->db));
+    for (size_t i = 0; i < NODE_THREADS; i++) {
+        if (cluster->thread_runs[i])
+            pthread_join(cluster->threads[i], NULL);
+        cluster->thread_runs[i] = false;
+    }
+}
+
+void cluster_free(struct cluster *cluster)
+{
+    if (cluster == NULL)
+        return;
+    checkpoints_deinit(&cluster->checkpoints);
+    queue_deinit(&cluster->mu.queue);
+    cond_deinit(&cluster->mu.proposer_wake);
+    cond_deinit(&cluster->mu.changed);
+    mutex_deinit(&cluster->mu.lock);
+    free(cluster->mu.hashes);
+    free(cluster);
+}
+
+/* Opening */
+
+static enum varve_status open_store(struct cluster *cluster, const struct varve_options *given,
+                                    bool creates, struct varve_db **ret_db,
+                                    struct varve_error *ret_error)
+{
+    struct varve_options options = *given;
+    options.replica = true;
+    options.create_if_missing = creates;
+    return varve_open(cluster->options.data_dir, &options, ret_db, ret_error);
+}
+
+/* Decides what becomes of a directory without a replica: `*db` is its plain store, or NULL. Leaves
+ * a replica in `*db` if the node is to create the cluster, and NULL if it is to fetch. */
+static enum varve_status prepare_store(struct cluster *cluster, const struct varve_options *options,
+                                       struct varve_db **db, struct varve_error *ret_error)
+{
+    const char *dir = cluster->options.data_dir;
+    enum varve_status status = VARVE_OK;
+    if (cluster->options.creates) {
+        struct link link;
+        uint64_t history = 0, revision = 0;
+        link_init(&link, cluster);
+        status = link_read_origin(&link, 0, &history, &revision);
+        grpc_close(&link.channel);
+    }
+    if (status == VARVE_NOT_FOUND) {
+        status = *db == NULL ? open_store(cluster, options, true, db, ret_error) : VARVE_OK;
+        if (status == VARVE_OK && (status = varve_replica_begin(*db)) != VARVE_OK)
+            return error_set(ret_error, status, dir, STATUS_NO_OFFSET,
+                             "cannot make the store a replica: %s", status_reason(status));
+        return status;
+    }
+    if (status != VARVE_OK || *db == NULL)
+        return status;
+    struct varve_stats stats;
+    varve_stats_read(*db, &stats);
+    if (stats.revision > 0)
+        return error_set(ret_error, VARVE_INVALID, dir, STATUS_NO_OFFSET,
+                         "this store has data of its own, so it can create a cluster in an empty "
+                         "etcd (cluster_create), but not join one; to join, empty the directory");
+    status = varve_close(*db);
+    *db = NULL;
+    return status == VARVE_OK ? fetch_discard_store(dir, ret_error)
+                              : error_set(ret_error, status, dir, STATUS_NO_OFFSET,
+                                          "cannot close the store: %s", status_reason(status));
+}
+
+/* The claim comes first: from then on the log is kept for the checkpoint. */
+static enum varve_status fetch_and_open(struct cluster *cluster,
+                                        const struct varve_options *options,
+                                        struct varve_db **ret_db, struct varve_error *ret_error)
+{
+    start_thread(cluster, NODE_PROPOSER);
+    start_thread(cluster, NODE_KEEPER);
+    mutex_lock(&cluster->mu.lock);
+    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stops(cluster))
+        cond_wait(&cluster->mu.changed, &cluster->mu.lock);
+    mutex_unlock(&cluster->mu.lock);
+    if (node_stops(cluster) || !node_fetch(cluster, true))
+        return VARVE_CLOSED;
+    return open_store(cluster, options, false, ret_db, ret_error);
+}
+
+enum varve_status cluster_open(struct cluster *cluster, const struct varve_options *options,
+                               struct varve_db **ret_db, struct varve_error *ret_error)
+{
+    struct varve_db *db = NULL;
+    enum varve_status status = open_store(cluster, options, false, &db, ret_error);
+    if (status == VARVE_NOT_FOUND ||
+        (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
+        status = prepare_store(cluster, options, &db, ret_error);
+    if (status == VARVE_OK && db == NULL)
+        status = fetch_and_open(cluster, options, &db, ret_error);
+    if (status != VARVE_OK) {
+        (void)varve_close(db); /* nothing has been written */
+        enum varve_status reason = cluster_end(cluster, ret_error);
+        return reason != VARVE_OK ? reason : status;
+    }
+    status = checkpoints_clear(cluster->options.data_dir);
+    if (status != VARVE_OK)
+        node_warn(cluster, "cannot remove the old checkpoints in %s: %s", cluster->options.data_dir,
+                  status_reason(status));
+    atomic_store(&cluster->db, db);
+    mutex_lock(&cluster->mu.lock);
+    if (cluster_state(cluster) == CLUSTER_FETCHING)
+        node_set_state_locked(cluster, CLUSTER_CATCHING_UP);
+    mutex_unlock(&cluster->mu.lock);
+    for (enum node_thread which = 0; which < NODE_THREADS; which++)
+        start_thread(cluster, which);
+    *ret_db = db;
+    return VARVE_OK;
+}
+
+/* Requests */
+
+static enum varve_status prepare(struct cluster *cluster, struct varve_write_request *request)
+{
+    struct varve_proposal proposal = {0};
+    if (node_stops(cluster))
+        return VARVE_CLOSED;
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return status_raise(VARVE_NO_QUORUM);
+    if (request->batch == NULL)
+        return VARVE_OK;
+    enum varve_status status =
+        varve_batch_encode(atomic_load(&cluster->db), request->batch, &proposal);
+    if (status == VARVE_OK && proposal.has_puts && atomic_load(&cluster->refuses_puts))
+        return status_raise(VARVE_NO_SPACE);
+    queue_prepare(request, &proposal);
+    return status;
+}
+
+void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
+{
+    struct requests finished = {0};
+    for (struct varve_write_request *request = list; request != NULL; request = request->next)
+        request->status = prepare(cluster, request);
+    mutex_lock(&cluster->mu.lock);
+    uint64_t now_ms = grpc_now_ms();
+    while (list != NULL) {
+        struct varve_write_request *request = list;
+        list = list->next;
+        if (request->status != VARVE_OK || node_stops(cluster)) {
+            requests_finish(&finished, request,
+                            node_stops(cluster) ? VARVE_CLOSED : request->status);
+            continue;
+        }
+        cluster->mu.stats.barriers += request->batch == NULL;
+        queue_add(&cluster->mu.queue, request, now_ms);
+    }
+    if (!queue_flight_is_awaited(&cluster->mu.queue))
+        cond_signal(&cluster->mu.proposer_wake);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+}
+
+struct waiter {
+    struct varve_write_receiver receiver;
+    struct mutex lock;
+    struct cond wake;
+    bool is_done;
+};
+
+static void wake_waiter(struct varve_write_receiver *receiver, struct varve_write_request *list)
+{
+    struct waiter *waiter = container_of(receiver, struct waiter, receiver);
+    mutex_lock(&waiter->lock);
+    waiter->is_done = true;
+    cond_signal(&waiter->wake);
+    mutex_unlock(&waiter->lock);
+}
+
+enum varve_status cluster_submit_and_wait(struct cluster *cluster,
+                                          struct varve_write_request *request)
+{
+    struct waiter waiter = {.receiver.deliver = wake_waiter};
+    mutex_init(&waiter.lock);
+    cond_init_untimed(&waiter.wake);
+    request->receiver = &waiter.receiver;
+    request->next = NULL;
+    cluster_submit(cluster, request);
+    mutex_lock(&waiter.lock);
+    while (!waiter.is_done)
+        cond_wait(&waiter.wake, &waiter.lock);
+    mutex_unlock(&waiter.lock);
+    cond_deinit(&waiter.wake);
+    mutex_deinit(&waiter.lock);
+    request->receiver = NULL;
+    return request->status;
+}
+
+/* The other nodes */
+
+struct checkpoints *cluster_checkpoints(struct cluster *cluster)
+{
+    return &cluster->checkpoints;
+}
+
+void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats)
+{
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    struct varve_position applied = {0}, synced = {0};
+    size_t count = cluster_nodes(cluster, nodes);
+    if (atomic_load(&cluster->db) != NULL)
+        varve_replica_position(atomic_load(&cluster->db), &applied, &synced);
+    mutex_lock(&cluster->mu.lock);
+    *ret_stats = cluster->mu.stats;
+    mutex_unlock(&cluster->mu.lock);
+    ret_stats->version = applied.version;
+    ret_stats->synced_version = synced.version;
+    ret_stats->nodes = count;
+    for (size_t i = 0; i < count; i++) {
+        ret_stats->nodes_ready += nodes[i].state == CLUSTER_READY &&
+                                  nodes[i].seen_ms <= cluster->options.timeout_ms + NODE_CALL_MS;
+        ret_stats->lag_entries =
+            max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));
+    }
+    ret_stats->puts_refused = atomic_load(&cluster->refuses_puts);
+    ret_stats->member_changes = atomic_load(&cluster->turn);
+    ret_stats->fetched_bytes = atomic_load(&cluster->fetched_bytes);
+}
+
+enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice name)
+{
+    struct log_node node = {0};
+    uint64_t seen_ms = 0;
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return status_raise(VARVE_NO_QUORUM);
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < cluster->mu.nodes.count; i++) {
+        if (slice_is(name, cluster->mu.nodes.at[i].listed.name)) {
+            node = cluster->mu.nodes.at[i];
+            seen_ms = grpc_now_ms() - cluster->mu.seen_at_ms[i];
+        }
+    }
+    mutex_unlock(&cluster->mu.lock);
+    if (node.revision == 0 || seen_ms < FORGET_AFTER_MS)
+        return node.revision == 0 ? VARVE_NOT_FOUND : VARVE_EXISTS;
+
+    struct link link;
+    uint64_t until_ms = grpc_now_ms() + cluster->options.timeout_ms;
+    link_init(&link, cluster);
+    enum varve_status status = link_connect(&link, until_ms);
+    if (status == VARVE_OK)
+        status = log_forget(&link.channel, node.listed.name, node.revision, until_ms);
+    grpc_close(&link.channel);
+    return status == VARVE_OK         ? VARVE_OK
+           : status == VARVE_CONFLICT ? VARVE_EXISTS
+                                      : status_raise(VARVE_NO_QUORUM);
+}

@@ -1,0 +1,137 @@
+/*
+ * cluster/cluster.h: one node of a replicated store. etcd keeps one ordered log, and every node
+ * applies it to its own store; README.md has the argument. Thread safe, except where noted.
+ */
+#ifndef CLUSTER_CLUSTER_H
+#define CLUSTER_CLUSTER_H
+
+#include <varve/varve.h>
+
+#include "base/status.h"
+#include "os/log.h"
+
+#define CLUSTER_NAME_BYTES 33u /* with the NUL */
+#define CLUSTER_URL_BYTES 256u
+#define CLUSTER_NODES_MAX 64u
+
+struct checkpoints;
+struct cluster;
+
+/* Texts are borrowed until cluster_free, and are "" where they are not set. */
+struct cluster_options {
+    const char *name, *node_name;
+    bool creates; /* if etcd holds no cluster yet, create it from this node's store */
+    const char *data_dir;
+    const char *endpoints; /* etcd's URLs with commas, nearest first */
+    const char *ca_file, *cert_file, *key_file;
+    bool insecure;        /* plain HTTP is allowed to other machines */
+    const char *peer_url; /* where other nodes reach this one */
+    const char *peer_ca_file, *peer_token_file;
+    uint64_t timeout_ms; /* how long a request waits for the log */
+    uint64_t keep_bytes; /* how much log is kept for a node that is behind */
+    struct log log;
+    /* Called when cluster_state or cluster_end has changed, on any thread and with locks held. It
+     * must be quick and must not call the cluster. May be NULL. */
+    void (*changed)(void *context);
+    void *context;
+};
+
+/* The numbers are stored in etcd. */
+enum cluster_state {
+    CLUSTER_JOINING,     /* it has not claimed its name yet */
+    CLUSTER_FETCHING,    /* it downloads a peer's store */
+    CLUSTER_CATCHING_UP, /* it applies the log, and waits to learn the time */
+    CLUSTER_READY,
+    CLUSTER_CUT_OFF, /* it was ready, but has applied no entry of its own for `timeout_ms` */
+    CLUSTER_STATES
+};
+const char *cluster_state_name(enum cluster_state state);
+
+/* Checks the options and the files that they name, without the network. VARVE_INVALID. */
+MUST_CHECK enum varve_status cluster_check(const struct cluster_options *options,
+                                           struct varve_error *ret_error);
+
+/* Starts nothing yet. Fails like cluster_check, or with VARVE_NO_MEMORY. Caller frees with
+ * cluster_free. */
+MUST_CHECK enum varve_status cluster_new(const struct cluster_options *options,
+                                         struct cluster **ret_cluster,
+                                         struct varve_error *ret_error);
+
+/*
+ * Opens the node's store and starts its threads. A replica opens at once, also without etcd. A node
+ * without a store waits for the cluster, and fetches a peer's store. Call it once. Fails like
+ * varve_open, like cluster_end, and with VARVE_CLOSED after cluster_stop. The caller closes
+ * `*ret_db` after cluster_join.
+ */
+MUST_CHECK enum varve_status cluster_open(struct cluster *cluster,
+                                          const struct varve_options *options,
+                                          struct varve_db **ret_db, struct varve_error *ret_error);
+
+/* Ends all waiting requests, refuses new ones with VARVE_CLOSED, interrupts cluster_open, and tells
+ * the threads to end. Does not wait. */
+void cluster_stop(struct cluster *cluster);
+/* Interrupts the store (varve_interrupt), and waits for the threads. Call it after cluster_stop,
+ * when cluster_open has returned. */
+void cluster_join(struct cluster *cluster);
+void cluster_free(struct cluster *cluster); /* after cluster_join; accepts NULL */
+
+enum cluster_state cluster_state(struct cluster *cluster);
+
+/*
+ * VARVE_OK while the node goes on. Otherwise it has stopped by itself, and `ret_error` says why:
+ * VARVE_INVALID: its settings or its name do not fit the cluster. VARVE_CORRUPT, VARVE_UNSUPPORTED:
+ * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it is too far
+ * behind, and a peer has a checkpoint; close the store, call fetch_discard_store, and start again.
+ */
+MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error);
+
+/*
+ * Like varve_write_async_list, through the log: each request is delivered to its receiver exactly
+ * once, after this node has applied it. Never waits, and never delivers VARVE_WOULD_BLOCK.
+ *
+ * A request without a batch is a read barrier: when it is delivered with VARVE_OK, the store has
+ * every write that was acknowledged, by any node, before this call.
+ *
+ * VARVE_NO_QUORUM: the node is not ready, or the time is up; nothing is written.
+ * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, and
+ * etcd or this node's disk is nearly full. VARVE_CLOSED, and the failures of varve_batch_encode.
+ */
+void cluster_submit(struct cluster *cluster, struct varve_write_request *list);
+
+/* Submits one request without a receiver, and waits for it. Returns its status. */
+enum varve_status cluster_submit_and_wait(struct cluster *cluster,
+                                          struct varve_write_request *request);
+
+/* What this node offers to peers that fetch (checkpoints.h); borrowed until cluster_free. */
+struct checkpoints *cluster_checkpoints(struct cluster *cluster);
+
+/* A node, as its record in etcd said at most about a second ago. */
+struct cluster_node {
+    char name[CLUSTER_NAME_BYTES], url[CLUSTER_URL_BYTES];
+    enum cluster_state state;
+    uint64_t version, synced_version; /* of its applied and its durable position */
+    uint64_t seen_ms;                 /* how long this node has seen no change of the record */
+};
+
+/* Fields marked "now" are current values, the others counters since the start. */
+struct cluster_stats {
+    uint64_t version, synced_version; /* now */
+    uint64_t lag_entries;             /* now: how far this node knows itself to be behind */
+    uint64_t nodes, nodes_ready;      /* now: listed; seen as ready within `timeout_ms` */
+    uint64_t log_bytes;               /* now: in use in etcd */
+    uint64_t puts_refused;            /* now: 1 if etcd or the disk is nearly full */
+    uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
+    uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
+    uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
+    uint64_t trims, fetched_bytes;
+};
+void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats);
+
+/* Copies the nodes, sorted by name, from memory. Returns their number. */
+size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX]);
+
+/* Removes a node from the list, so that no log is kept for it. Waits for etcd. VARVE_NOT_FOUND.
+ * VARVE_EXISTS: it was seen within 10 s. VARVE_NO_QUORUM: it may or may not be removed. */
+MUST_CHECK enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice name);
+
+#endif

@@ -1,0 +1,35 @@
+/*
+ * cluster/fetch.h: gives a node a copy of a peer's store. The peer makes a checkpoint
+ * (checkpoints.h), and the node downloads its files over HTTP. The peer is not trusted.
+ */
+#ifndef CLUSTER_FETCH_H
+#define CLUSTER_FETCH_H
+
+#include <stdatomic.h>
+
+#include "base/status.h"
+
+struct fetch {
+    const char *url;                  /* the peer */
+    const char *ca_file, *token_file; /* "": none; read at each call */
+    const char *data_dir;
+    uint64_t history;         /* the cluster's; a store with another one is refused */
+    const atomic_bool *stops; /* ends a call soon, with VARVE_CLOSED */
+    _Atomic uint64_t *bytes;  /* counts what has been downloaded */
+    uint32_t wait_ms;         /* 0 at first; grows if peers are slow to make a checkpoint */
+};
+
+/* Succeeds if the peer has made a checkpoint. Changes nothing here. */
+MUST_CHECK enum varve_status fetch_probe(struct fetch *fetch, struct varve_error *ret_error);
+
+/* Fills `data_dir`, which holds no store, with a replica. After a failure or a crash it still holds
+ * no store, and the next call keeps the files whose checksums match. VARVE_LOCKED, VARVE_INVALID:
+ * the directory cannot be used. Any other failure may pass, or be the peer's alone. */
+MUST_CHECK enum varve_status fetch_store(struct fetch *fetch, struct varve_error *ret_error);
+
+/* Durably turns the closed store in `data_dir` into the remains of a fetch. Opening those with the
+ * option `replica` and without `create_if_missing` gives VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status fetch_discard_store(const char *data_dir,
+                                                 struct varve_error *ret_error);
+
+#endif

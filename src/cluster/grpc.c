@@ -1,0 +1,528 @@
+/*
+ * libnghttp2 turns calls into frames and back; this file moves the bytes and waits. A stream's
+ * flow-control window opens only as its messages are taken, so a fast peer cannot fill the memory
+ * of a slow reader. The framing is that of "gRPC over HTTP2" in the gRPC documentation.
+ */
+#include "cluster/grpc.h"
+
+#include <errno.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "base/coding.h"
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "os/env.h"
+
+#define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */
+/* libnghttp2 renews a window when half of it is consumed, so a message must fit the other half. */
+#define WINDOW_BYTES (8 << 20)
+#define READ_BYTES (64u << 10)
+#define WRITE_BYTES (256u << 10)
+#define POLL_MS_MAX 50u
+
+uint64_t grpc_now_ms(void)
+{
+    return env_mono_us(env_posix()) / 1000;
+}
+
+enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status status,
+                            const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(channel->error, sizeof channel->error, format, arguments);
+    va_end(arguments);
+    return status_raise(status);
+}
+
+static enum varve_status out_of_memory(struct grpc_channel *channel)
+{
+    return grpc_fail(channel, VARVE_NO_MEMORY, "out of memory");
+}
+
+enum varve_status grpc_message_append(struct buf *out, const ProtobufCMessage *message)
+{
+    enum varve_status status = buf_reserve(out, protobuf_c_message_get_packed_size(message) + 1);
+    if (status == VARVE_OK)
+        out->size += protobuf_c_message_pack(message, out->data + out->size);
+    return status;
+}
+
+bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address)
+{
+    char text[sizeof ret_address->authority];
+    if (url.size == 0 || url.size >= sizeof text || memchr(url.data, '\0', url.size) != NULL)
+        return false;
+    *slice_copy((uint8_t *)text, url) = '\0';
+    if (text[url.size - 1] == '/')
+        text[url.size - 1] = '\0';
+    *ret_address = (struct grpc_address){.has_tls = strncmp(text, "https://", 8) == 0};
+    if (!ret_address->has_tls && strncmp(text, "http://", 7) != 0)
+        return false;
+    const char *authority = strchr(text, '/') + 2;
+    int end = 0;
+    unsigned port = 0;
+    bool is_ipv6 = authority[0] == '[';
+    if (sscanf(authority,
+               is_ipv6 ? "[%255[0-9a-fA-F:.]]:%5[0-9]%n" : "%255[-0-9a-zA-Z._]:%5[0-9]%n",
+               ret_address->host, ret_address->port, &end) != 2 ||
+        authority[end] != '\0' || sscanf(ret_address->port, "%u", &port) != 1)
+        return false;
+    memcpy(ret_address->authority, authority, (size_t)end);
+    return port >= 1 && port <= UINT16_MAX;
+}
+
+/* The callbacks of libnghttp2. A call that has been ended is no longer its stream's user data. */
+
+static ssize_t read_request(nghttp2_session *session, int32_t stream, uint8_t *to, size_t room,
+                            uint32_t *flags, nghttp2_data_source *source, void *context)
+{
+    struct grpc_call *call = source->ptr;
+    if (call->stream != stream)
+        return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+    size_t size = min_u64(room, call->request.size - call->request_sent);
+    if (size == 0 && call->is_streaming)
+        return NGHTTP2_ERR_DEFERRED;
+    memcpy(to, call->request.data + call->request_sent, size);
+    call->request_sent += size;
+    if (call->request_sent == call->request.size && !call->is_streaming)
+        *flags |= NGHTTP2_DATA_FLAG_EOF;
+    return (ssize_t)size;
+}
+
+static struct grpc_call *call_of(struct grpc_channel *channel, int32_t stream)
+{
+    struct grpc_call *call = nghttp2_session_get_stream_user_data(channel->session, stream);
+    return call != NULL && call->stream == stream ? call : NULL;
+}
+
+static int on_data(nghttp2_session *session, uint8_t flags, int32_t stream, const uint8_t *data,
+                   size_t size, void *context)
+{
+    struct grpc_call *call = call_of(context, stream);
+    if (nghttp2_session_consume_connection(session, size) != 0)
+        return NGHTTP2_ERR_CALLBACK_FAILURE;
+    if (call == NULL)
+        return 0;
+    size_t limit = call->is_streaming ? 2 * WINDOW_BYTES : PREFIX_BYTES + GRPC_UNARY_BYTES_MAX;
+    if (call->response.size + size > limit || buf_append(&call->response, data, size) != VARVE_OK)
+        return NGHTTP2_ERR_CALLBACK_FAILURE;
+    return 0;
+}
+
+static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const uint8_t *name,
+                     size_t name_size, const uint8_t *value, size_t value_size, uint8_t flags,
+                     void *context)
+{
+    struct grpc_call *call = call_of(context, frame->hd.stream_id);
+    struct varve_slice field = varve_slice_of(name, name_size);
+    if (call == NULL)
+        return 0;
+    /* libnghttp2 ends each value with a NUL. */
+    if (slice_is(field, "grpc-status") && sscanf((const char *)value, "%2d", &call->code) != 1)
+        call->code = -1;
+    if (slice_is(field, "grpc-message"))
+        snprintf(call->reason, sizeof call->reason, "%s", value);
+    return 0;
+}
+
+static int on_stream_close(nghttp2_session *session, int32_t stream, uint32_t code, void *context)
+{
+    struct grpc_call *call = call_of(context, stream);
+    if (call != NULL)
+        call->has_ended = true;
+    if (call != NULL && call->code < 0)
+        snprintf(call->reason, sizeof call->reason, "no gRPC status (%s)",
+                 nghttp2_http2_strerror(code));
+    return 0;
+}
+
+/* Moving bytes */
+
+/* Waits until the socket may be ready for `events`. */
+static enum varve_status wait_for_socket(struct grpc_channel *channel, short events,
+                                         uint64_t until_ms)
+{
+    struct pollfd polled = {.fd = channel->fd, .events = events};
+    for (;;) {
+        if (channel->is_interrupted != NULL && channel->is_interrupted(channel->context))
+            return grpc_fail(channel, VARVE_CLOSED, "interrupted");
+        uint64_t left_ms = left_of(until_ms, grpc_now_ms());
+        if (left_ms == 0)
+            return grpc_fail(channel, VARVE_BUSY, "no response in time");
+        if (poll(&polled, 1, (int)min_u64(left_ms, POLL_MS_MAX)) > 0)
+            return VARVE_OK;
+    }
+}
+
+static enum varve_status tls_failed(struct grpc_channel *channel, int code)
+{
+    gnutls_datum_t why = {0};
+    if (code == GNUTLS_E_CERTIFICATE_VERIFICATION_ERROR)
+        gnutls_certificate_verification_status_print(
+            gnutls_session_get_verify_cert_status(channel->tls), GNUTLS_CRT_X509, &why, 0);
+    const char *text = why.data != NULL ? (const char *)why.data : gnutls_strerror(code);
+    if (code == GNUTLS_E_FATAL_ALERT_RECEIVED)
+        text = gnutls_alert_get_name(gnutls_alert_get(channel->tls));
+    enum varve_status status = grpc_fail(channel, VARVE_IO, "TLS: %s", text ? text : "an alert");
+    gnutls_free(why.data);
+    return status;
+}
+
+/* Turns the result of a send or receive into a number of bytes, which is 0 if it would block. */
+static enum varve_status bytes_moved(struct grpc_channel *channel, ssize_t result, size_t *ret_size)
+{
+    *ret_size = result > 0 ? (size_t)result : 0;
+    if (result == 0)
+        return grpc_fail(channel, VARVE_IO, "the connection was closed");
+    if (result < 0 && channel->tls != NULL)
+        return gnutls_error_is_fatal((int)result) ? tls_failed(channel, (int)result) : VARVE_OK;
+    if (result < 0 && errno != EAGAIN && errno != EINTR)
+        return grpc_fail(channel, VARVE_IO, "%s", strerror(errno));
+    return VARVE_OK;
+}
+
+/* Collects frames, so that they share a system call. `out` changes only once it has been sent,
+ * because GnuTLS wants a blocked write repeated with the same bytes. */
+static enum varve_status collect_frames(struct grpc_channel *channel)
+{
+    buf_clear(&channel->out);
+    channel->out_sent = 0;
+    while (channel->out.size < WRITE_BYTES) {
+        const uint8_t *frames = NULL;
+        ssize_t size = nghttp2_session_mem_send(channel->session, &frames);
+        if (size < 0)
+            return grpc_fail(channel, VARVE_IO, "HTTP/2: %s", nghttp2_strerror((int)size));
+        if (size == 0)
+            break;
+        if (buf_append(&channel->out, frames, (size_t)size) != VARVE_OK)
+            return out_of_memory(channel);
+    }
+    return VARVE_OK;
+}
+
+static enum varve_status send_frames(struct grpc_channel *channel)
+{
+    enum varve_status status = VARVE_OK;
+    for (size_t sent = 1; status == VARVE_OK && sent > 0; channel->out_sent += sent) {
+        if (channel->out_sent == channel->out.size)
+            status = collect_frames(channel);
+        if (status != VARVE_OK || channel->out.size == 0)
+            break;
+        struct varve_slice rest = slice_skip(buf_slice(&channel->out), channel->out_sent);
+        status = bytes_moved(channel,
+                             channel->tls != NULL
+                                 ? gnutls_record_send(channel->tls, rest.data, rest.size)
+                                 : send(channel->fd, rest.data, rest.size, MSG_NOSIGNAL),
+                             &sent);
+    }
+    return status;
+}
+
+/* Sends what is queued, waits for the socket once, and handles what has arrived. */
+static enum varve_status exchange_frames(struct grpc_channel *channel, uint64_t until_ms)
+{
+    uint8_t bytes[READ_BYTES];
+    size_t size = 0;
+    enum varve_status status = send_frames(channel);
+    if (status == VARVE_OK && !nghttp2_session_want_read(channel->session))
+        return grpc_fail(channel, VARVE_IO, "the HTTP/2 session has ended");
+    if (status == VARVE_OK &&
+        (channel->tls == NULL || gnutls_record_check_pending(channel->tls) == 0))
+        status = wait_for_socket(
+            channel, channel->out_sent < channel->out.size ? POLLIN | POLLOUT : POLLIN, until_ms);
+    if (status == VARVE_OK)
+        status =
+            bytes_moved(channel,
+                        channel->tls != NULL ? gnutls_record_recv(channel->tls, bytes, sizeof bytes)
+                                             : recv(channel->fd, bytes, sizeof bytes, 0),
+                        &size);
+    ssize_t used = size > 0 ? nghttp2_session_mem_recv(channel->session, bytes, size) : 0;
+    if (used == NGHTTP2_ERR_CALLBACK_FAILURE)
+        return grpc_fail(channel, VARVE_IO, "a response is too large");
+    return used < 0 ? grpc_fail(channel, VARVE_IO, "HTTP/2: %s", nghttp2_strerror((int)used))
+                    : status;
+}
+
+/* Connecting */
+
+static enum varve_status load_credentials(const struct grpc_tls_files *files,
+                                          gnutls_certificate_credentials_t *ret_credentials,
+                                          struct varve_error *ret_error)
+{
+    if (gnutls_certificate_allocate_credentials(ret_credentials) < 0)
+        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    const char *const paths[] = {files->ca, files->cert, files->key};
+    for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
+        if (paths[i][0] != '\0' && access(paths[i], R_OK) != 0)
+            return error_set(ret_error, VARVE_INVALID, paths[i], STATUS_NO_OFFSET,
+                             "cannot read it: %s", strerror(errno));
+    }
+    int count = files->ca[0] == '\0' ? gnutls_certificate_set_x509_system_trust(*ret_credentials)
+                                     : gnutls_certificate_set_x509_trust_file(
+                                           *ret_credentials, files->ca, GNUTLS_X509_FMT_PEM);
+    if (count <= 0)
+        return error_set(ret_error, VARVE_INVALID, files->ca, STATUS_NO_OFFSET,
+                         "found no certificate of an authority");
+    int code = files->cert[0] == '\0'
+                   ? 0
+                   : gnutls_certificate_set_x509_key_file(*ret_credentials, files->cert, files->key,
+                                                          GNUTLS_X509_FMT_PEM);
+    if (code < 0)
+        return error_set(ret_error, VARVE_INVALID, files->cert, STATUS_NO_OFFSET,
+                         "cannot use the certificate and its key: %s", gnutls_strerror(code));
+    return VARVE_OK;
+}
+
+enum varve_status grpc_tls_check(const struct grpc_tls_files *files, struct varve_error *ret_error)
+{
+    gnutls_certificate_credentials_t credentials = NULL;
+    enum varve_status status = load_credentials(files, &credentials, ret_error);
+    if (credentials != NULL)
+        gnutls_certificate_free_credentials(credentials);
+    return status;
+}
+
+static enum varve_status tls_handshake(struct grpc_channel *channel,
+                                       const struct grpc_tls_files *files, uint64_t until_ms)
+{
+    static const gnutls_datum_t h2 = {(unsigned char *)"h2", 2};
+    const char *host = channel->address->host;
+    struct varve_error error = {0};
+    if (load_credentials(files, &channel->credentials, &error) != VARVE_OK)
+        return grpc_fail(channel, VARVE_IO, "%s: %s", error.path, error.text);
+    /* etcd may name authorities that it accepts; we have one certificate, so we always show it. */
+    unsigned flags = GNUTLS_CLIENT | GNUTLS_NONBLOCK | GNUTLS_NO_SIGNAL | GNUTLS_FORCE_CLIENT_CERT;
+    if (gnutls_init(&channel->tls, flags) < 0)
+        return out_of_memory(channel);
+    int code =
+        gnutls_set_default_priority_append(channel->tls, "-VERS-TLS1.0:-VERS-TLS1.1", NULL, 0);
+    if (code == 0)
+        code = gnutls_credentials_set(channel->tls, GNUTLS_CRD_CERTIFICATE, channel->credentials);
+    if (code == 0)
+        code = gnutls_alpn_set_protocols(channel->tls, &h2, 1, 0);
+    bool is_name = strchr(host, ':') == NULL && host[strspn(host, "0123456789.")] != '\0';
+    if (code == 0 && is_name)
+        code = gnutls_server_name_set(channel->tls, GNUTLS_NAME_DNS, host, strlen(host));
+    if (code < 0)
+        return tls_failed(channel, code);
+    gnutls_session_set_verify_cert(channel->tls, host, 0);
+    gnutls_transport_set_int(channel->tls, channel->fd);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && (code = gnutls_handshake(channel->tls)) < 0) {
+        short events = gnutls_record_get_direction(channel->tls) ? POLLOUT : POLLIN;
+        status = gnutls_error_is_fatal(code) ? tls_failed(channel, code)
+                                             : wait_for_socket(channel, events, until_ms);
+    }
+    return status;
+}
+
+/* On success the caller owns `channel->fd`. */
+static enum varve_status socket_connect(struct grpc_channel *channel, const struct addrinfo *to,
+                                        uint64_t until_ms)
+{
+    channel->fd = socket(to->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (channel->fd < 0)
+        return grpc_fail(channel, VARVE_IO, "cannot create a socket: %s", strerror(errno));
+    int one = 1;
+    setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one); /* only affects speed */
+    enum varve_status status = VARVE_OK;
+    int error = connect(channel->fd, to->ai_addr, to->ai_addrlen) == 0 ? 0 : errno;
+    socklen_t size = sizeof error;
+    if (error == EINPROGRESS)
+        status = wait_for_socket(channel, POLLOUT, until_ms);
+    if (status == VARVE_OK && error == EINPROGRESS &&
+        getsockopt(channel->fd, SOL_SOCKET, SO_ERROR, &error, &size) != 0)
+        error = errno;
+    if (status == VARVE_OK && error != 0)
+        status = grpc_fail(channel, VARVE_IO, "cannot connect: %s", strerror(error));
+    if (status != VARVE_OK)
+        close(channel->fd);
+    return status;
+}
+
+enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_address *address,
+                              int fd)
+{
+    static const nghttp2_settings_entry settings[] = {
+        {NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
+        {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, WINDOW_BYTES},
+        {NGHTTP2_SETTINGS_MAX_FRAME_SIZE, 1 << 20}};
+    nghttp2_session_callbacks *callbacks = NULL;
+    nghttp2_option *option = NULL;
+    nghttp2_session *session = NULL;
+    bool is_made =
+        nghttp2_session_callbacks_new(&callbacks) == 0 && nghttp2_option_new(&option) == 0;
+    if (is_made) {
+        nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, on_data);
+        nghttp2_session_callbacks_set_on_header_callback(callbacks, on_header);
+        nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_close);
+        nghttp2_option_set_no_auto_window_update(option, 1);
+        is_made = nghttp2_session_client_new2(&session, callbacks, channel, option) == 0;
+    }
+    nghttp2_session_callbacks_del(callbacks);
+    nghttp2_option_del(option);
+    if (!is_made) {
+        close(fd);
+        return out_of_memory(channel);
+    }
+    channel->session = session;
+    channel->address = address;
+    channel->fd = fd;
+    if (nghttp2_submit_settings(session, 0, settings, ARRAY_COUNT(settings)) == 0 &&
+        nghttp2_session_set_local_window_size(session, 0, 0, 2 * WINDOW_BYTES) == 0)
+        return VARVE_OK;
+    grpc_close(channel);
+    return out_of_memory(channel);
+}
+
+enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
+                               const struct grpc_tls_files *files, uint64_t until_ms)
+{
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
+    struct addrinfo *found = NULL;
+    grpc_close(channel);
+    int code = getaddrinfo(address->host, address->port, &hints, &found);
+    if (code != 0)
+        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", gai_strerror(code));
+    enum varve_status status = VARVE_IO;
+    for (const struct addrinfo *to = found; to != NULL && status == VARVE_IO; to = to->ai_next)
+        status = socket_connect(channel, to, until_ms);
+    freeaddrinfo(found);
+    if (status == VARVE_OK)
+        status = grpc_attach(channel, address, channel->fd);
+    if (status == VARVE_OK && address->has_tls)
+        status = tls_handshake(channel, files, until_ms);
+    if (status != VARVE_OK)
+        grpc_close(channel);
+    return status;
+}
+
+void grpc_close(struct grpc_channel *channel)
+{
+    if (channel->session == NULL)
+        return;
+    nghttp2_session_del(channel->session);
+    channel->session = NULL;
+    for (size_t i = 0; i < GRPC_CALLS_MAX; i++)
+        grpc_end(channel, &channel->calls[i]);
+    if (channel->tls != NULL)
+        gnutls_deinit(channel->tls);
+    if (channel->credentials != NULL)
+        gnutls_certificate_free_credentials(channel->credentials);
+    channel->tls = NULL;
+    channel->credentials = NULL;
+    close(channel->fd);
+    buf_deinit(&channel->out);
+    channel->out_sent = 0;
+}
+
+/* Calls */
+
+static nghttp2_nv field(const char *name, const char *value)
+{
+    return (nghttp2_nv){(uint8_t *)name, (uint8_t *)value, strlen(name), strlen(value), 0};
+}
+
+enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
+                             const ProtobufCMessage *request, bool is_streaming,
+                             struct grpc_call **ret_call)
+{
+    if (channel->session == NULL)
+        return grpc_fail(channel, VARVE_IO, "not connected");
+    struct grpc_call *call = channel->calls;
+    while (call < channel->calls + GRPC_CALLS_MAX && call->stream != 0)
+        call++;
+    if (call == channel->calls + GRPC_CALLS_MAX)
+        return grpc_fail(channel, VARVE_IO, "too many calls at once");
+    *call = (struct grpc_call){.is_streaming = is_streaming, .code = -1};
+    if (buf_append_zeros(&call->request, PREFIX_BYTES) != VARVE_OK ||
+        grpc_message_append(&call->request, request) != VARVE_OK) {
+        grpc_end(channel, call);
+        return out_of_memory(channel);
+    }
+    fixed32_encode(call->request.data + 1, htonl((uint32_t)(call->request.size - PREFIX_BYTES)));
+    /* With `hasleader`, a member without a leader refuses at once, and ends its watches. */
+    const nghttp2_nv fields[] = {
+        field(":method", "POST"),  field(":scheme", channel->address->has_tls ? "https" : "http"),
+        field(":path", path),      field(":authority", channel->address->authority),
+        field("te", "trailers"),   field("content-type", "application/grpc"),
+        field("hasleader", "true")};
+    const nghttp2_data_provider body = {.source.ptr = call, .read_callback = read_request};
+    int32_t stream =
+        nghttp2_submit_request(channel->session, NULL, fields, ARRAY_COUNT(fields), &body, call);
+    if (stream < 0) {
+        grpc_end(channel, call);
+        return grpc_fail(channel, VARVE_IO, "HTTP/2: %s", nghttp2_strerror(stream));
+    }
+    call->stream = stream;
+    *ret_call = call;
+    return VARVE_OK;
+}
+
+/* Takes the next message from the received bytes. VARVE_WOULD_BLOCK: it is not complete yet. */
+static enum varve_status take_message(struct grpc_channel *channel, struct grpc_call *call,
+                                      const ProtobufCMessageDescriptor *type,
+                                      ProtobufCMessage **ret_message)
+{
+    struct buf *response = &call->response;
+    size_t left = response->size - call->response_taken;
+    if (left < PREFIX_BYTES)
+        return VARVE_WOULD_BLOCK;
+    const uint8_t *prefix = response->data + call->response_taken;
+    size_t size = ntohl(fixed32_decode(prefix + 1));
+    if (prefix[0] != 0 || size > GRPC_STREAM_BYTES_MAX)
+        return grpc_fail(channel, VARVE_IO, "a message is compressed or too large");
+    if (left - PREFIX_BYTES < size)
+        return VARVE_WOULD_BLOCK;
+    if (nghttp2_session_consume_stream(channel->session, call->stream, PREFIX_BYTES + size) != 0)
+        return out_of_memory(channel);
+    *ret_message = protobuf_c_message_unpack(type, NULL, size, prefix + PREFIX_BYTES);
+    if (*ret_message == NULL)
+        return grpc_fail(channel, VARVE_IO, "cannot decode a %s", type->short_name);
+    call->response_taken += PREFIX_BYTES + size;
+    if (call->response_taken >= response->size / 2) { /* so each byte moves once on average */
+        response->size -= call->response_taken;
+        memmove(response->data, response->data + call->response_taken, response->size);
+        call->response_taken = 0;
+    }
+    return VARVE_OK;
+}
+
+enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *call,
+                               const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                               ProtobufCMessage **ret_message)
+{
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK) {
+        /* The response of a unary call counts only together with its status. */
+        if (call->is_streaming || (call->has_ended && call->code == 0))
+            status = take_message(channel, call, type, ret_message);
+        else
+            status = VARVE_WOULD_BLOCK;
+        if (status != VARVE_WOULD_BLOCK)
+            return status;
+        if (call->has_ended)
+            return grpc_fail(channel, VARVE_IO, "%s",
+                             call->reason[0] != '\0' ? call->reason : "the call has ended early");
+        status = exchange_frames(channel, until_ms);
+    }
+    return status;
+}
+
+void grpc_end(struct grpc_channel *channel, struct grpc_call *call)
+{
+    /* If this fails for lack of memory, the stream's data is dropped until its window is full. */
+    if (channel->session != NULL && call->stream != 0 && !call->has_ended)
+        nghttp2_submit_rst_stream(channel->session, 0, call->stream, NGHTTP2_CANCEL);
+    buf_deinit(&call->request);
+    buf_deinit(&call->response);
+    call->stream = 0;
+}

@@ -1,0 +1,193 @@
+/*
+ * The thread that looks after the cluster, once a second: it reads the records of all nodes,
+ * compares their hashes with its own, trims the log, and decides whether there is room for puts. No
+ * request waits for it, so its failures do not move the node to another member.
+ */
+#include "base/minmax.h"
+#include "cluster/node.h"
+#include "os/env.h"
+
+#define ROUND_MS 1000u
+#define STARTING_ROUND_MS 100u /* a node that has to fetch waits for the list */
+#define TRIM_EVERY_MS 10000u
+#define BUSY_TRIM_EVERY_MS 2000u /* while etcd holds over a quarter of keep_bytes */
+#define RETURN_EVERY_MS 10000u
+#define LOG_FULL_FACTOR 4u
+#define DISK_FULL_DIVISOR 20u
+#define DISK_FULL_BYTES_MAX ((uint64_t)1 << 30)
+
+struct keeper {
+    struct link link;
+    struct cluster *cluster;
+    struct log_nodes nodes;
+    uint64_t log_bytes;
+    uint64_t trimmed_ms, trimmed_revision, majority;
+    uint64_t returned_ms;
+};
+
+/* Compares the records of the previous round, which this node has had time to reach, with its own
+ * hashes. Ends the node if at least two others differ and it is in the minority. */
+static void compare_hashes(struct cluster *cluster)
+{
+    unsigned same = 0, others = 0;
+    struct cluster_node other = {0};
+    mutex_lock(&cluster->mu.lock);
+    uint64_t last = cluster->mu.last_hashed;
+    uint64_t first = max_u64(cluster->mu.first_hashed, left_of(last + 1, NODE_HASHES));
+    for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
+        const struct log_node *node = &cluster->mu.nodes.at[i];
+        uint64_t version = node->listed.version;
+        if (version < first || version > last ||
+            strcmp(node->listed.name, cluster->options.node_name) == 0)
+            continue;
+        if (node->running_hash == cluster->mu.hashes[version % NODE_HASHES]) {
+            same++;
+        } else {
+            others++;
+            other = node->listed;
+        }
+    }
+    mutex_unlock(&cluster->mu.lock);
+    if (others >= 2 && others > same)
+        node_end(cluster, VARVE_CORRUPT,
+                 "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
+                 "; empty its directory, and it fetches a peer's",
+                 others, other.name, other.version);
+    else if (others > 0)
+        node_warn(cluster, "the store of %s differs from this one at entry %" PRIu64, other.name,
+                  other.version);
+}
+
+static void publish_nodes(struct keeper *keeper)
+{
+    struct cluster *cluster = keeper->cluster;
+    uint64_t seen_at_ms[CLUSTER_NODES_MAX] = {0};
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < keeper->nodes.count; i++) {
+        seen_at_ms[i] = grpc_now_ms();
+        for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
+            if (cluster->mu.nodes.at[old].revision == keeper->nodes.at[i].revision)
+                seen_at_ms[i] = cluster->mu.seen_at_ms[old];
+        }
+    }
+    cluster->mu.nodes = keeper->nodes;
+    memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
+    cluster->mu.stats.log_bytes = keeper->log_bytes;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, uint64_t *majority)
+{
+    uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        lowest = min_u64(lowest, node->needed_revision);
+        if (node->listed.synced_version == 0) /* it has no store yet */
+            continue;
+        second = max_u64(second, min_u64(highest, node->needed_revision));
+        highest = max_u64(highest, node->needed_revision);
+    }
+    uint64_t before = *majority;
+    *majority = second != 0 ? second : highest;
+    return min_u64(*majority, is_too_large ? max_u64(lowest, before) : lowest);
+}
+
+static enum varve_status trim_if_due(struct keeper *keeper)
+{
+    struct cluster *cluster = keeper->cluster;
+    uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = grpc_now_ms();
+    uint64_t every_ms = keeper->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
+    if (now_ms < keeper->trimmed_ms + every_ms)
+        return VARVE_OK;
+    keeper->trimmed_ms = now_ms;
+    uint64_t revision =
+        keeper_trim_revision(&keeper->nodes, keeper->log_bytes > keep_bytes, &keeper->majority);
+    if (revision <= keeper->trimmed_revision)
+        return VARVE_OK;
+    enum varve_status status = log_trim(&keeper->link.channel, revision, now_ms + NODE_CALL_MS);
+    if (status != VARVE_OK)
+        return status;
+    keeper->trimmed_revision = revision;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.stats.trims++;
+    mutex_unlock(&cluster->mu.lock);
+    return VARVE_OK;
+}
+
+/* An entry in the log cannot be refused any more, so puts are refused before room runs out. */
+static void check_room(struct keeper *keeper)
+{
+    struct cluster *cluster = keeper->cluster;
+    uint64_t free_bytes = 0, total_bytes = 0;
+    bool is_disk_full =
+        env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) == VARVE_OK &&
+        free_bytes < min_u64(total_bytes / DISK_FULL_DIVISOR, DISK_FULL_BYTES_MAX);
+    bool is_log_full = keeper->log_bytes / LOG_FULL_FACTOR > cluster->options.keep_bytes;
+    bool refuses = is_disk_full || is_log_full;
+    if (atomic_exchange(&cluster->refuses_puts, refuses) == refuses)
+        return;
+    log_write(&cluster->options.log, refuses ? VARVE_LOG_WARNING : VARVE_LOG_INFO, "%s",
+              is_disk_full  ? "refusing puts: the disk is nearly full"
+              : is_log_full ? "refusing puts: etcd holds over four times etcd_keep_bytes, because "
+                              "fewer than two nodes keep up; start or forget the others"
+                            : "accepting puts again");
+}
+
+/* Moves the node back to the nearest member once that has a quorum again. */
+static void return_if_due(struct keeper *keeper)
+{
+    struct cluster *cluster = keeper->cluster;
+    struct grpc_channel *channel = &keeper->link.channel;
+    uint64_t turn = keeper->link.turn, now_ms = grpc_now_ms();
+    size_t member = turn % cluster->member_count;
+    if (member == 0)
+        keeper->returned_ms = now_ms;
+    if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
+        return;
+    keeper->returned_ms = now_ms;
+    uint64_t until_ms = now_ms + NODE_WAIT_MS_MIN;
+    if (grpc_connect(channel, &cluster->members[0], &cluster->tls_files, until_ms) == VARVE_OK &&
+        log_read_nodes(channel, until_ms, &keeper->nodes) == VARVE_OK)
+        atomic_compare_exchange_strong(&cluster->turn, &turn,
+                                       turn - member + cluster->member_count);
+    grpc_close(channel);
+}
+
+static enum varve_status run_round(struct keeper *keeper)
+{
+    struct grpc_channel *channel = &keeper->link.channel;
+    uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+    enum varve_status status = link_connect(&keeper->link, until_ms);
+    if (status == VARVE_OK)
+        status = log_read_nodes(channel, until_ms, &keeper->nodes);
+    if (status == VARVE_OK)
+        status = log_size(channel, until_ms, &keeper->log_bytes);
+    if (status != VARVE_OK)
+        return status;
+    compare_hashes(keeper->cluster);
+    publish_nodes(keeper);
+    status = trim_if_due(keeper);
+    if (status == VARVE_OK)
+        return_if_due(keeper);
+    return status;
+}
+
+void *keeper_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct keeper keeper = {.cluster = cluster, .returned_ms = grpc_now_ms()};
+    link_init(&keeper.link, cluster);
+    do {
+        /* Before the claim, this may be another cluster's etcd. */
+        enum varve_status status =
+            cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&keeper);
+        if (status != VARVE_OK)
+            grpc_close(&keeper.link.channel);
+        if (status != VARVE_OK && status != VARVE_CLOSED)
+            node_warn(cluster, "cannot read or trim etcd: %s", keeper.link.channel.error);
+        check_room(&keeper);
+        checkpoints_tend(&cluster->checkpoints, env_mono_us(env_posix()) / 1000);
+    } while (
+        node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
+    grpc_close(&keeper.link.channel);
+    return NULL;
+}

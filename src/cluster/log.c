@@ -1,0 +1,538 @@
+/* The log in etcd. Each put of one key is an entry, and the key's version numbers them. */
+#include "cluster/log.h"
+
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "cluster/etcd.pb-c.h"
+
+#define ORIGIN_KEY "varve/origin"
+#define LOG_KEY "varve/log"
+#define NODES_PREFIX "varve/nodes/"
+#define NODES_END "varve/nodes0"
+#define PARTS_PREFIX "varve/parts/"
+#define KEY_BYTES 96u
+#define READS_AT_ONCE 32u /* entries, and the parts of one of them */
+_Static_assert(2 * READS_AT_ONCE + 1 <= GRPC_CALLS_MAX, "entries, parts and a watch at once");
+
+static ProtobufCBinaryData binary(struct varve_slice bytes)
+{
+    return (ProtobufCBinaryData){.len = bytes.size, .data = (uint8_t *)bytes.data};
+}
+
+static ProtobufCBinaryData text(const char *key)
+{
+    return binary(varve_slice_str(key));
+}
+
+static struct varve_slice slice_of(ProtobufCBinaryData bytes)
+{
+    return varve_slice_of(bytes.data, bytes.len);
+}
+
+static enum varve_status malformed(struct grpc_channel *channel, const char *what)
+{
+    return grpc_fail(channel, VARVE_IO, "%s is malformed", what);
+}
+
+bool log_name_is_valid(struct varve_slice name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        uint8_t c = name.data[i];
+        if ((c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-')
+            return false;
+    }
+    return name.size >= 1 && name.size < CLUSTER_NAME_BYTES;
+}
+
+bool log_url_is_valid(const char *url)
+{
+    struct grpc_address address;
+    return strlen(url) < CLUSTER_URL_BYTES && grpc_address_parse(varve_slice_str(url), &address);
+}
+
+/* Waits for the response of a unary call, and ends the call. `ret_response` points to a pointer to
+ * a message of `type`. */
+static enum varve_status finish(struct grpc_channel *channel, struct grpc_call *call,
+                                const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                                void *ret_response)
+{
+    ProtobufCMessage *response = NULL;
+    enum varve_status status = grpc_receive(channel, call, type, until_ms, &response);
+    /* A revision in the future has the same code, so only the text tells the two apart. */
+    if (status == VARVE_IO && call->code == GRPC_OUT_OF_RANGE && strstr(call->reason, "compacted"))
+        status = VARVE_HISTORY_GONE;
+    grpc_end(channel, call);
+    memcpy(ret_response, &response, sizeof response);
+    return status;
+}
+
+static enum varve_status ask(struct grpc_channel *channel, const char *path,
+                             const ProtobufCMessage *request,
+                             const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                             void *ret_response)
+{
+    struct grpc_call *call = NULL;
+    enum varve_status status = grpc_begin(channel, path, request, false, &call);
+    return status == VARVE_OK ? finish(channel, call, type, until_ms, ret_response) : status;
+}
+
+static bool is_revision(int64_t revision)
+{
+    return revision > 0;
+}
+
+static bool is_sound_pair(const Etcd__KeyValue *kv)
+{
+    return kv != NULL && is_revision(kv->mod_revision) && kv->version > 0;
+}
+
+static bool is_sound_range(const Etcd__RangeResponse *range)
+{
+    for (size_t i = 0; range != NULL && i < range->n_kvs; i++) {
+        if (!is_sound_pair(range->kvs[i]))
+            return false;
+    }
+    return range != NULL;
+}
+
+static enum varve_status read_range(struct grpc_channel *channel, const Etcd__RangeRequest *request,
+                                    uint64_t until_ms, Etcd__RangeResponse **ret_range)
+{
+    enum varve_status status = ask(channel, "/etcdserverpb.KV/Range", &request->base,
+                                   &etcd__range_response__descriptor, until_ms, ret_range);
+    if (status == VARVE_OK && (!is_sound_range(*ret_range) || (*ret_range)->header == NULL ||
+                               !is_revision((*ret_range)->header->revision)))
+        return malformed(channel, "the response to a read");
+    return status;
+}
+
+/* Transactions */
+
+/* The puts and deletes of a transaction. Slices are borrowed. */
+struct writes {
+    size_t count;
+    Etcd__RequestOp ops[3], *list[3];
+    Etcd__PutRequest puts[3];
+    Etcd__DeleteRangeRequest deletes[3];
+    char parts_start[KEY_BYTES], parts_end[KEY_BYTES];
+};
+
+static Etcd__RequestOp *add_op(struct writes *writes)
+{
+    size_t at = writes->count++;
+    etcd__request_op__init(&writes->ops[at]);
+    return writes->list[at] = &writes->ops[at];
+}
+
+static void add_put(struct writes *writes, const char *key, struct varve_slice value)
+{
+    Etcd__PutRequest *put = &writes->puts[writes->count];
+    etcd__put_request__init(put);
+    put->key = text(key);
+    put->value = binary(value);
+    add_op(writes)->put = put;
+}
+
+/* With an empty `end`, deletes one key. */
+static void add_delete(struct writes *writes, const char *start, const char *end)
+{
+    Etcd__DeleteRangeRequest *delete = &writes->deletes[writes->count];
+    etcd__delete_range_request__init(delete);
+    delete->key = text(start);
+    delete->range_end = text(end);
+    add_op(writes)->delete_range = delete;
+}
+
+static void add_delete_parts(struct writes *writes, const char *node)
+{
+    snprintf(writes->parts_start, KEY_BYTES, PARTS_PREFIX "%s/", node);
+    snprintf(writes->parts_end, KEY_BYTES, PARTS_PREFIX "%s0", node);
+    add_delete(writes, writes->parts_start, writes->parts_end);
+}
+
+/* Makes the writes if `key` is at `revision`, and otherwise reads it: `*ret_found` then points into
+ * the response, or is NULL if there is no such key. Caller frees the response in any case. */
+static enum varve_status write_if(struct grpc_channel *channel, const char *key, uint64_t revision,
+                                  struct writes *writes, uint64_t until_ms,
+                                  Etcd__TxnResponse **ret_response, Etcd__KeyValue **ret_found)
+{
+    Etcd__Compare compare = ETCD__COMPARE__INIT;
+    compare.target = ETCD__COMPARE__TARGET__MOD;
+    compare.key = text(key);
+    compare.equals_case = ETCD__COMPARE__EQUALS_MOD_REVISION;
+    compare.mod_revision = (int64_t)revision;
+    Etcd__RangeRequest read = ETCD__RANGE_REQUEST__INIT;
+    read.key = text(key);
+    Etcd__RequestOp failure = ETCD__REQUEST_OP__INIT;
+    failure.range = &read;
+    Etcd__TxnRequest request = ETCD__TXN_REQUEST__INIT;
+    request.compare = &compare;
+    request.success = writes->list;
+    request.n_success = writes->count;
+    request.failure = &failure;
+
+    *ret_found = NULL;
+    enum varve_status status = ask(channel, "/etcdserverpb.KV/Txn", &request.base,
+                                   &etcd__txn_response__descriptor, until_ms, ret_response);
+    if (status != VARVE_OK)
+        return status;
+    const Etcd__TxnResponse *response = *ret_response;
+    if (response->header == NULL || !is_revision(response->header->revision) ||
+        (!response->succeeded &&
+         (response->n_responses != 1 || !is_sound_range(response->responses[0]->range))))
+        return malformed(channel, "the response to a write");
+    if (!response->succeeded && response->responses[0]->range->n_kvs > 0)
+        *ret_found = response->responses[0]->range->kvs[0];
+    return VARVE_OK;
+}
+
+static enum varve_status put_origin(struct grpc_channel *channel, const Record__Origin *origin,
+                                    uint64_t until_ms)
+{
+    struct buf bytes = {0};
+    struct writes writes = {0};
+    Etcd__TxnResponse *response = NULL;
+    Etcd__KeyValue *found = NULL;
+    if (grpc_message_append(&bytes, &origin->base) != VARVE_OK)
+        return grpc_fail(channel, VARVE_NO_MEMORY, "out of memory");
+    add_put(&writes, ORIGIN_KEY, buf_slice(&bytes));
+    enum varve_status status =
+        write_if(channel, ORIGIN_KEY, 0, &writes, until_ms, &response, &found);
+    grpc_message_free(response);
+    buf_deinit(&bytes);
+    return status;
+}
+
+enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin *if_absent,
+                             uint64_t until_ms, Record__Origin **ret_origin, uint64_t *ret_revision)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(ORIGIN_KEY);
+    enum varve_status status =
+        if_absent != NULL ? put_origin(channel, if_absent, until_ms) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK && range->n_kvs == 0)
+        status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds no cluster");
+    if (status == VARVE_OK) {
+        const Etcd__KeyValue *kv = range->kvs[0];
+        *ret_revision = (uint64_t)kv->mod_revision;
+        *ret_origin = record__origin__unpack(NULL, kv->value.len, kv->value.data);
+        if (*ret_origin == NULL)
+            status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " ORIGIN_KEY);
+    }
+    grpc_message_free(range);
+    return status;
+}
+
+enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
+                              uint64_t until_ms, struct log_fence *ret_fence)
+{
+    char node_key[KEY_BYTES], part_key[KEY_BYTES];
+    struct writes writes = {0};
+    snprintf(node_key, sizeof node_key, NODES_PREFIX "%s", proposal->node);
+    add_put(&writes, LOG_KEY, proposal->entry);
+    add_put(&writes, node_key, proposal->record);
+    if (proposal->part.size > 0) {
+        snprintf(part_key, sizeof part_key, PARTS_PREFIX "%s/%zu", proposal->node,
+                 proposal->part_index);
+        add_put(&writes, part_key, proposal->part);
+    } else if (proposal->drops_parts) {
+        add_delete_parts(&writes, proposal->node);
+    }
+
+    Etcd__TxnResponse *response = NULL;
+    Etcd__KeyValue *found = NULL;
+    Record__Node *record = NULL;
+    *ret_fence = (struct log_fence){0};
+    enum varve_status status =
+        write_if(channel, node_key, proposal->fence, &writes, until_ms, &response, &found);
+    if (status == VARVE_OK && response->succeeded)
+        *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
+    if (found != NULL && (record = record__node__unpack(NULL, found->value.len, found->value.data)))
+        *ret_fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
+                                        .number = record->number};
+    else if (found != NULL)
+        status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", node_key);
+    grpc_message_free(record);
+    grpc_message_free(response);
+    return status;
+}
+
+enum varve_status log_forget(struct grpc_channel *channel, const char *node, uint64_t fence,
+                             uint64_t until_ms)
+{
+    char key[KEY_BYTES];
+    struct writes writes = {0};
+    Etcd__TxnResponse *response = NULL;
+    Etcd__KeyValue *found = NULL;
+    snprintf(key, sizeof key, NODES_PREFIX "%s", node);
+    add_delete(&writes, key, "");
+    add_delete_parts(&writes, node);
+    enum varve_status status = write_if(channel, key, fence, &writes, until_ms, &response, &found);
+    if (found != NULL)
+        status = VARVE_CONFLICT;
+    grpc_message_free(response);
+    return status;
+}
+
+/* Reading */
+
+enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms, uint64_t *ret_revision)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(ORIGIN_KEY);
+    request.serializable = request.keys_only = true;
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK)
+        *ret_revision = (uint64_t)range->header->revision;
+    grpc_message_free(range);
+    return status;
+}
+
+/* A series of reads of past revisions, several of which are under way at once. The past is the same
+ * on all members, so they need no quorum. */
+struct series {
+    uint64_t count, wait_ms;
+    /* Returns the revision of read `index`, and writes its key. */
+    uint64_t (*locate)(struct series *series, uint64_t index, char ret_key[KEY_BYTES]);
+    /* `kv` is NULL if the key did not exist then. */
+    enum varve_status (*take)(struct series *series, const Etcd__KeyValue *kv);
+};
+
+static enum varve_status read_series(struct grpc_channel *channel, struct series *series)
+{
+    struct grpc_call *calls[READS_AT_ONCE];
+    enum varve_status status = VARVE_OK;
+    uint64_t begun = 0, done = 0;
+    while (status == VARVE_OK && done < series->count) {
+        if (begun < min_u64(series->count, done + READS_AT_ONCE)) {
+            char key[KEY_BYTES];
+            Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+            request.revision = (int64_t)series->locate(series, begun, key);
+            request.key = text(key);
+            request.serializable = true;
+            status = grpc_begin(channel, "/etcdserverpb.KV/Range", &request.base, false,
+                                &calls[begun % READS_AT_ONCE]);
+            begun += status == VARVE_OK;
+            continue;
+        }
+        Etcd__RangeResponse *range = NULL;
+        status = finish(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
+                        grpc_now_ms() + series->wait_ms, &range);
+        if (status == VARVE_OK)
+            status = is_sound_range(range)
+                         ? series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL)
+                         : malformed(channel, "the response to a read");
+        grpc_message_free(range);
+    }
+    for (; done < begun; done++)
+        grpc_end(channel, calls[done % READS_AT_ONCE]);
+    return status;
+}
+
+static enum varve_status pass_entry(const Etcd__KeyValue *kv, log_entry_fn each, void *context)
+{
+    const struct log_entry entry = {.version = (uint64_t)kv->version,
+                                    .revision = (uint64_t)kv->mod_revision,
+                                    .bytes = slice_of(kv->value)};
+    return each(context, &entry);
+}
+
+struct entries {
+    struct series series;
+    uint64_t first;
+    log_entry_fn each;
+    void *context;
+};
+
+static uint64_t locate_entry(struct series *series, uint64_t index, char ret_key[KEY_BYTES])
+{
+    memcpy(ret_key, LOG_KEY, sizeof LOG_KEY);
+    return container_of(series, struct entries, series)->first + index;
+}
+
+static enum varve_status take_entry(struct series *series, const Etcd__KeyValue *kv)
+{
+    struct entries *entries = container_of(series, struct entries, series);
+    return kv != NULL ? pass_entry(kv, entries->each, entries->context) : VARVE_OK;
+}
+
+enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
+                           uint64_t wait_ms, log_entry_fn each, void *context)
+{
+    struct entries entries = {
+        {left_of(last + 1, first), wait_ms, locate_entry, take_entry}, first, each, context};
+    return read_series(channel, &entries.series);
+}
+
+struct parts {
+    struct series series;
+    struct grpc_channel *channel;
+    const char *node;
+    uint64_t revision;
+    size_t bytes;
+    struct buf *out;
+};
+
+static uint64_t locate_part(struct series *series, uint64_t index, char ret_key[KEY_BYTES])
+{
+    struct parts *parts = container_of(series, struct parts, series);
+    snprintf(ret_key, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64, parts->node, index);
+    return parts->revision;
+}
+
+static enum varve_status take_part(struct series *series, const Etcd__KeyValue *kv)
+{
+    struct parts *parts = container_of(series, struct parts, series);
+    if (kv == NULL || kv->value.len != min_u64(LOG_ENTRY_BYTES, parts->bytes - parts->out->size))
+        return grpc_fail(parts->channel, VARVE_CORRUPT, "a part of a large batch is missing");
+    if (buf_append_slice(parts->out, slice_of(kv->value)) != VARVE_OK)
+        return grpc_fail(parts->channel, VARVE_NO_MEMORY, "out of memory");
+    return VARVE_OK;
+}
+
+enum varve_status log_read_parts(struct grpc_channel *channel, const char *node, uint64_t revision,
+                                 size_t bytes, uint64_t wait_ms, struct buf *out)
+{
+    uint64_t count = bytes / LOG_ENTRY_BYTES + (bytes % LOG_ENTRY_BYTES != 0);
+    struct parts parts = {
+        {count, wait_ms, locate_part, take_part}, channel, node, revision, bytes, out};
+    buf_clear(out);
+    return read_series(channel, &parts.series);
+}
+
+uint64_t log_hash_part(uint64_t hash, struct varve_slice part)
+{
+    return hash_mix(hash ^ hash_slice(part));
+}
+
+static enum varve_status watch_receive(struct grpc_channel *channel, struct grpc_call *watch,
+                                       uint64_t until_ms, Etcd__WatchResponse **ret_response)
+{
+    ProtobufCMessage *message = NULL;
+    enum varve_status status =
+        grpc_receive(channel, watch, &etcd__watch_response__descriptor, until_ms, &message);
+    *ret_response = (Etcd__WatchResponse *)message;
+    if (status == VARVE_OK && (*ret_response)->canceled)
+        return grpc_fail(channel, VARVE_IO, "it has cancelled the watch");
+    return status;
+}
+
+/* The watch always begins at the present: for one that begins in the past, etcd scans all later
+ * revisions again and again, under a lock that its writes need. */
+enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
+                             struct grpc_call **ret_watch, uint64_t *ret_head)
+{
+    Etcd__WatchCreateRequest create = ETCD__WATCH_CREATE_REQUEST__INIT;
+    Etcd__WatchRequest request = ETCD__WATCH_REQUEST__INIT;
+    Etcd__WatchResponse *response = NULL;
+    create.key = text(LOG_KEY);
+    create.fragment = true;
+    request.create = &create;
+    enum varve_status status =
+        grpc_begin(channel, "/etcdserverpb.Watch/Watch", &request.base, true, ret_watch);
+    if (status == VARVE_OK)
+        status = watch_receive(channel, *ret_watch, until_ms, &response);
+    if (status == VARVE_OK && (!response->created || response->header == NULL ||
+                               !is_revision(response->header->revision)))
+        status = malformed(channel, "the start of a watch");
+    if (status == VARVE_OK)
+        *ret_head = (uint64_t)response->header->revision;
+    grpc_message_free(response);
+    return status;
+}
+
+enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch, uint64_t until_ms,
+                           log_entry_fn each, void *context)
+{
+    Etcd__WatchResponse *response = NULL;
+    enum varve_status status = watch_receive(channel, watch, until_ms, &response);
+    for (size_t i = 0; status == VARVE_OK && i < response->n_events; i++) {
+        const Etcd__Event *event = response->events[i];
+        if (event->is_delete)
+            status = grpc_fail(channel, VARVE_CORRUPT, "somebody has deleted " LOG_KEY);
+        else
+            status = is_sound_pair(event->kv) ? pass_entry(event->kv, each, context)
+                                              : malformed(channel, "an event");
+    }
+    grpc_message_free(response);
+    return status;
+}
+
+/* Trimming */
+
+enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint64_t until_ms)
+{
+    Etcd__CompactionRequest request = ETCD__COMPACTION_REQUEST__INIT;
+    Etcd__CompactionResponse *response = NULL;
+    request.revision = (int64_t)revision;
+    enum varve_status status = ask(channel, "/etcdserverpb.KV/Compact", &request.base,
+                                   &etcd__compaction_response__descriptor, until_ms, &response);
+    grpc_message_free(response);
+    return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
+}
+
+enum varve_status log_size(struct grpc_channel *channel, uint64_t until_ms, uint64_t *ret_bytes)
+{
+    Etcd__StatusRequest request = ETCD__STATUS_REQUEST__INIT;
+    Etcd__StatusResponse *response = NULL;
+    enum varve_status status = ask(channel, "/etcdserverpb.Maintenance/Status", &request.base,
+                                   &etcd__status_response__descriptor, until_ms, &response);
+    if (status == VARVE_OK)
+        *ret_bytes = response->db_size_in_use > 0 ? (uint64_t)response->db_size_in_use : 0;
+    grpc_message_free(response);
+    return status;
+}
+
+/* The nodes */
+
+static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
+{
+    struct varve_slice name = slice_of(kv->key), prefix = varve_slice_str(NODES_PREFIX);
+    if (name.size < prefix.size || !log_name_is_valid(name = slice_skip(name, prefix.size)))
+        return false;
+    Record__Node *record = record__node__unpack(NULL, kv->value.len, kv->value.data);
+    bool is_sound = record != NULL && record->state < CLUSTER_STATES &&
+                    log_url_is_valid(record->url) && record->needed_revision <= INT64_MAX;
+    if (is_sound) {
+        *ret_node = (struct log_node){.listed = {.state = (enum cluster_state)record->state,
+                                                 .version = record->version,
+                                                 .synced_version = record->synced_version},
+                                      .revision = (uint64_t)kv->mod_revision,
+                                      .running_hash = record->running_hash,
+                                      .needed_revision = record->needed_revision};
+        slice_copy((uint8_t *)ret_node->listed.name, name);
+        slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
+    }
+    grpc_message_free(record);
+    return is_sound;
+}
+
+enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
+                                 struct log_nodes *ret_nodes)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(NODES_PREFIX);
+    request.range_end = text(NODES_END);
+    request.limit = CLUSTER_NODES_MAX;
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK && (range->more || range->n_kvs > CLUSTER_NODES_MAX))
+        status = grpc_fail(channel, VARVE_CORRUPT, "it lists over %u nodes", CLUSTER_NODES_MAX);
+    for (size_t i = 0; status == VARVE_OK && i < range->n_kvs; i++) {
+        if (!decode_node(range->kvs[i], &ret_nodes->at[i]))
+            status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode a key under " NODES_PREFIX);
+    }
+    if (status == VARVE_OK) {
+        ret_nodes->count = range->n_kvs;
+        ret_nodes->revision = (uint64_t)range->header->revision;
+    }
+    grpc_message_free(range);
+    return status;
+}

@@ -1,0 +1,115 @@
+/*
+ * cluster/log.h: the replicated log, as one member of etcd serves it: propose, follow, read and
+ * trim, and the records of origin and nodes beside it. Only log.c knows etcd's keys and calls.
+ * For one thread at a time.
+ *
+ * All functions fail like those of grpc.h; the caller then closes the channel. Also:
+ * VARVE_HISTORY_GONE: the revision has been trimmed away. VARVE_CORRUPT: etcd holds something that
+ * no node writes. Revisions are etcd's.
+ */
+#ifndef CLUSTER_LOG_H
+#define CLUSTER_LOG_H
+
+#include "cluster/cluster.h"
+#include "cluster/grpc.h"
+#include "cluster/record.pb-c.h"
+
+#define LOG_FORMAT 1u
+#define LOG_ENTRY_BYTES (64u << 10) /* the batches of an entry; a part */
+
+/* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
+ * unless that is NULL: VARVE_NOT_FOUND. Caller frees `ret_origin` with grpc_message_free. */
+MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
+                                        const Record__Origin *if_absent, uint64_t until_ms,
+                                        Record__Origin **ret_origin, uint64_t *ret_revision);
+
+/* Proposing */
+
+struct log_proposal {
+    const char *node;
+    uint64_t fence; /* the revision of the node's record; 0: it has none */
+    struct varve_slice entry, record;
+    struct varve_slice part; /* empty: none */
+    size_t part_index;
+    bool drops_parts; /* deletes all parts of the node; not together with `part` */
+};
+
+/* The node's record after a proposal. All zero: it has none. */
+struct log_fence {
+    uint64_t revision;
+    bool is_new;           /* this call has written it; otherwise: */
+    uint64_t boot, number; /* who has */
+};
+
+/* Appends the entry and replaces the node's record, both only if that is at `fence`. So a proposal
+ * takes effect at most once, however often it is sent. */
+MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
+                                         const struct log_proposal *proposal, uint64_t until_ms,
+                                         struct log_fence *ret_fence);
+
+/* Reading */
+
+struct log_entry {
+    uint64_t version, revision;
+    struct varve_slice bytes; /* borrowed during the callback */
+};
+/* Anything but VARVE_OK ends the reading, and is returned. It may call log_read_parts. */
+typedef enum varve_status (*log_entry_fn)(void *context, const struct log_entry *entry);
+
+/* The newest revision that the member has. */
+MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms,
+                                      uint64_t *ret_revision);
+
+/* For each revision from `first` to `last`, passes the newest entry as of that revision, if there
+ * is one. So an entry may come twice. `wait_ms` applies to each. */
+MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
+                                      uint64_t wait_ms, log_entry_fn each, void *context);
+
+/* Puts the first `bytes` of the node's parts, as of `revision`, into `out`. */
+MUST_CHECK enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
+                                            uint64_t revision, size_t bytes, uint64_t wait_ms,
+                                            struct buf *out);
+/* Extends a hash over all parts, which starts as 0, by the next part. */
+uint64_t log_hash_part(uint64_t hash, struct varve_slice part);
+
+/* Begins to follow the entries after `*ret_head`. Caller ends the watch with grpc_end. */
+MUST_CHECK enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
+                                        struct grpc_call **ret_watch, uint64_t *ret_head);
+/* Waits for the next entries of the watch, and passes them. */
+MUST_CHECK enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch,
+                                      uint64_t until_ms, log_entry_fn each, void *context);
+
+/* Trimming */
+
+/* Drops what is older than `revision`. Succeeds if that has been done already. */
+MUST_CHECK enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision,
+                                      uint64_t until_ms);
+/* The bytes that the member's database has in use. */
+MUST_CHECK enum varve_status log_size(struct grpc_channel *channel, uint64_t until_ms,
+                                      uint64_t *ret_bytes);
+
+/* The nodes */
+
+struct log_node {
+    struct cluster_node listed; /* without `seen_ms` */
+    uint64_t revision;          /* of the record */
+    uint64_t running_hash, needed_revision;
+};
+struct log_nodes {
+    struct log_node at[CLUSTER_NODES_MAX]; /* sorted by name */
+    size_t count;
+    uint64_t revision; /* as of which they were read */
+};
+MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
+                                            struct log_nodes *ret_nodes);
+
+/* Deletes a node's record and parts. VARVE_CONFLICT: the record is not at `fence` any more. */
+MUST_CHECK enum varve_status log_forget(struct grpc_channel *channel, const char *node,
+                                        uint64_t fence, uint64_t until_ms);
+
+/* True if `name` may name a cluster or a node. */
+bool log_name_is_valid(struct varve_slice name);
+/* True if `url` may be a node's: http or https, a host and a port. */
+bool log_url_is_valid(const char *url);
+
+#endif

@@ -1,0 +1,245 @@
+/* The state of a node, its end, and its ways to etcd and to its peers. */
+#include "cluster/node.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "cluster/fetch.h"
+
+#define WARN_EVERY_MS 5000u
+#define PAUSE_MS 10u /* for each failure in a row */
+#define PAUSE_MS_MAX 100u
+#define FETCH_PAUSE_MS 200u
+
+const char *cluster_state_name(enum cluster_state state)
+{
+    static const char *const names[CLUSTER_STATES] = {"joining", "fetching", "catching_up", "ready",
+                                                      "cut_off"};
+    return names[state];
+}
+
+enum cluster_state cluster_state(struct cluster *cluster)
+{
+    return (enum cluster_state)atomic_load(&cluster->state);
+}
+
+static void announce_locked(struct cluster *cluster)
+{
+    cond_broadcast(&cluster->mu.changed);
+    cond_signal(&cluster->mu.proposer_wake);
+    if (cluster->options.changed != NULL)
+        cluster->options.changed(cluster->options.context);
+}
+
+void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
+{
+    if (state == cluster_state(cluster) || node_stops(cluster))
+        return;
+    atomic_store(&cluster->state, state);
+    log_write(&cluster->options.log, state == CLUSTER_CUT_OFF ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
+              "node %s of cluster %s: %s", cluster->options.node_name, cluster->options.name,
+              cluster_state_name(state));
+    announce_locked(cluster);
+}
+
+bool node_sleep(struct cluster *cluster, uint64_t ms)
+{
+    uint64_t until_ms = grpc_now_ms() + ms;
+    mutex_lock(&cluster->mu.lock);
+    while (!node_stops(cluster) && (ms = left_of(until_ms, grpc_now_ms())) > 0)
+        cond_wait_for(&cluster->mu.changed, &cluster->mu.lock, ms);
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stops(cluster);
+}
+
+static void stop(struct cluster *cluster, const struct varve_error *reason)
+{
+    struct requests finished = {0};
+    mutex_lock(&cluster->mu.lock);
+    if (!node_stops(cluster) && reason != NULL)
+        cluster->mu.end = *reason;
+    atomic_store(&cluster->stops, true);
+    queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CLOSED, &finished);
+    announce_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+}
+
+void cluster_stop(struct cluster *cluster)
+{
+    stop(cluster, NULL);
+}
+
+enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
+                           ...)
+{
+    struct varve_error reason = {.status = status_raise(status), .offset = STATUS_NO_OFFSET};
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(reason.text, sizeof reason.text, format, arguments);
+    va_end(arguments);
+    stop(cluster, &reason);
+    return VARVE_CLOSED;
+}
+
+enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error)
+{
+    mutex_lock(&cluster->mu.lock);
+    enum varve_status status = cluster->mu.end.status;
+    if (status != VARVE_OK)
+        *ret_error = cluster->mu.end;
+    mutex_unlock(&cluster->mu.lock);
+    return status;
+}
+
+void node_warn(struct cluster *cluster, const char *format, ...)
+{
+    char text[1024];
+    uint64_t now_ms = grpc_now_ms();
+    mutex_lock(&cluster->mu.lock);
+    bool is_due = cluster->mu.warned_ms == 0 || now_ms >= cluster->mu.warned_ms + WARN_EVERY_MS;
+    if (is_due)
+        cluster->mu.warned_ms = now_ms;
+    mutex_unlock(&cluster->mu.lock);
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    log_write(&cluster->options.log, is_due ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "%s", text);
+}
+
+/* Links */
+
+static bool link_is_interrupted(void *context)
+{
+    struct link *link = context;
+    return node_stops(link->cluster) || link->turn != atomic_load(&link->cluster->turn);
+}
+
+void link_init(struct link *link, struct cluster *cluster)
+{
+    *link = (struct link){.channel = {link_is_interrupted, link}, .cluster = cluster};
+}
+
+static const struct grpc_address *member_of(const struct link *link)
+{
+    return &link->cluster->members[link->turn % link->cluster->member_count];
+}
+
+enum varve_status link_connect(struct link *link, uint64_t until_ms)
+{
+    uint64_t turn = atomic_load(&link->cluster->turn);
+    if (link->channel.session != NULL && link->turn == turn)
+        return VARVE_OK;
+    link->turn = turn;
+    return grpc_connect(&link->channel, member_of(link), &link->cluster->tls_files, until_ms);
+}
+
+void link_failed(struct link *link, enum varve_status status)
+{
+    struct cluster *cluster = link->cluster;
+    grpc_close(&link->channel);
+    if (status == VARVE_CORRUPT)
+        node_end(cluster, status, "etcd at %s: %s", member_of(link)->authority,
+                 link->channel.error);
+    if (status == VARVE_CORRUPT || status == VARVE_CLOSED)
+        return;
+    node_warn(cluster, "etcd at %s: %s", member_of(link)->authority, link->channel.error);
+    /* If several threads fail at the same member, the node moves only once. */
+    uint64_t turn = link->turn;
+    atomic_compare_exchange_strong(&cluster->turn, &turn, turn + 1);
+    if (status != VARVE_BUSY)
+        node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
+}
+
+enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t *ret_history,
+                                   uint64_t *ret_revision)
+{
+    struct cluster *cluster = link->cluster;
+    Record__Origin own = RECORD__ORIGIN__INIT, *origin = NULL;
+    own.format = LOG_FORMAT;
+    own.cluster = (char *)cluster->options.name;
+    own.history = history;
+    while (origin == NULL) {
+        uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+        enum varve_status status = link_connect(link, until_ms);
+        if (status == VARVE_OK)
+            status = log_origin(&link->channel, history != 0 ? &own : NULL, until_ms, &origin,
+                                ret_revision);
+        if (status == VARVE_NOT_FOUND)
+            return status;
+        if (status != VARVE_OK)
+            link_failed(link, status);
+        if (status != VARVE_OK && node_stops(cluster))
+            return VARVE_CLOSED;
+    }
+    enum varve_status status = VARVE_OK;
+    if (origin->format != LOG_FORMAT || origin->history == 0)
+        status = node_end(cluster, VARVE_UNSUPPORTED, "the cluster in etcd has an unknown format");
+    else if (strcmp(origin->cluster, cluster->options.name) != 0)
+        status = node_end(cluster, VARVE_CORRUPT,
+                          "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster needs an "
+                          "etcd of its own",
+                          origin->cluster, cluster->options.name);
+    *ret_history = origin->history;
+    grpc_message_free(origin);
+    return status;
+}
+
+/* Fetching */
+
+size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX])
+{
+    mutex_lock(&cluster->mu.lock);
+    size_t count = cluster->mu.nodes.count;
+    for (size_t i = 0; i < count; i++) {
+        ret_nodes[i] = cluster->mu.nodes.at[i].listed;
+        ret_nodes[i].seen_ms = grpc_now_ms() - cluster->mu.seen_at_ms[i];
+        if (strcmp(ret_nodes[i].name, cluster->options.node_name) == 0)
+            ret_nodes[i].state = cluster_state(cluster);
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return count;
+}
+
+bool node_fetch(struct cluster *cluster, bool downloads)
+{
+    const struct cluster_options *options = &cluster->options;
+    struct fetch fetch = {.ca_file = options->peer_ca_file,
+                          .token_file = options->peer_token_file,
+                          .data_dir = options->data_dir,
+                          .stops = &cluster->stops,
+                          .bytes = &cluster->fetched_bytes};
+    mutex_lock(&cluster->mu.lock);
+    fetch.history = cluster->mu.history;
+    mutex_unlock(&cluster->mu.lock);
+    uint64_t began_ms = grpc_now_ms();
+    do {
+        struct cluster_node nodes[CLUSTER_NODES_MAX];
+        size_t count = cluster_nodes(cluster, nodes);
+        for (size_t i = 0; i < count; i++) {
+            /* Nodes begin with different peers. */
+            const struct cluster_node *peer = &nodes[(cluster->boot % count + i) % count];
+            if (peer->state != CLUSTER_READY ||
+                peer->seen_ms > options->timeout_ms + NODE_CALL_MS ||
+                strcmp(peer->name, options->node_name) == 0)
+                continue;
+            struct varve_error error = {0};
+            fetch.url = peer->url;
+            enum varve_status status =
+                downloads ? fetch_store(&fetch, &error) : fetch_probe(&fetch, &error);
+            if (status == VARVE_OK)
+                return true;
+            if (status == VARVE_LOCKED || status == VARVE_INVALID)
+                node_end(cluster, status, "cannot fetch into %s: %s", options->data_dir,
+                         error.text);
+            if (node_stops(cluster))
+                return false;
+            node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error.text);
+        }
+        if (grpc_now_ms() > began_ms + WARN_EVERY_MS)
+            node_warn(cluster, "waiting for a ready node that can give this one its store");
+    } while (node_sleep(cluster, FETCH_PAUSE_MS));
+    return false;
+}

@@ -1,0 +1,120 @@
+/*
+ * cluster/node.h: what the threads of a node share, and how each of them reaches etcd. Internal to
+ * the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither etcd nor the store is
+ * waited for, while it is held.
+ */
+#ifndef CLUSTER_NODE_H
+#define CLUSTER_NODE_H
+
+#include <stdatomic.h>
+
+#include "cluster/checkpoints.h"
+#include "cluster/queue.h"
+#include "os/sync.h"
+
+#define NODE_MEMBERS_MAX 16u
+#define NODE_HASHES 65536u /* running hashes that a node remembers */
+#define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
+#define NODE_WAIT_MS_MIN 250u
+
+enum node_thread { NODE_PROPOSER, NODE_APPLIER, NODE_KEEPER, NODE_TIMER, NODE_THREADS };
+
+struct cluster {
+    struct cluster_options options;
+    struct grpc_tls_files tls_files;
+    struct grpc_address members[NODE_MEMBERS_MAX];
+    size_t member_count;
+    uint64_t boot;
+    pthread_t threads[NODE_THREADS];
+    bool thread_runs[NODE_THREADS];
+
+    _Atomic(struct varve_db *) db; /* NULL until the replica is open */
+    _Atomic int state;             /* enum cluster_state; written under the lock */
+    atomic_bool stops;             /* written under the lock */
+    atomic_bool refuses_puts;
+    _Atomic uint64_t turn;    /* counts moves; the member in use is `turn % member_count` */
+    _Atomic uint64_t wait_ms; /* how long a member has for an entry */
+    _Atomic uint64_t fetched_bytes;
+    struct checkpoints checkpoints;
+
+    struct {
+        struct mutex lock;
+        struct cond proposer_wake; /* there is something to send, or the flight has been applied */
+        struct cond changed;       /* the state has changed, or the node stops */
+        struct queue queue;
+        struct varve_error end;
+        uint64_t warned_ms;
+
+        uint64_t history, origin_revision; /* 0 until the origin has been checked */
+        /* This process's last entry that is known to be in the log; the last one that is applied.
+         */
+        struct {
+            uint64_t number, revision, at_ms;
+        } committed, applied;
+
+        /* Learning the time; see README.md. */
+        uint64_t claim_applied_ms; /* 0: not yet */
+        uint64_t probe_number;     /* the first entry sent long enough after that; 0: none yet */
+        bool knows_time;
+
+        uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
+        uint64_t first_hashed, last_hashed;
+
+        struct log_nodes nodes;
+        uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
+        struct cluster_stats stats;
+    } mu;
+};
+
+static inline bool node_stops(struct cluster *cluster)
+{
+    return atomic_load(&cluster->stops);
+}
+
+void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
+
+/* Sleeps. Returns false, possibly early, if the node stops. */
+bool node_sleep(struct cluster *cluster, uint64_t ms);
+
+/* Stops the node for this reason, unless it has stopped already. Returns VARVE_CLOSED. */
+enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
+                           ...) PRINTF_LIKE(3, 4);
+
+/* Logs a warning, unless this was done a few seconds ago. */
+void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 3);
+
+/* A thread's connection to the member in use. Its calls are interrupted when the node stops or
+ * moves to another member. */
+struct link {
+    struct grpc_channel channel;
+    struct cluster *cluster;
+    uint64_t turn;
+    unsigned failures; /* in a row; the owner resets it */
+};
+void link_init(struct link *link, struct cluster *cluster);
+/* Connects, unless the link is connected to the member in use. */
+MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t until_ms);
+/* Handles a failed call: closes the connection, and moves the node to the next member or ends it.
+ * Pauses if the member has refused at once. */
+void link_failed(struct link *link, enum varve_status status);
+
+/* Reads the origin, and retries until a member responds. With `history`, first creates it if there
+ * is none. VARVE_NOT_FOUND: there is none. VARVE_CLOSED: the node stops, perhaps because the origin
+ * is another cluster's. */
+MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
+                                              uint64_t *ret_history, uint64_t *ret_revision);
+
+/* Asks the ready peers in turn, until one has made a checkpoint. With `downloads`, also fetches it.
+ * Returns false if the node stops. */
+bool node_fetch(struct cluster *cluster, bool downloads);
+
+/* The main functions of the threads; `cluster` is a struct cluster. */
+void *proposer_main(void *cluster);
+void *applier_main(void *cluster);
+void *keeper_main(void *cluster);
+
+/* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
+ * two nodes had synced at the previous call, and is updated. 0: trim nothing. */
+uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, uint64_t *majority);
+
+#endif

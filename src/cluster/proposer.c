@@ -1,0 +1,337 @@
+/*
+ * The thread that writes to the log:
+ * 1. It checks that etcd holds this store's cluster, or creates that.
+ * 2. It claims the node's name, which fences the previous process.
+ * 3. It sends one entry at a time, to one member after the other, until that is in the log, and
+ *    waits until the node has applied it.
+ */
+#include "base/minmax.h"
+#include "cluster/node.h"
+
+#define HEARTBEAT_MS 1000u
+#define STARTING_HEARTBEAT_MS 250u
+#define TIME_PROBE_MS 1500u
+#define TIMEOUTS_BEFORE_DOUBLING 8u
+#define WAIT_MS_MAX 4000u
+#define ORIGIN_POLL_MS 200u
+#define NO_MEMORY_PAUSE_MS 100u
+
+struct proposer {
+    struct link link;
+    struct cluster *cluster;
+    uint64_t fence;    /* the revision of this node's record */
+    uint64_t number;   /* of the present entry */
+    uint64_t sent_ms;  /* when that was first sent */
+    unsigned timeouts; /* since the last response */
+    struct cargo cargo;
+    struct buf list, entry, record; /* for encoding */
+    struct log_nodes nodes;
+};
+
+/* Joining */
+
+static enum varve_status check_origin(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+    struct varve_stats stats = {0};
+    if (db != NULL) {
+        varve_replica_position(db, &position, NULL);
+        varve_stats_read(db, &stats);
+    }
+    bool creates = cluster->options.creates && position.version == 0;
+    uint64_t history = 0, revision = 0;
+    enum varve_status status = VARVE_OK;
+    while ((status = link_read_origin(&proposer->link, creates ? stats.history : 0, &history,
+                                      &revision)) == VARVE_NOT_FOUND) {
+        if (position.version > 0)
+            return node_end(cluster, cluster->options.creates ? VARVE_INVALID : VARVE_CORRUPT,
+                            "this store follows a log, but etcd holds no cluster; to create a new "
+                            "cluster from it, first run `varve-tool cluster leave`");
+        node_warn(cluster, "etcd holds no cluster yet; one node must start with cluster_create");
+        if (!node_sleep(cluster, ORIGIN_POLL_MS))
+            return VARVE_CLOSED;
+    }
+    if (status != VARVE_OK)
+        return status;
+    if (db != NULL && history != stats.history)
+        /* An empty store that has lost the race to create the cluster can be replaced. */
+        return node_end(cluster,
+                        position.version > 0 ? VARVE_CORRUPT
+                        : stats.revision > 0 ? VARVE_INVALID
+                                             : VARVE_HISTORY_GONE,
+                        "the cluster in etcd was created from another store (history %016" PRIx64
+                        ", not %016" PRIx64 ")",
+                        history, stats.history);
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.history = history;
+    cluster->mu.origin_revision = revision;
+    mutex_unlock(&cluster->mu.lock);
+    return VARVE_OK;
+}
+
+/* Finds the fence for the claim, and makes sure that the list has room for this node. */
+static enum varve_status find_fence(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    const struct log_nodes *nodes = &proposer->nodes;
+    for (enum varve_status status = VARVE_BUSY; status != VARVE_OK;) {
+        uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+        status = link_connect(&proposer->link, until_ms);
+        if (status == VARVE_OK)
+            status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
+        if (status != VARVE_OK)
+            link_failed(&proposer->link, status);
+        if (node_stops(cluster))
+            return VARVE_CLOSED;
+    }
+    for (size_t i = 0; i < nodes->count; i++) {
+        if (strcmp(nodes->at[i].listed.name, cluster->options.node_name) == 0)
+            proposer->fence = nodes->at[i].revision;
+    }
+    if (proposer->fence == 0 && nodes->count == CLUSTER_NODES_MAX)
+        return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; forget one",
+                        CLUSTER_NODES_MAX);
+    return VARVE_OK;
+}
+
+/* Sending */
+
+/* Encodes the entry and the node's record, as of now. */
+static enum varve_status encode(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position applied = {0}, synced = {0};
+    if (db != NULL)
+        varve_replica_position(db, &applied, &synced);
+    mutex_lock(&cluster->mu.lock);
+    /* Batches for which nobody waits any more stay out of further copies of the entry. */
+    size_t count = cluster->mu.queue.flight.write_count == 0
+                       ? 0
+                       : proposer->cargo.batches.size / sizeof(Record__Batch);
+    bool knows_time = cluster->mu.knows_time;
+    uint64_t origin_revision = cluster->mu.origin_revision;
+    mutex_unlock(&cluster->mu.lock);
+
+    buf_clear(&proposer->list);
+    buf_clear(&proposer->entry);
+    buf_clear(&proposer->record);
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+        Record__Batch *batch = (Record__Batch *)(void *)proposer->cargo.batches.data + i;
+        status = buf_append(&proposer->list, &batch, sizeof batch);
+    }
+    Record__Entry entry = RECORD__ENTRY__INIT;
+    Record__Node record = RECORD__NODE__INIT;
+    entry.format = record.format = LOG_FORMAT;
+    entry.boot = record.boot = cluster->boot;
+    entry.number = record.number = proposer->number;
+    entry.node = (char *)cluster->options.node_name;
+    entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.lead_ms) : 0;
+    entry.batches = (Record__Batch **)(void *)proposer->list.data;
+    entry.n_batches = count;
+    record.url = (char *)cluster->options.peer_url;
+    record.state = cluster_state(cluster);
+    record.version = applied.version;
+    record.running_hash = applied.running_hash;
+    record.synced_version = synced.version;
+    record.needed_revision = synced.version > 0 ? synced.log_revision : origin_revision;
+    if (status == VARVE_OK)
+        status = grpc_message_append(&proposer->entry, &entry.base);
+    if (status == VARVE_OK)
+        status = grpc_message_append(&proposer->record, &record.base);
+    return status == VARVE_OK ? status
+                              : grpc_fail(&proposer->link.channel, status, "out of memory");
+}
+
+/* If all members keep timing out, they are slow rather than gone, and get more time. */
+static void attempt_failed(struct proposer *proposer, enum varve_status status)
+{
+    _Atomic uint64_t *wait_ms = &proposer->cluster->wait_ms;
+    link_failed(&proposer->link, status);
+    if (status == VARVE_BUSY && ++proposer->timeouts >= TIMEOUTS_BEFORE_DOUBLING)
+        atomic_store(wait_ms, min_u64(2 * atomic_load(wait_ms), WAIT_MS_MAX));
+}
+
+/* A failed attempt may have taken effect. If the node has applied it, that settles it. */
+static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    bool is_applied = cluster->mu.applied.number == proposer->number;
+    *ret_fence = (struct log_fence){cluster->mu.applied.revision, .is_new = true};
+    cluster->mu.stats.resends += !is_applied;
+    mutex_unlock(&cluster->mu.lock);
+    return is_applied;
+}
+
+/* Sends the present entry until a member says what has become of it. False: the node stops. */
+static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct link *link = &proposer->link;
+    while (!node_stops(cluster)) {
+        uint64_t wait_ms = atomic_load(&cluster->wait_ms), began_ms = grpc_now_ms();
+        enum varve_status status = link_connect(link, began_ms + wait_ms);
+        if (status == VARVE_OK)
+            status = encode(proposer);
+        const struct log_proposal proposal = {.node = cluster->options.node_name,
+                                              .fence = proposer->fence,
+                                              .entry = buf_slice(&proposer->entry),
+                                              .record = buf_slice(&proposer->record),
+                                              .part = buf_slice(&proposer->cargo.part),
+                                              .part_index = proposer->cargo.part_index,
+                                              .drops_parts = proposer->cargo.drops_parts};
+        if (status == VARVE_OK)
+            status = log_propose(&link->channel, &proposal, grpc_now_ms() + wait_ms, ret_fence);
+        if (status == VARVE_OK) {
+            link->failures = proposer->timeouts = 0;
+            if (grpc_now_ms() - began_ms < wait_ms / 4)
+                atomic_store(&cluster->wait_ms, max_u64(wait_ms / 2, NODE_WAIT_MS_MIN));
+            return true;
+        }
+        attempt_failed(proposer, status);
+        if (find_applied(proposer, ret_fence))
+            return true;
+    }
+    return false;
+}
+
+/* Starts the next entry with what waits for it. False: the node stops. */
+static bool take_entry(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    for (;;) {
+        /* Requests count as sent once they are taken, so they stay queued until a member is
+         * reached: if none is, their clients learn that nothing was written. */
+        enum varve_status status =
+            link_connect(&proposer->link, grpc_now_ms() + atomic_load(&cluster->wait_ms));
+        if (status == VARVE_OK) {
+            mutex_lock(&cluster->mu.lock);
+            proposer->sent_ms = grpc_now_ms();
+            status = queue_take(&cluster->mu.queue, proposer->number + 1, proposer->sent_ms,
+                                &proposer->cargo);
+            proposer->number += status == VARVE_OK;
+            if (status == VARVE_OK && cluster->mu.probe_number == 0 &&
+                cluster->mu.claim_applied_ms != 0 &&
+                proposer->sent_ms >= cluster->mu.claim_applied_ms + TIME_PROBE_MS)
+                cluster->mu.probe_number = proposer->number;
+            mutex_unlock(&cluster->mu.lock);
+            if (status == VARVE_OK || !node_sleep(cluster, NO_MEMORY_PAUSE_MS))
+                return status == VARVE_OK;
+            continue;
+        }
+        attempt_failed(proposer, status);
+        if (node_stops(cluster))
+            return false;
+    }
+}
+
+static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
+{
+    return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
+                             fence->number == proposer->number);
+}
+
+static void note_committed(struct proposer *proposer, uint64_t revision)
+{
+    struct cluster *cluster = proposer->cluster;
+    proposer->fence = revision;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.committed.number = proposer->number;
+    cluster->mu.committed.revision = revision;
+    cluster->mu.committed.at_ms = grpc_now_ms();
+    cluster->mu.stats.entries_proposed++;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+static bool claim(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+    struct log_fence fence = {.revision = proposer->fence};
+    if (db != NULL)
+        varve_replica_position(db, &position, NULL);
+    do { /* an entry of the previous process may still arrive, and move the fence */
+        proposer->fence = fence.revision;
+        if (!take_entry(proposer))
+            return false;
+        proposer->cargo.drops_parts = true;
+        if (!send_entry(proposer, &fence))
+            return false;
+    } while (!has_taken_effect(proposer, &fence));
+    if (fence.revision <= position.log_revision) {
+        node_end(cluster, VARVE_CORRUPT,
+                 "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
+                 "; was etcd restored from a snapshot?",
+                 fence.revision, position.log_revision);
+        return false;
+    }
+    note_committed(proposer, fence.revision);
+    mutex_lock(&cluster->mu.lock);
+    node_set_state_locked(cluster, db != NULL ? CLUSTER_CATCHING_UP : CLUSTER_FETCHING);
+    mutex_unlock(&cluster->mu.lock);
+    return true;
+}
+
+/* When the next entry is due. An entry that is not applied in time holds up only its requests, so
+ * that the others still learn how this node is. */
+static uint64_t due_ms_locked(struct proposer *proposer, uint64_t now_ms)
+{
+    struct cluster *cluster = proposer->cluster;
+    uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+    if (queue_flight_is_awaited(&cluster->mu.queue))
+        return now_ms + heartbeat_ms; /* the applier or the timer wakes the proposer */
+    if (cluster->mu.applied.number != proposer->number)
+        return proposer->sent_ms + HEARTBEAT_MS;
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return cluster->mu.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
+    return min_u64(proposer->sent_ms + heartbeat_ms, queue_due_ms(&cluster->mu.queue, now_ms));
+}
+
+static bool wait_until_due(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    for (uint64_t now_ms = grpc_now_ms(), ms = 0;
+         !node_stops(cluster) && (ms = left_of(due_ms_locked(proposer, now_ms), now_ms)) > 0;
+         now_ms = grpc_now_ms())
+        cond_wait_for(&cluster->mu.proposer_wake, &cluster->mu.lock, ms);
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stops(cluster);
+}
+
+static void propose(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    const char *name = cluster->options.node_name;
+    struct log_fence fence;
+    while (wait_until_due(proposer) && take_entry(proposer) && send_entry(proposer, &fence)) {
+        if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence)
+            note_committed(proposer, fence.revision);
+        else if (fence.revision == 0)
+            node_end(cluster, VARVE_INVALID, "the cluster has forgotten the node %s", name);
+        else if (!fence.is_new && fence.boot != cluster->boot && fence.revision > proposer->fence)
+            node_end(cluster, VARVE_INVALID, "another process has claimed the node_name %s", name);
+        else
+            node_end(cluster, VARVE_CORRUPT, "etcd has lost entries that it had confirmed");
+    }
+}
+
+void *proposer_main(void *cluster)
+{
+    struct proposer proposer = {.cluster = cluster};
+    link_init(&proposer.link, cluster);
+    if (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
+        claim(&proposer))
+        propose(&proposer);
+    grpc_close(&proposer.link.channel);
+    cargo_deinit(&proposer.cargo);
+    buf_deinit(&proposer.list);
+    buf_deinit(&proposer.entry);
+    buf_deinit(&proposer.record);
+    return NULL;
+}

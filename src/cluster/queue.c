@@ -1,0 +1,282 @@
+/*
+ * An entry takes all waiting barriers, and writes in their order up to LOG_ENTRY_BYTES. Two kinds
+ * of writes let others pass: a large batch, which travels in parts beside the entries, and a batch
+ * that gives way to a rival. Waiting writes are concurrent, so any order of them is linearizable.
+ */
+#include "cluster/queue.h"
+
+#include <assert.h>
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+
+#define BATCH_OVERHEAD_BYTES 16u /* at least what an entry adds to a batch */
+#define BATCHES_MAX (LOG_ENTRY_BYTES / BATCH_OVERHEAD_BYTES + 1)
+
+/* The queue's data in the reserved words of a request. */
+struct waiting {
+    uint64_t until_ms;
+    struct varve_proposal proposal;
+};
+_Static_assert(sizeof(struct waiting) <= sizeof(((struct varve_write_request *)0)->reserved),
+               "struct waiting must fit into a request's reserved words");
+
+static struct waiting *waiting_of(struct varve_write_request *request)
+{
+    return (struct waiting *)(void *)request->reserved;
+}
+
+static void push(struct requests *list, struct varve_write_request *request)
+{
+    request->next = NULL;
+    *(list->first == NULL ? &list->first : &list->last->next) = request;
+    list->last = request;
+}
+
+static struct varve_write_request *pop(struct requests *list)
+{
+    struct varve_write_request *request = list->first;
+    list->first = request->next;
+    return request;
+}
+
+void requests_finish(struct requests *finished, struct varve_write_request *request,
+                     enum varve_status status)
+{
+    request->status = status;
+    request->revision = 0;
+    push(finished, request);
+}
+
+void requests_deliver(struct requests *finished)
+{
+    while (finished->first != NULL) {
+        struct varve_write_receiver *receiver = finished->first->receiver;
+        struct requests same = {0};
+        while (finished->first != NULL && finished->first->receiver == receiver)
+            push(&same, pop(finished));
+        receiver->deliver(receiver, same.first);
+    }
+}
+
+void cargo_deinit(struct cargo *cargo)
+{
+    buf_deinit(&cargo->batches);
+    buf_deinit(&cargo->bytes);
+    buf_deinit(&cargo->part);
+}
+
+void queue_deinit(struct queue *queue)
+{
+    assert(!queue_flight_is_awaited(queue) && queue->writes.first == NULL);
+    buf_deinit(&queue->flight.writes);
+}
+
+void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
+{
+    waiting_of(request)->proposal = *proposal;
+}
+
+void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms)
+{
+    waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
+    if (request->batch == NULL) {
+        push(&queue->barriers, request);
+    } else if (waiting_of(request)->proposal.bytes.size <= LOG_ENTRY_BYTES) {
+        push(&queue->writes, request);
+    } else {
+        if (queue->large.requests.first == NULL)
+            queue->large.until_ms = now_ms + queue->timeout_ms;
+        push(&queue->large.requests, request);
+    }
+}
+
+/* All nodes rank batches alike, so two nodes never give way to each other. */
+static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_conflicts,
+                        const char *other_node)
+{
+    return conflicts != other_conflicts ? conflicts > other_conflicts
+                                        : strcmp(node, other_node) < 0;
+}
+
+static bool gives_way(const struct queue *queue, const struct varve_write_request *request,
+                      uint64_t now_ms)
+{
+    return request->tries > 0 && now_ms < queue->rival.until_ms &&
+           ranks_above(queue->rival.conflicts, queue->rival.node, request->tries - 1, queue->node);
+}
+
+uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    if (queue->barriers.first != NULL || queue->large.requests.first != NULL)
+        return now_ms;
+    for (const struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
+        if (!gives_way(queue, r, now_ms))
+            return now_ms;
+    }
+    return queue->writes.first != NULL ? queue->rival.until_ms : UINT64_MAX;
+}
+
+static struct varve_write_request **flight_writes(struct queue *queue, size_t *ret_count)
+{
+    *ret_count = queue->flight.writes.size / sizeof(struct varve_write_request *);
+    return (struct varve_write_request **)(void *)queue->flight.writes.data;
+}
+
+/* Adds a write to the flight, and returns its place in the entry. queue_take has reserved both. */
+static Record__Batch *board(struct queue *queue, struct cargo *cargo,
+                            struct varve_write_request *request)
+{
+    Record__Batch *batch = (Record__Batch *)(void *)(cargo->batches.data + cargo->batches.size);
+    cargo->batches.size += sizeof *batch;
+    record__batch__init(batch);
+    batch->tries = request->tries;
+    size_t count = 0;
+    flight_writes(queue, &count)[queue->flight.write_count++] = request;
+    queue->flight.writes.size += sizeof request;
+    return batch;
+}
+
+static struct varve_write_request *large_pop(struct queue *queue)
+{
+    queue->large.has_left_parts |= queue->large.sent_bytes > 0;
+    queue->large.sent_bytes = 0;
+    queue->large.hash = 0;
+    return pop(&queue->large.requests);
+}
+
+/* Takes the next part of the first large batch, or the batch itself once etcd has all its parts.
+ * Returns true if that ends the entry. */
+static bool take_large(struct queue *queue, uint64_t now_ms, struct cargo *cargo)
+{
+    struct waiting *waiting = waiting_of(queue->large.requests.first);
+    struct varve_slice rest = slice_skip(waiting->proposal.bytes, queue->large.sent_bytes);
+    queue->large.until_ms = waiting->until_ms = now_ms + queue->timeout_ms;
+    if (rest.size == 0) {
+        Record__Batch *batch = board(queue, cargo, queue->large.requests.first);
+        batch->parts_bytes = queue->large.sent_bytes;
+        batch->parts_hash = queue->large.hash;
+        large_pop(queue);
+        return waiting->proposal.ends_entry;
+    }
+    rest.size = cargo->part.size = min_u64(rest.size, LOG_ENTRY_BYTES);
+    slice_copy(cargo->part.data, rest);
+    cargo->part_index = queue->large.sent_bytes / LOG_ENTRY_BYTES;
+    queue->large.hash = log_hash_part(queue->large.hash, rest);
+    queue->large.sent_bytes += rest.size;
+    return false;
+}
+
+static void take_writes(struct queue *queue, uint64_t now_ms, struct cargo *cargo)
+{
+    struct requests held = {0};
+    bool is_full = false;
+    for (size_t used = 0; !is_full && queue->writes.first != NULL;) {
+        const struct varve_proposal *proposal = &waiting_of(queue->writes.first)->proposal;
+        if (gives_way(queue, queue->writes.first, now_ms)) {
+            push(&held, pop(&queue->writes));
+            continue;
+        }
+        if (used + proposal->bytes.size > LOG_ENTRY_BYTES)
+            break;
+        uint8_t *copy = cargo->bytes.data + cargo->bytes.size;
+        slice_copy(copy, proposal->bytes);
+        cargo->bytes.size += proposal->bytes.size;
+        used += proposal->bytes.size + BATCH_OVERHEAD_BYTES;
+        is_full = proposal->ends_entry;
+        board(queue, cargo, pop(&queue->writes))->encoded =
+            (ProtobufCBinaryData){.len = proposal->bytes.size, .data = copy};
+    }
+    if (held.first == NULL)
+        return;
+    held.last->next = queue->writes.first;
+    queue->writes = (struct requests){held.first, held.last->next ? queue->writes.last : held.last};
+}
+
+enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_ms,
+                             struct cargo *cargo)
+{
+    assert(!queue_flight_is_awaited(queue));
+    buf_clear(&cargo->batches);
+    buf_clear(&cargo->bytes);
+    buf_clear(&cargo->part);
+    buf_clear(&queue->flight.writes);
+    if (buf_reserve(&cargo->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
+        buf_reserve(&cargo->bytes, LOG_ENTRY_BYTES) != VARVE_OK ||
+        buf_reserve(&cargo->part, LOG_ENTRY_BYTES) != VARVE_OK ||
+        buf_reserve(&queue->flight.writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
+        return VARVE_NO_MEMORY;
+    queue->flight.number = number;
+    queue->flight.barriers = queue->barriers;
+    queue->barriers = (struct requests){0};
+    if (queue->large.requests.first == NULL || !take_large(queue, now_ms, cargo))
+        take_writes(queue, now_ms, cargo);
+    cargo->drops_parts = queue->large.has_left_parts && cargo->part.size == 0;
+    queue->large.has_left_parts &= !cargo->drops_parts;
+    return VARVE_OK;
+}
+
+static void note_rival(struct queue *queue, const char *node, uint32_t tries,
+                       enum varve_status status, uint64_t now_ms)
+{
+    bool has_rival = now_ms < queue->rival.until_ms;
+    if (status == VARVE_OK) {
+        if (tries > queue->rival.conflicts && strcmp(node, queue->rival.node) == 0)
+            queue->rival.until_ms = 0;
+    } else if (tries >= QUEUE_CONFLICTS_MAX &&
+               (!has_rival ||
+                ranks_above(tries, node, queue->rival.conflicts, queue->rival.node))) {
+        snprintf(queue->rival.node, sizeof queue->rival.node, "%s", node);
+        queue->rival.conflicts = tries;
+        queue->rival.until_ms = now_ms + QUEUE_GIVE_WAY_MS;
+    }
+}
+
+void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
+                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
+{
+    for (size_t i = 0; !is_own && i < entry->n_batches; i++)
+        note_rival(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
+    if (!is_own || entry->number != queue->flight.number)
+        return;
+    size_t count = 0;
+    struct varve_write_request **writes = flight_writes(queue, &count);
+    /* An entry with other batches than those of the flight leaves their outcome unknown. */
+    for (size_t i = 0; count == entry->n_batches && i < count; i++) {
+        if (writes[i] == NULL)
+            continue;
+        if (results[i].status == VARVE_CONFLICT)
+            varve_batch_copy_results(writes[i]->batch, results[i].batch);
+        requests_finish(finished, writes[i], results[i].status);
+        writes[i]->revision = results[i].revision;
+        writes[i] = NULL;
+        queue->flight.write_count--;
+    }
+    while (queue->flight.barriers.first != NULL)
+        requests_finish(finished, pop(&queue->flight.barriers), VARVE_OK);
+}
+
+size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                    struct requests *finished)
+{
+    struct requests *const lists[] = {&queue->flight.barriers, &queue->barriers, &queue->writes};
+    size_t expired = 0, count = 0;
+    for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
+        for (; lists[i]->first != NULL && waiting_of(lists[i]->first)->until_ms <= now_ms;
+             expired++)
+            requests_finish(finished, pop(lists[i]), status);
+    }
+    for (; queue->large.requests.first != NULL && queue->large.until_ms <= now_ms; expired++)
+        requests_finish(finished, large_pop(queue), status);
+    struct varve_write_request **writes = flight_writes(queue, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
+            continue;
+        requests_finish(finished, writes[i], VARVE_OUTCOME_UNKNOWN);
+        writes[i] = NULL;
+        queue->flight.write_count--;
+        expired++;
+    }
+    return expired;
+}

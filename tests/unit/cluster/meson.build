@@ -1,0 +1,6 @@
+foreach name : ['grpc', 'queue', 'trim']
+  test('unit-cluster-' + name,
+    executable('test_cluster_' + name, 'test_' + name + '.c',
+      dependencies: [cluster_parts_dep, testlib_dep]),
+    suite: 'unit', env: test_env)
+endforeach

@@ -1,0 +1,125 @@
+/* What the client makes of a server that fails, lies or falls silent. */
+#include "cluster/log.h"
+#include "script.h"
+#include "suite.h"
+
+#define NEVER (UINT64_MAX / 2)
+#define HEAD_42 varve_slice_str("\x0a\x02\x18\x2a") /* a RangeResponse at revision 42 */
+
+static struct grpc_channel channel;
+static struct buf script;
+static int server;
+
+static enum varve_status ask_head(uint64_t until_ms)
+{
+    uint64_t head = 0;
+    server = script_attach(&channel, buf_slice(&script));
+    enum varve_status status = log_head(&channel, until_ms, &head);
+    ck_assert_uint_eq(head, status == VARVE_OK ? 42 : 0);
+    return status;
+}
+
+TEST(a_response_arrives)
+{
+    script_message(&script, 4, HEAD_42);
+    script_end(&script, "0", "");
+    ck_ok(ask_head(NEVER));
+}
+
+TEST(a_response_counts_only_with_its_status)
+{
+    script_message(&script, 4, HEAD_42);
+    script_end(&script, "14", "etcdserver: no leader");
+    ck_status(ask_head(NEVER), VARVE_IO);
+    ck_assert_str_eq(channel.error, "etcdserver: no leader");
+}
+
+TEST_LOOP(only_a_trimmed_revision_is_gone, 0, 2)
+{
+    script_end(&script, "11",
+               _i ? "mvcc: required revision has been compacted"
+                  : "mvcc: required revision is a future revision");
+    ck_status(ask_head(NEVER), _i ? VARVE_HISTORY_GONE : VARVE_IO);
+}
+
+TEST_LOOP(a_malformed_response_is_refused, 0, 4)
+{
+    static const struct {
+        uint32_t size;
+        const char *bytes;
+    } messages[] = {{5, "\x0a\x02\x18\x2a"}, {UINT32_MAX, "x"}, {2, "\x0a\x7f"}, {0, ""}};
+    script_message(&script, messages[_i].size, varve_slice_str(messages[_i].bytes));
+    script_end(&script, "0", "");
+    ck_status(ask_head(NEVER), VARVE_IO);
+}
+
+TEST(silence_ends_at_the_deadline)
+{
+    ck_status(ask_head(grpc_now_ms() + 10), VARVE_BUSY);
+}
+
+static bool is_asked_again(void *context)
+{
+    return ++*(int *)context > 2;
+}
+
+TEST(silence_can_be_interrupted)
+{
+    int count = 0;
+    channel = (struct grpc_channel){is_asked_again, &count};
+    ck_status(ask_head(NEVER), VARVE_CLOSED);
+}
+
+/* Sends another piece of an endless response whenever the client is about to wait. */
+static bool send_more(void *context)
+{
+    static const uint8_t zeros[8192];
+    buf_clear(&script);
+    script_frame(&script, NGHTTP2_DATA, 0, 1, varve_slice_of(zeros, sizeof zeros));
+    must(write(server, script.data, script.size) == (ssize_t)script.size);
+    return (*(size_t *)context += sizeof zeros) > 2 * GRPC_UNARY_BYTES_MAX;
+}
+
+TEST(an_endless_response_is_cut)
+{
+    size_t sent = 0;
+    channel = (struct grpc_channel){send_more, &sent};
+    ck_status(ask_head(NEVER), VARVE_IO);
+    ck_assert_str_eq(channel.error, "a response is too large");
+}
+
+TEST(addresses)
+{
+    static const char *const refused[] = {
+        "",           "etcd:2379",      "http://etcd",  "http://:2379",
+        "http://e:0", "http://e:65536", "http://e:1/x", "http://u:p@e:1",
+        "ftp://e:1",  "http://[::1:1"};
+    struct grpc_address address;
+    for (size_t i = 0; i < COUNT_OF(refused); i++)
+        ck_assert_msg(!grpc_address_parse(varve_slice_str(refused[i]), &address), "%s", refused[i]);
+    ck_assert(grpc_address_parse(varve_slice_str("https://[::1]:2379/"), &address));
+    ck_assert(address.has_tls);
+    ck_assert_str_eq(address.host, "::1");
+    ck_assert_str_eq(address.port, "2379");
+    ck_assert_str_eq(address.authority, "[::1]:2379");
+}
+
+static void setup(void)
+{
+    channel = (struct grpc_channel){0};
+    server = -1;
+    script_begin(&script);
+}
+
+static void teardown(void)
+{
+    grpc_close(&channel);
+    buf_deinit(&script);
+    if (server >= 0)
+        close(server);
+}
+
+int main(void)
+{
+    return suite_run(setup, teardown);
+}

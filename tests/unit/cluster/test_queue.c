@@ -1,0 +1,240 @@
+/* Which requests an entry takes, and how each of them ends. */
+#include "cluster/queue.h"
+
+#include "base/slice.h"
+#include "must.h"
+#include "suite.h"
+
+#define TIMEOUT_MS 1000u
+#define WAITS VARVE_WOULD_BLOCK /* the status of a request that has not been delivered */
+
+static struct queue queue;
+static struct cargo cargo;
+static struct varve_write_request requests[5000];
+static size_t request_count;
+static uint8_t payload[3 * LOG_ENTRY_BYTES];
+static struct varve_batch *batch;
+static uint64_t now_ms, number;
+
+static void receive(struct varve_write_receiver *receiver, struct varve_write_request *list)
+{
+    for (; list != NULL; list = list->next) {
+        ck_assert_ptr_eq(list->receiver, receiver);
+        list->receiver = NULL; /* so a second delivery fails */
+    }
+}
+static struct varve_write_receiver receivers[2] = {{receive}, {receive}};
+
+static enum varve_status status_of(const struct varve_write_request *request)
+{
+    return request->receiver != NULL ? WAITS : request->status;
+}
+
+/* With 0 bytes, adds a barrier. */
+static struct varve_write_request *add(size_t bytes, uint32_t tries, bool ends_entry)
+{
+    struct varve_write_request *request = &requests[request_count++];
+    *request = (struct varve_write_request){.batch = bytes > 0 ? batch : NULL,
+                                            .receiver = &receivers[request_count % 2],
+                                            .tries = tries};
+    queue_prepare(request, &(struct varve_proposal){varve_slice_of(payload, bytes),
+                                                    .ends_entry = ends_entry});
+    queue_add(&queue, request, now_ms);
+    return request;
+}
+
+static Record__Batch *cargo_batch(size_t index)
+{
+    return (Record__Batch *)(void *)cargo.batches.data + index;
+}
+
+/* Starts the next entry, and returns the number of its batches. */
+static size_t take(void)
+{
+    ck_ok(queue_take(&queue, ++number, now_ms, &cargo));
+    return cargo.batches.size / sizeof(Record__Batch);
+}
+
+/* Applies an entry of `count` batches, which get the revisions from 1. */
+static void apply(const char *node, uint64_t entry_number, size_t count, uint32_t tries,
+                  enum varve_status status)
+{
+    static struct varve_applied results[COUNT_OF(requests)];
+    static Record__Batch *list[COUNT_OF(requests)];
+    Record__Batch one = {.tries = tries};
+    for (size_t i = 0; i < count; i++) {
+        results[i] = (struct varve_applied){batch, status, status == VARVE_OK ? i + 1 : 0};
+        list[i] = &one;
+    }
+    Record__Entry entry = {
+        .node = (char *)node, .number = entry_number, .n_batches = count, .batches = list};
+    struct requests finished = {0};
+    queue_applied(&queue, &entry, strcmp(node, queue.node) == 0, results, now_ms, &finished);
+    requests_deliver(&finished);
+}
+
+static size_t commit(void)
+{
+    size_t count = take();
+    apply(queue.node, number, count, 0, VARVE_OK);
+    return count;
+}
+
+static void pass(uint64_t ms)
+{
+    struct requests finished = {0};
+    now_ms += ms;
+    queue_expire(&queue, now_ms, VARVE_NO_QUORUM, &finished);
+    requests_deliver(&finished);
+}
+
+TEST(an_entry_takes_all_that_waits)
+{
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+    struct varve_write_request *first = add(10, 0, false), *barrier = add(0, 0, false),
+                               *second = add(20, 0, false);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
+    ck_assert_uint_eq(commit(), 2);
+    ck_assert_uint_eq(cargo_batch(1)->encoded.len, 20);
+    ck_assert_mem_eq(cargo_batch(1)->encoded.data, payload, 20);
+    ck_ok(status_of(barrier));
+    ck_ok(status_of(second));
+    ck_assert_uint_eq(first->revision, 1);
+    ck_assert_uint_eq(second->revision, 2);
+}
+
+TEST(a_barrier_waits_for_an_entry_that_is_sent_after_it)
+{
+    take();
+    struct varve_write_request *barrier = add(0, 0, false);
+    apply(queue.node, number, 0, 0, VARVE_OK);
+    take();
+    apply("other", number, 0, 0, VARVE_OK);
+    apply(queue.node, number - 1, 0, 0, VARVE_OK);
+    ck_status(status_of(barrier), WAITS);
+    apply(queue.node, number, 0, 0, VARVE_OK);
+    ck_ok(status_of(barrier));
+}
+
+TEST(an_entry_is_bounded_in_bytes_and_in_batches)
+{
+    add(LOG_ENTRY_BYTES, 0, false);
+    for (size_t i = 1; i < COUNT_OF(requests); i++)
+        add(1, 0, false);
+    ck_assert_uint_eq(commit(), 1);
+    size_t count = commit();
+    ck_assert(count > 1000 && count < COUNT_OF(requests) - 1);
+    ck_assert_uint_eq(count + commit(), COUNT_OF(requests) - 1);
+}
+
+TEST(a_range_deletion_ends_its_entry)
+{
+    add(10, 0, false);
+    add(10, 0, true);
+    add(10, 0, false);
+    ck_assert_uint_eq(commit(), 2);
+    ck_assert_uint_eq(commit(), 1);
+}
+
+TEST(only_a_write_that_was_sent_has_an_unknown_outcome)
+{
+    struct varve_write_request *sent = add(10, 0, false), *barrier = add(0, 0, false);
+    pass(TIMEOUT_MS / 2);
+    struct varve_write_request *later = add(10, 0, false);
+    take();
+    struct varve_write_request *unsent = add(10, 0, false);
+    pass(TIMEOUT_MS / 2);
+    ck_status(status_of(sent), VARVE_OUTCOME_UNKNOWN);
+    ck_status(status_of(barrier), VARVE_NO_QUORUM);
+    ck_status(status_of(unsent), WAITS);
+    apply(queue.node, number, 2, 0, VARVE_OK);
+    ck_ok(status_of(later));
+    ck_assert_uint_eq(later->revision, 2);
+    pass(TIMEOUT_MS / 2);
+    ck_status(status_of(unsent), VARVE_NO_QUORUM);
+}
+
+TEST(a_large_batch_travels_in_parts_beside_small_ones)
+{
+    struct varve_write_request *large = add(2 * LOG_ENTRY_BYTES + 1, 0, false);
+    struct buf parts = {0};
+    uint64_t hash = 0;
+    for (size_t index = 0; index < 3; index++) {
+        add(10, 0, false);
+        ck_assert_uint_eq(commit(), 1);
+        ck_assert(cargo.part_index == index && !cargo.drops_parts);
+        must_ok(buf_append_slice(&parts, buf_slice(&cargo.part)));
+        hash = log_hash_part(hash, buf_slice(&cargo.part));
+        pass(TIMEOUT_MS - 1); /* each part restarts the timeout */
+        ck_status(status_of(large), WAITS);
+    }
+    ck_assert_uint_eq(commit(), 1);
+    ck_assert(cargo.part.size == 0 && cargo.drops_parts);
+    ck_assert_uint_eq(cargo_batch(0)->parts_bytes, parts.size);
+    ck_assert_uint_eq(cargo_batch(0)->parts_hash, hash);
+    ck_assert_mem_eq(parts.data, payload, 2 * LOG_ENTRY_BYTES + 1);
+    ck_ok(status_of(large));
+    buf_deinit(&parts);
+}
+
+TEST(the_parts_of_a_batch_whose_time_is_up_are_dropped)
+{
+    struct varve_write_request *large = add(2 * LOG_ENTRY_BYTES, 0, false);
+    commit();
+    pass(TIMEOUT_MS);
+    ck_status(status_of(large), VARVE_NO_QUORUM);
+    add(LOG_ENTRY_BYTES + 1, 0, false);
+    commit();
+    ck_assert(cargo.part_index == 0 && !cargo.drops_parts); /* etcd forbids both in one Txn */
+    pass(TIMEOUT_MS);
+    commit();
+    ck_assert(cargo.drops_parts);
+    commit();
+    ck_assert(!cargo.drops_parts);
+}
+
+TEST_LOOP(retried_batches_give_way_to_one_that_keeps_losing, 0, 2)
+{
+    apply("z", 1, 1, QUEUE_CONFLICTS_MAX - 1, VARVE_CONFLICT);
+    add(10, 1, false);
+    ck_assert_uint_eq(commit(), 1);
+
+    apply("z", 2, 1, QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
+    struct varve_write_request *held = add(10, QUEUE_CONFLICTS_MAX, false);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms + QUEUE_GIVE_WAY_MS);
+    add(10, 0, false);
+    add(10, QUEUE_CONFLICTS_MAX + 1, false); /* as many conflicts, and the earlier name */
+    ck_assert_uint_eq(commit(), 2);
+    ck_status(status_of(held), WAITS);
+    if (_i == 0)
+        apply("z", 3, 1, QUEUE_CONFLICTS_MAX + 1, VARVE_OK);
+    else
+        pass(QUEUE_GIVE_WAY_MS);
+    add(10, 0, false);
+    ck_assert_uint_eq(commit(), 2);
+    ck_assert_uint_eq(held->revision, 1);
+}
+
+static void setup(void)
+{
+    queue = (struct queue){"m", TIMEOUT_MS};
+    request_count = 0;
+    now_ms = 1;
+    must_ok(varve_batch_new(&batch));
+    for (size_t i = 0; i < sizeof payload; i++)
+        payload[i] = (uint8_t)(i % 251);
+}
+
+static void teardown(void)
+{
+    for (size_t i = 0; i < request_count; i++)
+        ck_assert_int_ne(status_of(&requests[i]), WAITS);
+    queue_deinit(&queue);
+    cargo_deinit(&cargo);
+    varve_batch_free(batch);
+}
+
+int main(void)
+{
+    return suite_run(setup, teardown);
+}
