@@ -29,7 +29,12 @@ OUT_OF_REACH = {
     "needs a disk that fails or is full": """
         failed-sync-forgiven conflict-with-a-write-that-failed written-behind-a-torn-frame
         failures-never-tried-again failed-manifest-left-behind sweep-before-the-log-is-durable
-        sweep-below-a-snapshot leftovers-go-before-the-manifest-is-safe puts-take-the-reserve""",
+        sweep-below-a-snapshot leftovers-go-before-the-manifest-is-safe puts-take-the-reserve
+        full-disk-is-not-swept tables-too-large-to-sweep log-too-long-to-flush
+        reserve-too-small-to-sweep sweep-without-the-reserve expiry-starts-no-sweep
+        sweep-keeps-scattered-tombstones no-sweep-is-thorough deletes-use-up-the-reserve
+        floor-stays-lowered level0-stops-a-crowded-disk compaction-that-cannot-fit
+        flush-that-cannot-fit refused-put-fills-the-disk""",
     "needs a copy of the store": """
         copy-taken-for-its-origin linked-segment-reused copied-files-overlooked""",
     "needs a wall clock that is set": """

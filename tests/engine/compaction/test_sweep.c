@@ -115,3 +115,41 @@ TEST_LOOP(sweep_waits_for_the_log, 0, 2)
     crash_env_free(image);
     fixture_deinit(&f);
 }
+
+/* The tombstone lies in the key range of an older table, but that table no longer has its key. */
+TEST(sweep_drops_tombstones_that_hide_nothing)
+{
+    struct fixture f;
+    fixture_init(&f);
+    rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
+    rig_put(f.db, "m", LONG_VALUE, VARVE_SYNC_OFF);
+    rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
+    must_ok(varve_flush(f.db, true));
+    must_ok(varve_delete(f.db, varve_slice_str("m"), VARVE_SYNC_OFF, NULL));
+    must_ok(varve_flush(f.db, true));
+    ck_assert(sweep_free_space(&f.db->sweep));
+    ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 2);
+    rig_expect(f.db, "m", NULL);
+    fixture_deinit(&f);
+}
+
+/* No byte is free, and what is left of the only table fits into the reserve. No job is due. */
+TEST(idle_store_sweeps_with_the_reserve)
+{
+    const uint64_t capacity = (uint64_t)1 << 20;
+    struct fixture f;
+    fixture_init(&f);
+    rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
+    rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
+    must_ok(varve_flush(f.db, true));
+    must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
+    crash_env_set_capacity(f.crash, capacity);
+    crash_env_set_capacity(f.crash, capacity - crash_env_free_bytes(f.crash));
+    rig_run_jobs(f.db);
+    core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "writing to the log");
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 1);
+    rig_expect(f.db, "a", "v");
+    fixture_deinit(&f);
+}

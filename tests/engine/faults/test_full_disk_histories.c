@@ -6,7 +6,8 @@
  * A history fills the disk, lets most keys expire or deletes them, and goes on writing. Meanwhile
  * the process restarts or crashes, readers and checkpoints pin old data, and another program takes
  * the free space. The disk and the clocks are simulated and the jobs are stepped, so a seed replays
- * its history: VARVE_SEED=n VARVE_HISTORIES=1, and VARVE_LOG=1 for the store's log.
+ * its history: CK_RUN_CASE=random_histories VARVE_SEED=n VARVE_HISTORIES=1, and VARVE_LOG=1 for the
+ * store's log.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -23,20 +24,29 @@
 #define TICK_MS 250u
 #define PATIENCE_MS 30000u
 #define KEYS_MAX (1u << 21)
+#define PUT_BATCH_MAX 200u
 #define KEY_BYTES 12u
 /* What an entry counts as live data beside its value: key, sequence, lengths, filter and expiry. */
 #define ENTRY_BYTES (KEY_BYTES + 24u)
 #define NOISE_BYTES ((size_t)2 << 20)
 #define LIFETIME_S 100000u
 #define NEXT_TO_NOTHING_BYTES ((uint64_t)64 << 10)
+#define CERTAIN_MISHAP_AT 500u /* deletes; by then the reserve is released */
 #define CHECKPOINT "/checkpoint"
+
+enum mishap { NO_MISHAP, SNAPSHOT, ITERATOR, OTHER_PROGRAM, CHECKPOINT_MADE, RESTART, ANY_MISHAP };
 
 /* What stays the same throughout a history. */
 struct habits {
-    uint64_t disk_bytes;
+    uint32_t disk_mib;
+    uint32_t file_kib; /* memtable_bytes and table_bytes; 0: default options */
     uint32_t value_min, value_max;
     unsigned put_batch, delete_batch, overwrite_percent;
-    bool compressible, random_keys, scattered, expires, by_range;
+    unsigned survivor_percent; /* of the keys; the others are deleted or expire */
+    bool leveled, two_levels, compressible, random_keys, scattered, expires, by_range;
+    bool client_insists; /* on puts, while the disk is full */
+    bool workers_lag;    /* they run only when a write waits or is refused */
+    enum mishap mishap;  /* if it is a certain one, it happens once, among the deletes */
 };
 
 struct key {
@@ -55,8 +65,8 @@ struct history {
     struct key *keys;
     uint32_t key_count;
     uint64_t live_bytes;
-    unsigned survivor_percent; /* of the keys; the others are deleted or expire */
-    /* What keeps the store from freeing space until helpers_leave. */
+    uint64_t disk_bytes;
+    /* What keeps the store from freeing space until obstacles_leave. */
     uint64_t others_bytes;
     const struct varve_snapshot *snapshot;
     struct varve_iterator *iterator;
@@ -74,32 +84,38 @@ static void history_fail(struct history *h, const char *what)
     const struct varve_stats stats = rig_stats(h->f.db);
     ck_abort_msg("seed %" PRIu64 ": %s; of %" PRIu64 " KiB, %" PRIu64 " are live, %" PRIu64
                  " free, %" PRIu64 " in the reserve and %" PRIu64 " in %" PRIu64 " tables (%s)",
-                 h->seed, what, h->habits.disk_bytes >> 10, h->live_bytes >> 10,
+                 h->seed, what, h->disk_bytes >> 10, h->live_bytes >> 10,
                  crash_env_free_bytes(h->f.crash) >> 10, stats.reserve_bytes >> 10,
                  stats.table_bytes >> 10, stats.tables, stats.state_reason);
 }
 
-#define PICK(h, ...)                                                                               \
+#define PICK(prng, ...)                                                                            \
     ((const uint32_t[]){                                                                           \
-        __VA_ARGS__}[prng_below(&(h)->prng, ARRAY_COUNT(((const uint32_t[]){__VA_ARGS__})))])
+        __VA_ARGS__}[prng_below(prng, ARRAY_COUNT(((const uint32_t[]){__VA_ARGS__})))])
 
-static void habits_choose(struct history *h)
+static struct habits habits_choose(struct prng *prng)
 {
-    struct habits *habits = &h->habits;
-    habits->value_max = PICK(h, 16, 100, 1000, 1000, 10000, 10000, 100000, 1000000);
-    habits->value_min = prng_chance(&h->prng, 50) ? 1 : habits->value_max;
-    habits->disk_bytes = MIB * (habits->value_max < 1000 ? 16 : PICK(h, 16, 16, 20, 32, 48));
-    habits->put_batch = habits->value_max <= 100 ? 200 : 1;
-    if (habits->value_max == 10000)
-        habits->put_batch = PICK(h, 1, 200);
-    habits->delete_batch = PICK(h, 1, 1, 50, 2000);
-    habits->overwrite_percent = PICK(h, 0, 0, 30);
-    habits->compressible = prng_chance(&h->prng, 25);
-    habits->random_keys = prng_chance(&h->prng, 60);
-    habits->scattered = prng_chance(&h->prng, 60);
-    habits->expires = prng_chance(&h->prng, 30);
-    habits->by_range = h->seed % 3 == 2;
-    h->survivor_percent = PICK(h, 2, 10, 30, 45);
+    struct habits habits = {.mishap = ANY_MISHAP};
+    habits.value_max = PICK(prng, 16, 100, 1000, 1000, 10000, 10000, 100000, 1000000);
+    habits.value_min = prng_chance(prng, 50) ? 1 : habits.value_max;
+    habits.disk_mib = habits.value_max < 1000 ? 16 : PICK(prng, 16, 16, 20, 32, 48);
+    habits.file_kib = PICK(prng, 0, 0, 0, 0, 128, 256, 1024);
+    habits.put_batch = habits.value_max <= 100 ? PUT_BATCH_MAX : 1;
+    if (habits.value_max == 10000)
+        habits.put_batch = PICK(prng, 1, PUT_BATCH_MAX);
+    habits.delete_batch = PICK(prng, 1, 1, 50, 2000);
+    habits.overwrite_percent = PICK(prng, 0, 0, 30);
+    habits.survivor_percent = PICK(prng, 2, 10, 30, 45);
+    habits.leveled = prng_chance(prng, 50);
+    habits.two_levels = prng_chance(prng, 10);
+    habits.compressible = prng_chance(prng, 25);
+    habits.random_keys = prng_chance(prng, 60);
+    habits.scattered = prng_chance(prng, 60);
+    habits.expires = prng_chance(prng, 30);
+    habits.workers_lag = prng_chance(prng, 30);
+    habits.by_range = prng_chance(prng, 25);
+    habits.client_insists = prng_chance(prng, 50);
+    return habits;
 }
 
 static void log_print(void *context, enum varve_log_level level, const char *text)
@@ -114,16 +130,17 @@ static void options_choose(struct history *h)
 {
     struct varve_options *options = &h->f.options;
     varve_options_init(options);
-    if (prng_chance(&h->prng, 40)) {
-        options->memtable_bytes = options->table_bytes = (size_t)PICK(h, 128, 256, 1024) << 10;
+    if (h->habits.file_kib != 0) {
+        options->memtable_bytes = options->table_bytes = (size_t)h->habits.file_kib << 10;
         options->level0_trigger = 3;
         options->level0_stop = 8;
     }
     options->block_cache_bytes = MIB;
     options->log = budget_number("VARVE_LOG", 0) ? log_print : NULL;
     options->log_context = h;
-    options->compaction =
-        prng_chance(&h->prng, 50) ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
+    options->compaction = h->habits.leveled ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED;
+    if (h->habits.two_levels)
+        options->max_levels = 2;
     if (h->habits.compressible && prng_chance(&h->prng, 50))
         options->compression = VARVE_COMPRESSION_LZ4;
 }
@@ -132,13 +149,15 @@ static void disk_attach(struct history *h)
 {
     h->f.env = crash_env_env(h->f.crash);
     fake_clock_install(h->f.env, 1);
-    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes - h->others_bytes);
+    crash_env_set_capacity(h->f.crash, h->disk_bytes - h->others_bytes);
 }
 
-static void history_init(struct history *h, uint64_t seed)
+static void history_init(struct history *h, const struct habits *habits, uint64_t seed)
 {
-    *h = (struct history){.seed = seed, .prng = prng_make(seed)};
-    habits_choose(h);
+    *h = (struct history){.seed = seed,
+                          .prng = prng_make(~seed),
+                          .habits = *habits,
+                          .disk_bytes = habits->disk_mib * MIB};
     options_choose(h);
     h->keys = must_calloc(KEYS_MAX, sizeof *h->keys);
     h->noise = must_calloc(1, NOISE_BYTES);
@@ -197,7 +216,7 @@ static bool batch_write(struct history *h)
     enum varve_status status = varve_write(h->f.db, h->batch, VARVE_SYNC_OFF, NULL);
     EXPECT(h, status == VARVE_OK || status == VARVE_NO_SPACE || status == VARVE_BUSY,
            varve_status_name(status));
-    if (prng_chance(&h->prng, 10))
+    if (!h->habits.workers_lag && prng_chance(&h->prng, 10))
         rig_run_jobs(h->f.db);
     return status == VARVE_OK;
 }
@@ -206,7 +225,7 @@ static bool batch_write(struct history *h)
 static uint64_t puts_try(struct history *h, bool overwrites)
 {
     const struct habits *habits = &h->habits;
-    struct key keys[200];
+    struct key keys[PUT_BATCH_MAX];
     uint64_t bytes = 0;
     const uint32_t first = overwrites && h->key_count > 0
                                ? (uint32_t)prng_below(&h->prng, h->key_count)
@@ -217,7 +236,7 @@ static uint64_t puts_try(struct history *h, bool overwrites)
         struct key *key = &keys[i];
         key->size = (uint32_t)prng_between(&h->prng, habits->value_min, habits->value_max);
         key->noise_at = (uint32_t)prng_below(&h->prng, NOISE_BYTES - key->size);
-        key->expires = habits->expires && !prng_chance(&h->prng, h->survivor_percent);
+        key->expires = habits->expires && !prng_chance(&h->prng, h->habits.survivor_percent);
         const struct varve_slice value = varve_slice_of(h->noise + key->noise_at, key->size);
         must_ok(key->expires ? varve_batch_put_expiring(h->batch, key_of(h, first + i), value,
                                                         varve_expiry_after(h->f.db, LIFETIME_S))
@@ -246,11 +265,24 @@ static enum varve_status checkpoint_file_remove(void *context, const char *name)
     return env_remove(context, path);
 }
 
-/* Ends all that keeps the store from freeing space. False if there was nothing. */
-static bool obstacles_leave(struct history *h)
+static bool has_obstacles(const struct history *h)
 {
-    const bool any =
-        h->others_bytes > 0 || h->snapshot != NULL || h->iterator != NULL || h->has_checkpoint;
+    return h->others_bytes > 0 || h->snapshot != NULL || h->iterator != NULL || h->has_checkpoint;
+}
+
+/* The most live data with which another batch must be accepted. */
+static uint64_t live_bytes_max(const struct history *h)
+{
+    return h->disk_bytes / 2 - (uint64_t)h->habits.put_batch * (h->habits.value_max + ENTRY_BYTES);
+}
+
+static bool may_refuse(const struct history *h)
+{
+    return has_obstacles(h) || h->live_bytes > live_bytes_max(h);
+}
+
+static void obstacles_leave(struct history *h)
+{
     readers_leave(h);
     if (h->has_checkpoint) {
         must_ok(env_list(h->f.env, CHECKPOINT, checkpoint_file_remove, h->f.env));
@@ -258,15 +290,14 @@ static bool obstacles_leave(struct history *h)
     }
     h->has_checkpoint = false;
     h->others_bytes = 0;
-    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes);
-    return any;
+    crash_env_set_capacity(h->f.crash, h->disk_bytes);
 }
 
 static void other_program_leaves_free(struct history *h, uint64_t bytes)
 {
     const uint64_t free_bytes = crash_env_free_bytes(h->f.crash);
     h->others_bytes += free_bytes - min_u64(bytes, free_bytes);
-    crash_env_set_capacity(h->f.crash, h->habits.disk_bytes - h->others_bytes);
+    crash_env_set_capacity(h->f.crash, h->disk_bytes - h->others_bytes);
 }
 
 /* Closes the store, kills the process, or cuts the power during background work. */
@@ -295,39 +326,36 @@ static void restart(struct history *h)
         rig_use_feed(h->f.db);
 }
 
+static void mishap_happen(struct history *h, enum mishap mishap)
+{
+    if (mishap == SNAPSHOT && h->snapshot == NULL)
+        must_ok(varve_snapshot_acquire(h->f.db, &h->snapshot));
+    if (mishap == ITERATOR && h->iterator == NULL) {
+        must_ok(varve_iterator_new(h->f.db, NULL, &h->iterator));
+        must(varve_iterator_seek_first(h->iterator) != VARVE_CORRUPT);
+    }
+    if (mishap == OTHER_PROGRAM)
+        other_program_leaves_free(
+            h, h->habits.mishap == mishap ? 30000 : PICK(&h->prng, 0, 100000, 2000000));
+    if (mishap == CHECKPOINT_MADE && !h->has_checkpoint)
+        h->has_checkpoint = varve_checkpoint(h->f.db, CHECKPOINT, NULL) == VARVE_OK;
+    if (mishap == RESTART)
+        restart(h);
+}
+
 /* With the given chance, something gets in the store's way. */
 static void mishap(struct history *h, unsigned percent)
 {
-    if (!prng_chance(&h->prng, percent))
-        return;
-    switch (prng_below(&h->prng, 6)) {
-    case 0:
-        if (h->snapshot == NULL)
-            must_ok(varve_snapshot_acquire(h->f.db, &h->snapshot));
-        break;
-    case 1:
-        if (h->iterator == NULL) {
-            must_ok(varve_iterator_new(h->f.db, NULL, &h->iterator));
-            must(varve_iterator_seek_first(h->iterator) != VARVE_CORRUPT);
-        }
-        break;
-    case 2:
-        other_program_leaves_free(h, PICK(h, 0, 100000, 2000000));
-        break;
-    case 3:
-        if (!h->has_checkpoint)
-            h->has_checkpoint = varve_checkpoint(h->f.db, CHECKPOINT, NULL) == VARVE_OK;
-        break;
-    default:
-        restart(h);
-    }
+    if (h->habits.mishap == ANY_MISHAP && prng_chance(&h->prng, percent))
+        mishap_happen(h, PICK(&h->prng, SNAPSHOT, ITERATOR, OTHER_PROGRAM, CHECKPOINT_MADE, RESTART,
+                              RESTART));
 }
 
-/* Puts until the store has refused for some seconds. */
+/* Puts until the store has refused for some seconds, for a good reason. */
 static void disk_fill(struct history *h)
 {
-    uint64_t written = 0, mishap_at = prng_below(&h->prng, h->habits.disk_bytes);
-    for (unsigned refused_ms = 0; refused_ms < 3000;) {
+    uint64_t written = 0, mishap_at = prng_below(&h->prng, h->disk_bytes);
+    for (unsigned refused_ms = 0; refused_ms < 3000 || !may_refuse(h);) {
         const uint64_t bytes = puts_try(h, prng_chance(&h->prng, h->habits.overwrite_percent));
         written += bytes;
         if (written > mishap_at) {
@@ -335,6 +363,7 @@ static void disk_fill(struct history *h)
             mishap(h, 60);
         }
         if (bytes == 0) {
+            EXPECT(h, refused_ms < PATIENCE_MS, "puts are refused too early");
             time_pass(h, TICK_MS);
             refused_ms += TICK_MS;
         }
@@ -344,12 +373,11 @@ static void disk_fill(struct history *h)
 /* Once it has done what it can, the store stops writing, whether or not a client keeps trying. */
 static void expect_rest(struct history *h)
 {
-    const bool client_tries = prng_chance(&h->prng, 50);
     uint64_t written = UINT64_MAX;
     for (unsigned period = 0; period < 5 && written > NEXT_TO_NOTHING_BYTES; period++) {
         const uint64_t before = crash_env_written_bytes(h->f.crash);
         for (unsigned ms = 0; ms < PATIENCE_MS; ms += 1000) {
-            while (client_tries && puts_try(h, false) > 0)
+            while (h->habits.client_insists && puts_try(h, false) > 0)
                 period = 0;
             time_pass(h, 1000);
         }
@@ -380,8 +408,10 @@ static void deletes_write(struct history *h, const uint32_t *numbers, size_t cou
     for (size_t i = in_range; i < count; i++)
         must_ok(varve_batch_delete(h->batch, key_of(h, numbers[i])));
     for (unsigned ms = 0; !batch_write(h); ms += TICK_MS) {
-        if (ms == 2000 && obstacles_leave(h))
+        if (ms == 2000 && has_obstacles(h)) {
+            obstacles_leave(h);
             ms = 0;
+        }
         EXPECT(h, ms < PATIENCE_MS, "deletes stay refused");
         time_pass(h, TICK_MS);
     }
@@ -407,6 +437,10 @@ static void keys_delete(struct history *h, uint64_t live_bytes)
             mishap_at += 1 + count / 4;
             mishap(h, 30);
         }
+        if (at == CERTAIN_MISHAP_AT && h->habits.mishap != ANY_MISHAP) {
+            mishap_happen(h, h->habits.mishap);
+            h->habits.mishap = NO_MISHAP;
+        }
     }
     free(numbers);
 }
@@ -423,14 +457,12 @@ static void keys_expire(struct history *h)
  * together last less than 30 seconds. */
 static void expect_writes(struct history *h, uint64_t bytes)
 {
-    const uint64_t batch_bytes =
-        (uint64_t)h->habits.put_batch * (h->habits.value_max + ENTRY_BYTES);
-    const uint64_t live_max = h->habits.disk_bytes / 2 - batch_bytes;
+    const uint64_t live_max = live_bytes_max(h);
     unsigned refused_ms = 0;
     for (uint64_t written = 0; written < bytes;) {
         if (h->live_bytes > live_max)
             keys_delete(h, live_max / 8 * 7);
-        (void)obstacles_leave(h);
+        obstacles_leave(h);
         const uint64_t accepted = puts_try(h, prng_chance(&h->prng, 70));
         written += accepted;
         if (accepted == 0) {
@@ -463,32 +495,73 @@ static void expect_content(struct history *h)
     EXPECT(h, status == VARVE_END && bytes == h->live_bytes, "a key is lost");
 }
 
-static void history_run(uint64_t seed)
+static void history_run(const struct habits *habits, uint64_t seed)
 {
     struct history h;
-    history_init(&h, seed);
+    history_init(&h, habits, seed);
     disk_fill(&h);
     mishap(&h, 50);
     expect_rest(&h);
     if (h.habits.expires)
         keys_expire(&h);
-    keys_delete(&h, h.habits.disk_bytes / 100 * (h.habits.expires ? 45 : h.survivor_percent));
+    keys_delete(&h, h.disk_bytes / 100 * (h.habits.expires ? 45 : h.habits.survivor_percent));
     mishap(&h, 30);
-    time_pass(&h, PICK(&h, 0, 5000));
+    time_pass(&h, PICK(&h.prng, 0, 5000));
     if (prng_chance(&h.prng, 30)) { /* not even the state needs a write to recover */
-        (void)obstacles_leave(&h);
+        obstacles_leave(&h);
         time_pass(&h, PATIENCE_MS);
         EXPECT(&h, rig_stats(h.f.db).state == VARVE_STATE_OK, "the store reports a full disk");
     }
-    expect_writes(&h, h.habits.disk_bytes / (h.habits.value_max < 1000 ? 4 : 1));
+    expect_writes(&h, h.disk_bytes / (h.habits.value_max < 1000 ? 4 : 1));
     expect_content(&h);
     history_deinit(&h);
 }
 
-TEST(writes_come_back)
+TEST(random_histories)
 {
-    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(2, 16, 2000));
-    const uint64_t seed = budget_number("VARVE_SEED", 1);
-    for (uint64_t i = 0; i < count; i++)
-        history_run(seed + i);
+    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
+    const uint64_t first = budget_number("VARVE_SEED", 1);
+    for (uint64_t seed = first; seed < first + count; seed++) {
+        struct prng prng = prng_make(seed);
+        const struct habits habits = habits_choose(&prng);
+        history_run(&habits, seed);
+    }
+}
+
+/* Habits that are hard on one rule each, and that chance combines rarely. In all of them a
+ * scattered 45 % of the keys survive. A disk of 4 MiB has the same proportions as one of 16, and
+ * takes less time to fill. */
+static const struct habits hard_habits[] = {
+    /* Expired values leave no table empty, and no delete releases the reserve. */
+    {.disk_mib = 16, .value_max = 20000, .expires = true},
+    /* The few deletes make no job due, and refused puts are large. */
+    {.disk_mib = 16, .value_max = 1000000},
+    /* The log can fill the disk before anything is flushed. */
+    {.disk_mib = 16, .value_max = 10000, .random_keys = true, .workers_lag = true},
+    /* The last batch fits into the log, but not into a table too. */
+    {.disk_mib = 16, .value_max = 22000, .random_keys = true, .put_batch = PUT_BATCH_MAX},
+    /* Every compaction rewrites the whole store. */
+    {.disk_mib = 4, .value_max = 2000, .random_keys = true, .file_kib = 64, .two_levels = true},
+    /* The tombstones need more space than the reserve has, and free nothing for a while. */
+    {.disk_mib = 4, .value_max = 30, .put_batch = 50, .random_keys = true, .mishap = OTHER_PROGRAM},
+    /* Besides, they free hardly more than they take. */
+    {.disk_mib = 4,
+     .value_max = 8,
+     .put_batch = 50,
+     .random_keys = true,
+     .file_kib = 64,
+     .mishap = SNAPSHOT},
+};
+
+TEST_LOOP(hard_histories, 0, (int)ARRAY_COUNT(hard_habits))
+{
+    struct habits habits = hard_habits[_i];
+    if (habits.value_max < budget_choose(1000, 0, 0))
+        return; /* too many keys for a slow build */
+    habits.put_batch += habits.put_batch == 0;
+    habits.value_min = habits.value_max;
+    habits.delete_batch = 1;
+    habits.survivor_percent = 45;
+    habits.scattered = habits.client_insists = true;
+    history_run(&habits, 1);
 }
