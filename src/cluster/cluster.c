@@ -351,6 +351,7 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
     mutex_lock(&cluster->mu.lock);
     *ret_stats = cluster->mu.stats;
     mutex_unlock(&cluster->mu.lock);
+    ret_stats->ready = cluster_state(cluster) == CLUSTER_READY;
     ret_stats->version = applied.version;
     ret_stats->synced_version = synced.version;
     ret_stats->nodes = count;

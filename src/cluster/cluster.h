@@ -115,6 +115,7 @@ struct cluster_node {
 
 /* Fields marked "now" are current values, the others counters since the start. */
 struct cluster_stats {
+    uint64_t ready;                   /* now: 1 in the state CLUSTER_READY */
     uint64_t version, synced_version; /* now */
     uint64_t lag_entries;             /* now: how far this node knows itself to be behind */
     uint64_t nodes, nodes_ready;      /* now: listed; seen as ready within `timeout_ms` */

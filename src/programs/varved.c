@@ -1,5 +1,6 @@
 /* varved: the HTTP service. Reads its settings and serves until it is stopped. */
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,9 +15,11 @@
 #include "service/config/config.h"
 #include "service/config/settings.h"
 #include "service/log/logger.h"
+#include "service/net/listener.h"
 #include "service/server.h"
 
 #define LOG_TIMEOUT_MS 1000 /* how long shutdown waits for a stalled log reader */
+#define OWN_PROGRAM "/proc/self/exe"
 
 extern char **environ;
 
@@ -85,6 +88,22 @@ static int check(const struct service_config *config)
     return settings_check(config, &error) == VARVE_OK ? SERVER_EXIT_OK : refuse(&error);
 }
 
+/* The signals of server_run stay blocked, so one that arrives now waits for the new program. The
+ * file's own path keeps the name of the process; the link also works if the file was replaced. */
+static int restart(int count, char **arguments)
+{
+    struct varve_error error = {0};
+    if (config_check_again(count, arguments, environ, &error) != VARVE_OK)
+        return refuse(&error);
+    char path[PATH_MAX] = "";
+    listener_hand_on();
+    if (readlink(OWN_PROGRAM, path, sizeof path - 1) > 0)
+        execv(path, arguments);
+    execv(OWN_PROGRAM, arguments);
+    fprintf(stderr, "varved: cannot execute itself again: %s\n", strerror(errno));
+    return SERVER_EXIT_FAILURE;
+}
+
 int main(int count, char **arguments)
 {
     static struct service_config config;
@@ -109,5 +128,6 @@ int main(int count, char **arguments)
         break;
     }
     struct reload_sources sources = {count, arguments, environ};
-    return serve(&config, &sources);
+    int result = serve(&config, &sources);
+    return result == SERVER_EXIT_RESTART ? restart(count, arguments) : result;
 }

@@ -15,8 +15,9 @@ enum server_exit {
     SERVER_EXIT_OK = 0,
     SERVER_EXIT_FAILURE = 1, /* varved could not start, or could not close the store cleanly */
     SERVER_EXIT_CONFIG = 2,
-    SERVER_EXIT_LOCKED = 3,  /* another process uses the directory or the address */
-    SERVER_EXIT_DAMAGED = 4, /* the store is damaged and needs an administrator */
+    SERVER_EXIT_LOCKED = 3,   /* another process uses the directory or the address */
+    SERVER_EXIT_DAMAGED = 4,  /* the store is damaged and needs an administrator */
+    SERVER_EXIT_RESTART = -1, /* no exit: the node must be executed again, to fetch a store */
 };
 
 /* Blocks SIGHUP, so that a SIGHUP during startup stays pending for server_run instead of killing

@@ -96,6 +96,9 @@ OWNED_CALLS = [
      'write requests go back by request_list_return()'),
     ('service', r'\bvarve_(?:write|put|delete)\w*\s*\(', 'src/service/core/transaction.c',
      'writes reach the store by transaction_submit()'),
+    ('service', r'\b(?:cluster|transaction)_submit\w*\s*\(',
+     'src/service/core/service.c src/service/core/transaction.c src/service/core/transaction.h',
+     'writes and barriers leave by service_submit()'),
     ('service', r'\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(',
      'src/service/core/transaction.c', 'keys are read through a transaction'),
 ]

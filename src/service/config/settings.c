@@ -40,6 +40,37 @@ static void leave_out_hidden(char *path)
         path[0] = '\0';
 }
 
+struct cluster_options settings_of_cluster(const struct service_config *config)
+{
+    return (struct cluster_options){.name = config->cluster,
+                                    .node_name = config->node_name,
+                                    .creates = config->cluster_create,
+                                    .data_dir = config->data_dir,
+                                    .endpoints = config->etcd_endpoints,
+                                    .ca_file = config->etcd_ca_file,
+                                    .cert_file = config->etcd_cert_file,
+                                    .key_file = config->etcd_key_file,
+                                    .insecure = config->insecure,
+                                    .peer_url = config->peer_url,
+                                    .peer_ca_file = config->peer_ca_file,
+                                    .peer_token_file = config->peer_token_file,
+                                    .timeout_ms = config->cluster_timeout_ms,
+                                    .keep_bytes = config->etcd_keep_bytes};
+}
+
+static enum varve_status check_cluster(struct service_config *seen, struct varve_error *ret_error)
+{
+    const bool is_pair = seen->etcd_cert_file[0] != '\0' && seen->etcd_key_file[0] != '\0';
+    char *const paths[] = {seen->etcd_ca_file, seen->etcd_cert_file, seen->etcd_key_file,
+                           seen->peer_ca_file, seen->peer_token_file};
+    for (size_t i = 0; i < ARRAY_COUNT(paths); i++)
+        leave_out_hidden(paths[i]);
+    if (is_pair && seen->etcd_key_file[0] == '\0')
+        seen->etcd_cert_file[0] = '\0';
+    const struct cluster_options options = settings_of_cluster(seen);
+    return cluster_check(&options, ret_error);
+}
+
 enum varve_status settings_check(const struct service_config *config, struct varve_error *ret_error)
 {
     struct service_config seen = *config;
@@ -51,7 +82,7 @@ enum varve_status settings_check(const struct service_config *config, struct var
         seen.tls_cert_file[0] = '\0';
     enum varve_status status = settings_load(&seen, &settings, ret_error);
     settings_unref(settings);
-    return status;
+    return status == VARVE_OK && config_is_node(config) ? check_cluster(&seen, ret_error) : status;
 }
 
 struct settings *settings_ref(struct settings *settings)

@@ -11,6 +11,7 @@
 #include <stddef.h>
 
 #include "base/status.h"
+#include "cluster/cluster.h"
 #include "service/config/config.h"
 #include "service/config/tls.h"
 #include "service/config/tokens.h"
@@ -35,5 +36,8 @@ MUST_CHECK enum varve_status settings_check(const struct service_config *config,
 /* Adds a reference and returns `settings`. */
 struct settings *settings_ref(struct settings *settings);
 void settings_unref(struct settings *settings); /* accepts NULL */
+
+/* Returns the options of a node, without callbacks. They borrow the texts of `config`. */
+struct cluster_options settings_of_cluster(const struct service_config *config);
 
 #endif

@@ -52,6 +52,8 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
     enum varve_status status = path_make(service, name, &path);
     if (status == VARVE_OK)
+        status = service_wait_for_barrier(service);
+    if (status == VARVE_OK)
         status = varve_backup_create(service_db(service), (const char *)path.data,
                                      salvage ? VARVE_BACKUP_SALVAGE : 0, ret_info, &error);
     buf_deinit(&path);
@@ -275,6 +277,7 @@ void backup_folder_tick(struct service *service)
     uint64_t interval_ms = service->mu.settings->config.backup_interval_ms;
     if (interval_ms == 0 || service->config->backup_dir[0] == '\0' ||
         atomic_load(&service->backups.is_busy) ||
+        (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY) ||
         service_clock_ms() < service->backups.rest_until_ms)
         return;
     /* A backup is also due if the newest one is dated in the future: the clock was set back. */

@@ -62,6 +62,7 @@ enum request_method {
     X(METRICS, "/metrics")                                                                         \
     X(VERSION, "/version")                                                                         \
     X(OPENAPI, "/openapi.json")                                                                    \
+    X(CLUSTER, "/cluster")                                                                         \
     X(ADMIN, "/admin")                                                                             \
     X(OTHER, "other")
 

@@ -6,6 +6,26 @@
 
 #include "service/config/settings.h"
 #include "service/config/shares.h"
+#include "service/core/transaction.h"
+
+void service_submit(struct service *service, struct varve_write_request *list,
+                    enum work_place place)
+{
+    if (service->cluster == NULL) {
+        transaction_submit(service_db(service), list, place);
+        return;
+    }
+    if (place != WORK_ON_LOOP)
+        list->next = NULL;
+    cluster_submit(service->cluster, list);
+}
+
+enum varve_status service_wait_for_barrier(struct service *service)
+{
+    struct varve_write_request barrier = {0};
+    return service->cluster != NULL ? cluster_submit_and_wait(service->cluster, &barrier)
+                                    : VARVE_OK;
+}
 
 void service_set_settings(struct service *service, struct settings *settings)
 {

@@ -12,11 +12,13 @@
 #include <stdint.h>
 #include <time.h>
 
+#include "cluster/cluster.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
 #include "service/config/tokens.h"
 #include "service/core/resources.h"
+#include "service/core/work.h"
 #include "service/log/logger.h"
 
 struct meter;
@@ -55,6 +57,7 @@ struct service {
     /* Copies of two settings, for worker threads, which hold no reference to the settings. */
     _Atomic size_t max_body_bytes, request_timeout_ms;
 
+    struct cluster *cluster;       /* NULL: a single node; outlives the event loops */
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
 
@@ -108,6 +111,19 @@ static inline struct varve_db *service_db(struct service *service)
 {
     return atomic_load_explicit(&service->db, memory_order_acquire);
 }
+
+/* Returns whether this is a node that has not been ready yet. It serves only stale reads. */
+static inline bool service_is_joining(struct service *service)
+{
+    return service->cluster != NULL && cluster_state(service->cluster) < CLUSTER_READY;
+}
+
+/* The way of all writes: like transaction_submit, or in a cluster like cluster_submit, where a
+ * request without a batch is a read barrier. Every request has a receiver. */
+void service_submit(struct service *service, struct varve_write_request *list,
+                    enum work_place place);
+/* Waits for a barrier, if this is a node. Not for an event loop. Fails like cluster_submit. */
+MUST_CHECK enum varve_status service_wait_for_barrier(struct service *service);
 
 /* What one request or session holds of a memory budget. A zeroed one holds nothing. */
 struct share {

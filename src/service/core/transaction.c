@@ -14,6 +14,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <varve/replica.h>
+
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
@@ -315,11 +317,20 @@ static struct varve_check check_of(const struct transaction_condition *condition
 
 /* Reading */
 
+enum varve_status transaction_check_barrier(struct varve_db *db, const struct work *work)
+{
+    if (work->reads_stale || !varve_replica_position(db, NULL, NULL))
+        return VARVE_OK;
+    return work->has_barrier ? work->barrier_status : VARVE_WOULD_BLOCK;
+}
+
 enum varve_status transaction_snapshot(struct transaction *transaction)
 {
     if (transaction->snapshot != NULL)
         return VARVE_OK;
-    enum varve_status status = varve_snapshot_acquire(transaction->db, &transaction->snapshot);
+    enum varve_status status = transaction_check_barrier(transaction->db, transaction->work);
+    if (status == VARVE_OK)
+        status = varve_snapshot_acquire(transaction->db, &transaction->snapshot);
     if (status == VARVE_OK)
         transaction->revision = varve_snapshot_revision(transaction->snapshot);
     return status;
@@ -394,6 +405,8 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
         return VARVE_WOULD_BLOCK;
     enum varve_status status = transaction_admit(transaction->work, key, NULL);
+    if (status == VARVE_OK)
+        status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK && written.count > 0)
         status = index_find(&transaction->write_index, written, key, &position);
     if (status != VARVE_OK)
@@ -422,6 +435,8 @@ enum varve_status transaction_iterate(struct transaction *transaction,
                                       struct varve_iterator **ret_iterator)
 {
     enum varve_status status = transaction_admit(transaction->work, options->start, &options->end);
+    if (status == VARVE_OK)
+        status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;

@@ -80,6 +80,12 @@ MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_s
 
 /* Reading */
 
+/* Decides whether the request may read; all reads begin with it, and fail like it. A store that is
+ * no replica may always be read. VARVE_WOULD_BLOCK: submit a barrier (service_submit), and call
+ * work_end_barrier when it is back. Any other failure is that of the barrier. */
+MUST_CHECK enum varve_status transaction_check_barrier(struct varve_db *db,
+                                                       const struct work *work);
+
 /* Makes all further reads see the present state, unless there is a snapshot already.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transaction);
@@ -87,8 +93,9 @@ MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transactio
 /* The revision of a value that the transaction itself has written. */
 #define TRANSACTION_OWN_REVISION UINT64_MAX
 
-/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_WOULD_BLOCK, only on an
- * event loop: the disk is needed, or the budget is spent. Caller frees with varve_value_release. */
+/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_WOULD_BLOCK: a barrier
+ * is needed; on an event loop also the disk, or a new budget. Caller frees with
+ * varve_value_release. */
 MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
@@ -166,10 +173,10 @@ MUST_CHECK enum varve_status transaction_fill(const struct transaction *transact
                                               struct varve_batch **batch);
 
 /*
- * Submits writes to the store: a list on an event loop, one write elsewhere. Each is delivered to
- * its receiver exactly once; a write without a receiver is finished when the call returns. On an
- * event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions need the disk. A
- * worker then submits it again.
+ * Submits writes to a store that is no replica: a list on an event loop, one write elsewhere. Each
+ * is delivered to its receiver exactly once; a write without a receiver is finished when the call
+ * returns. On an event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions
+ * need the disk. A worker then submits it again.
  */
 void transaction_submit(struct varve_db *db, struct varve_write_request *list,
                         enum work_place place);

@@ -35,7 +35,11 @@ struct work {
     size_t spent;        /* in this turn or slice */
     size_t read_bytes;   /* counted against WORK_READ_BYTES */
     bool reads_too_much; /* the request has been refused for that */
-    _Atomic int cancel;  /* for cancel_set */
+    /* In a cluster; see transaction_check_barrier. */
+    bool reads_stale;                 /* the client has asked for this node's own state */
+    bool has_barrier;                 /* one that was sent after the request arrived is back, */
+    enum varve_status barrier_status; /* with this result */
+    _Atomic int cancel;               /* for cancel_set */
 };
 
 /* Begins a turn or a slice, with a new budget. */
@@ -43,6 +47,13 @@ static inline void work_begin(struct work *work, enum work_place place)
 {
     work->place = place;
     work->spent = 0;
+}
+
+/* Call it when a barrier that was submitted for the request is delivered with `status`. */
+static inline void work_end_barrier(struct work *work, enum varve_status status)
+{
+    work->has_barrier = true;
+    work->barrier_status = status;
 }
 
 static inline void work_charge(struct work *work, size_t bytes)

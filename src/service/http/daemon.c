@@ -226,7 +226,7 @@ bool daemon_run(struct event_loop *loop)
     MHD_run(http->daemon);
     for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
         handshake_suspend(loop, http->handshakes);
-    mailbox_submit(&loop->mailbox);
+    mailbox_submit(&loop->mailbox, loop->service);
     return (http->lingering == 0 || http->has_moved) &&
            MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
 }

@@ -138,7 +138,19 @@ static void wait(struct exchange *exchange, exchange_then_fn *then)
 static void run_commit(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
-    transaction_submit(exchange->db, &exchange->wait.write, WORK_ON_WORKER);
+    service_submit(exchange->loop->service, &exchange->wait.write, WORK_ON_WORKER);
+}
+
+/* A store commits soon; a cluster takes longer than a connection lingers. */
+static enum exchange_step submit(struct exchange *exchange, exchange_then_fn *then)
+{
+    wait(exchange, then);
+    if (exchange->loop->service->cluster == NULL)
+        request_wait_linger(exchange->loop, &exchange->wait);
+    else
+        request_wait_suspend(&exchange->wait);
+    mailbox_gather(&exchange->loop->mailbox, &exchange->wait.write);
+    return EXCHANGE_WAITS;
 }
 
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
@@ -149,10 +161,25 @@ enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *
     /* Submitting looks at each key: for duplicates, and for its revision. */
     if ((size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TURN_BYTES)
         return exchange_work(exchange, THREAD_JOB_HIGH, run_commit, then);
-    wait(exchange, then);
-    request_wait_linger(exchange->loop, &exchange->wait);
-    mailbox_gather(&exchange->loop->mailbox, exchange->db, &exchange->wait.write);
-    return EXCHANGE_WAITS;
+    return submit(exchange, then);
+}
+
+enum exchange_step exchange_pass_barrier(struct exchange *exchange,
+                                         enum exchange_step (*next)(struct exchange *exchange))
+{
+    enum varve_status status = transaction_check_barrier(exchange->db, &exchange->work);
+    if (status != VARVE_WOULD_BLOCK)
+        return status == VARVE_OK ? next(exchange) : exchange_fail(exchange, status);
+    exchange->after_barrier = next;
+    exchange->wait.write.batch = NULL;
+    return submit(exchange, exchange->then);
+}
+
+enum exchange_step exchange_handle(struct exchange *exchange)
+{
+    const struct route *route = exchange->route;
+    return route->needs_barrier ? exchange_pass_barrier(exchange, route->handle)
+                                : route->handle(exchange);
 }
 
 enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
@@ -174,15 +201,25 @@ static enum exchange_step defer(struct exchange *exchange, void (*run)(struct th
     return exchange_work(exchange, THREAD_JOB_HIGH, run, then);
 }
 
+static bool lacks_barrier(const struct exchange *exchange)
+{
+    return transaction_check_barrier(exchange->db, &exchange->work) == VARVE_WOULD_BLOCK;
+}
+
 static void run_task(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
     work_begin(&exchange->work, WORK_ON_WORKER);
     enum varve_status status = exchange->task(exchange);
-    if (status == VARVE_WOULD_BLOCK)
+    if (status == VARVE_WOULD_BLOCK && !lacks_barrier(exchange))
         thread_pool_submit(exchange->loop->service->workers, job);
     else
         exchange_job_done(exchange, status);
+}
+
+static enum exchange_step execute_again(struct exchange *exchange)
+{
+    return exchange_execute(exchange, exchange->task, exchange->then);
 }
 
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
@@ -192,14 +229,16 @@ enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn 
     transaction->db = exchange->db;
     transaction->work = &exchange->work;
     transaction->max_value_bytes = exchange->loop->service->config->engine.max_value_bytes;
-    transaction->will_write = false;
     exchange->task = task;
+    exchange->then = then;
     work_begin(&exchange->work, WORK_ON_LOOP);
     enum varve_status status = exchange->needs_worker ? VARVE_WOULD_BLOCK : task(exchange);
     if (status != VARVE_WOULD_BLOCK)
         return then(exchange, status);
     if (exchange->needs_worker)
         return exchange_work(exchange, THREAD_JOB_HIGH, run_task, then);
+    if (lacks_barrier(exchange))
+        return exchange_pass_barrier(exchange, execute_again);
     exchange->needs_worker = true;
     return defer(exchange, run_task, then);
 }
@@ -260,6 +299,14 @@ enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_st
 enum exchange_step exchange_go_on(struct exchange *exchange)
 {
     enum varve_status status = exchange->wait.write.status;
+    enum exchange_step (*after_barrier)(struct exchange *) = exchange->after_barrier;
+    exchange->after_barrier = NULL;
+    if (after_barrier != NULL) {
+        work_end_barrier(&exchange->work, status);
+        return exchange_pass_barrier(exchange, after_barrier);
+    }
+    if (status == VARVE_WOULD_BLOCK && lacks_barrier(exchange)) /* a task on a worker reads */
+        return exchange_pass_barrier(exchange, execute_again);
     if (status == VARVE_WOULD_BLOCK) /* validating the write's conditions needs disk reads */
         return defer(exchange, run_commit, exchange->then);
     return exchange->then(exchange, status);
@@ -349,6 +396,7 @@ void exchange_put_back(struct exchange *exchange)
         return;
     }
     transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
+    exchange->transaction.will_write = false;
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
                           &exchange->value, &exchange->response.body};
     for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)

@@ -76,6 +76,8 @@ static inline struct varve_slice response_bytes(const struct response *response)
 /* A response that is produced while it is sent (service/http/stream.h). A zeroed one has not begun.
  */
 struct stream {
+    /* Fills an empty chunk, like scan_fill. Runs on a scanner. */
+    enum varve_status (*fill)(struct exchange *exchange, struct buf *chunk);
     struct buf chunks[2]; /* owned; a scanner fills the one that is not being sent */
     unsigned sending;     /* index of the chunk that is being sent */
     size_t sent;          /* bytes of that chunk that have been sent */
@@ -146,7 +148,9 @@ struct exchange {
     struct request_wait wait;
     exchange_then_fn *then; /* called when the wait is over */
     exchange_task_fn *task; /* what exchange_execute runs */
-    bool needs_worker;      /* the task is too long for the event loop */
+    /* what is called after the barrier for which the request waits; NULL: it waits for none */
+    enum exchange_step (*after_barrier)(struct exchange *exchange);
+    bool needs_worker; /* the task is too long for the event loop */
     struct work work;
     struct thread_job job;
 
@@ -211,10 +215,14 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
 
 /*
  * Runs `task` until it returns a status other than VARVE_WOULD_BLOCK: first on the event loop,
- * unless `needs_worker` is set, and then on workers. The request waits only for workers.
+ * unless `needs_worker` is set, and then on workers. The request waits only for workers, and in a
+ * cluster for a barrier.
  */
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then);
+/* Calls `next` once the request may read (transaction_check_barrier), or refuses the request. */
+enum exchange_step exchange_pass_barrier(struct exchange *exchange,
+                                         enum exchange_step (*next)(struct exchange *exchange));
 /* Commits the sealed transaction. exchange_revision then returns its revision. */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* Calls `run` on a worker, passing it the exchange's `job`. `run` must end with exchange_job_done.
@@ -245,6 +253,8 @@ void exchange_put_back(struct exchange *exchange);
 /* Frees all unused exchanges. */
 void exchange_free_spares(struct event_loop *loop);
 
+/* Calls the route's handler. */
+enum exchange_step exchange_handle(struct exchange *exchange);
 /* Continues a request whose wait is over by calling `exchange->then`. If a commit came back with
  * VARVE_WOULD_BLOCK, has a worker submit it again instead. */
 enum exchange_step exchange_go_on(struct exchange *exchange);

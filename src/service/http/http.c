@@ -189,7 +189,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)
             exchange->has_problem = true;
         return take_step(exchange,
-                         exchange->has_problem ? EXCHANGE_DONE : exchange->route->handle(exchange));
+                         exchange->has_problem ? EXCHANGE_DONE : exchange_handle(exchange));
     case EXCHANGE_WAITING:
         return take_step(exchange, go_on(exchange));
     case EXCHANGE_ANSWERED:

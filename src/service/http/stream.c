@@ -26,7 +26,7 @@ static void run_fill(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
     struct stream *stream = &exchange->stream;
-    enum varve_status status = scan_fill(exchange->scan, &stream->chunks[!stream->sending]);
+    enum varve_status status = stream->fill(exchange, &stream->chunks[!stream->sending]);
     if (status == VARVE_BUSY)
         thread_pool_submit(exchange->loop->service->scanners, job);
     else
@@ -40,6 +40,8 @@ static void take_chunk(struct exchange *exchange, enum varve_status status)
     struct meter *meter = &exchange->loop->meter;
     stream->ended = status != VARVE_OK;
     stream->has_next = !status_failed(status);
+    if (exchange->scan == NULL)
+        return;
     meter_add(&meter->stream_items, exchange->scan->count - stream->items);
     stream->items = exchange->scan->count;
 }
@@ -65,20 +67,38 @@ static enum exchange_step finish_first(struct exchange *exchange, enum varve_sta
     take_chunk(exchange, status);
     if (cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
+    if (status_failed(status) && exchange->scan == NULL)
+        return exchange_fail(exchange, status);
     if (status_failed(status)) {
         (void)scan_explain(exchange->scan, status, &exchange->problem);
         return exchange_refuse(exchange);
     }
-    exchange->response.has_revision = true;
-    exchange->response.revision = exchange->scan->revision;
+    const bool has_scan = exchange->scan != NULL;
+    exchange->response.has_revision = has_scan;
+    exchange->response.revision = has_scan ? exchange->scan->revision : 0;
     turn(exchange);
     meter_add(&exchange->loop->meter.streams_started, 1);
     exchange->response.streams = true;
-    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_NDJSON]);
+    return exchange_respond(
+        exchange, HTTP_OK,
+        representation_types[has_scan ? REPRESENTATION_NDJSON : REPRESENTATION_RAW]);
+}
+
+static enum varve_status fill_from_scan(struct exchange *exchange, struct buf *chunk)
+{
+    return scan_fill(exchange->scan, chunk);
 }
 
 enum exchange_step stream_begin(struct exchange *exchange)
 {
+    return stream_begin_bytes(exchange, fill_from_scan);
+}
+
+enum exchange_step stream_begin_bytes(struct exchange *exchange,
+                                      enum varve_status (*fill)(struct exchange *exchange,
+                                                                struct buf *chunk))
+{
+    exchange->stream.fill = fill;
     size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (exchange_reserve_response(exchange, size) != VARVE_OK)
         return exchange_refuse(exchange);
@@ -115,6 +135,6 @@ void stream_on_filled(struct exchange *exchange)
         cancel_set(&exchange->work.cancel, CANCEL_FAILED);
         logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,
                      "request %s: the stream was cut off after %" PRIu64 " items: %s",
-                     exchange->id.text, exchange->scan->count, varve_status_text(status));
+                     exchange->id.text, exchange->stream.items, varve_status_text(status));
     }
 }

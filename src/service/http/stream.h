@@ -13,6 +13,11 @@
  * chunk is ready. */
 enum exchange_step stream_begin(struct exchange *exchange);
 
+/* The same for a body of bytes that `fill` produces; the exchange has no scan. */
+enum exchange_step stream_begin_bytes(struct exchange *exchange,
+                                      enum varve_status (*fill)(struct exchange *exchange,
+                                                                struct buf *chunk));
+
 #define STREAM_END (-1) /* the stream is complete */
 #define STREAM_CUT (-2) /* the scan was cancelled: close the connection */
 

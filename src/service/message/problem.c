@@ -119,6 +119,8 @@ static enum problem_code code_of(enum varve_status status)
         return PROBLEM_READ_ONLY;
     case VARVE_OUTCOME_UNKNOWN:
         return PROBLEM_OUTCOME_UNKNOWN;
+    case VARVE_NO_QUORUM:
+        return PROBLEM_NO_QUORUM;
     case VARVE_DENIED:
         return PROBLEM_INSUFFICIENT_SCOPE;
     case VARVE_CLOSED:

@@ -59,6 +59,7 @@
     X(OUT_OF_FILES, "out_of_files", 503, false, 1, "The server is short of file descriptors")      \
     X(TOO_MANY_CONNECTIONS, "too_many_connections", 503, true, 1, "Too many connections")          \
     X(RECOVERING, "recovering", 503, false, 1, "The store is being recovered")                     \
+    X(NO_QUORUM, "no_quorum", 503, false, 1, "The node cannot reach its cluster")                  \
     X(DRAINING, "draining", 503, true, 1, "The server is shutting down")                           \
     X(READ_ONLY, "read_only", 503, false, 0, "The store is read-only")                             \
     X(OUTCOME_UNKNOWN, "outcome_unknown", 503, false, 0, "The write may or may not have happened") \

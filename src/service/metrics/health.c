@@ -78,19 +78,37 @@ static void reads_read(struct service *service, struct health *health)
              "a read has waited for the disk for %" PRIu64 " s", wait_ms / 1000);
 }
 
+/* Returns false for a single node, and for a node that is ready. */
+static bool node_read(struct service *service, struct health *health)
+{
+    enum cluster_state state =
+        service->cluster != NULL ? cluster_state(service->cluster) : CLUSTER_READY;
+    if (state == CLUSTER_READY)
+        return false;
+    health_set(health, state == CLUSTER_CUT_OFF ? HEALTH_CUT_OFF : HEALTH_RECOVERING,
+               state == CLUSTER_JOINING    ? "this node waits for etcd and its cluster"
+               : state == CLUSTER_FETCHING ? "this node fetches the store of a peer"
+               : state == CLUSTER_CATCHING_UP
+                   ? "this node catches up with the log"
+                   : "this node cannot write to the log or apply it; only stale reads work");
+    return true;
+}
+
 void health_read(struct service *service, const struct varve_stats *stats,
                  struct health *ret_health)
 {
     *ret_health = (struct health){.state = HEALTH_OK};
     switch (service_state(service)) {
     case SERVICE_RECOVERING:
-        health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
+        if (!node_read(service, ret_health))
+            health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
         break;
     case SERVICE_DRAINING:
         health_set(ret_health, HEALTH_DRAINING, "the server is shutting down");
         break;
     case SERVICE_READY:
-        store_read(stats, ret_health);
+        if (!node_read(service, ret_health))
+            store_read(stats, ret_health);
         reads_read(service, ret_health);
         break;
     }

@@ -17,6 +17,7 @@
     X(OK, "ok", true)                                                                              \
     X(DAMAGED, "damaged", true) /* reads of some keys fail */                                      \
     X(RECOVERING, "recovering", false)                                                             \
+    X(CUT_OFF, "cut_off", false)                                                                   \
     X(DRAINING, "draining", false)                                                                 \
     X(READ_ONLY, "read_only", false)                                                               \
     X(NO_SPACE, "no_space", false)                                                                 \

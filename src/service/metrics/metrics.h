@@ -28,7 +28,8 @@ struct metrics {
         uint64_t scans, streams, scans_limit, reloads, reloads_failed, log_lines_dropped;
         uint64_t disk_size_bytes, disk_free_bytes;
     } server;
-    bool has_store; /* the remaining members are valid */
+    struct cluster_stats cluster; /* valid in a cluster */
+    bool has_store;               /* the remaining members are valid */
     struct varve_stats stats;
     struct varve_latency_stats latency[VARVE_LATENCY_COUNT];
 };
@@ -46,7 +47,8 @@ struct metrics_figure {
 #define METRICS_REAL 0
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;
-/* Returns the figure's uint64_t or double, or NULL for a figure of a store that is not open. */
+/* Returns the figure's uint64_t or double, or NULL for a figure of a store that is not open, or
+ * of a cluster that there is not. */
 const void *metrics_figure_value(const struct metrics_figure *figure,
                                  const struct metrics *metrics);
 

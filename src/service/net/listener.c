@@ -135,9 +135,9 @@ static enum varve_status share_inherited(const struct service_config *config, in
     int flags = fcntl(inherited, F_GETFL);
     if (flags < 0 || fcntl(inherited, F_SETFL, flags | O_NONBLOCK) != 0)
         return socket_error(ret_error, "the inherited socket");
-    ret_fds[0] = inherited;
-    for (size_t i = 1; i < count; i++) {
-        ret_fds[i] = fcntl(inherited, F_DUPFD_CLOEXEC, 0);
+    for (size_t i = 0; i < count; i++) {
+        const bool takes = i == 0 && !config_is_node(config); /* see listener_hand_on */
+        ret_fds[i] = takes ? inherited : fcntl(inherited, F_DUPFD_CLOEXEC, 0);
         if (ret_fds[i] < 0)
             return socket_error(ret_error, "the inherited socket");
     }
@@ -188,12 +188,18 @@ enum varve_status listener_open(const struct service_config *config, size_t coun
 {
     for (size_t i = 0; i < count; i++)
         ret_fds[i] = -1;
-    int inherited_count = sd_listen_fds(1);
+    int inherited_count = sd_listen_fds(!config_is_node(config));
     enum varve_status status =
         inherited_count > 0 ? share_inherited(config, inherited_count, count, ret_fds, ret_error)
                             : open_address("listen", config->listen_host, config->listen_port,
                                            config->listen, count, ret_fds, ret_error);
     return end_opening(status, count, ret_fds, ret_address);
+}
+
+void listener_hand_on(void)
+{
+    if (sd_listen_fds(0) > 0)
+        (void)fcntl(SD_LISTEN_FDS_START, F_SETFD, 0); /* cannot fail for an open descriptor */
 }
 
 enum varve_status listener_open_resp(const struct service_config *config, size_t count,

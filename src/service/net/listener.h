@@ -37,4 +37,8 @@ MUST_CHECK enum varve_status listener_open(const struct service_config *config, 
                                            int *ret_fds, char ret_address[LISTENER_ADDRESS_BYTES],
                                            struct varve_error *ret_error);
 
+/* Lets the program that this process executes next inherit systemd's socket, if there is one. Only
+ * a node of a cluster keeps that socket and its variables for this. */
+void listener_hand_on(void);
+
 #endif

@@ -468,8 +468,11 @@ static bool drain(struct event_loop *loop, uint64_t until_ms)
     if (loop->listen_fd >= 0)
         close_listener(loop);
     if (db != NULL &&
-        loop->now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed))
+        loop->now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed)) {
+        if (loop->service->cluster != NULL) /* first, or it takes the interruption for a fault */
+            cluster_stop(loop->service->cluster);
         varve_interrupt(db);
+    }
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
         if (is_over && c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_DRAINED);

@@ -11,7 +11,7 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-#include "service/core/transaction.h"
+#include "service/core/service.h"
 
 void mailbox_signal(struct mailbox *mailbox)
 {
@@ -49,23 +49,21 @@ void mailbox_deinit(struct mailbox *mailbox)
     mailbox->wake_fd = -1;
 }
 
-void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,
-                    struct varve_write_request *request)
+void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request)
 {
-    mailbox->gathered_db = db;
     request->next = NULL;
     *mailbox->gathered_end = request;
     mailbox->gathered_end = &request->next;
 }
 
-void mailbox_submit(struct mailbox *mailbox)
+void mailbox_submit(struct mailbox *mailbox, struct service *service)
 {
     struct varve_write_request *list = mailbox->gathered;
     if (list == NULL)
         return;
     mailbox->gathered = NULL;
     mailbox->gathered_end = &mailbox->gathered;
-    transaction_submit(mailbox->gathered_db, list, WORK_ON_LOOP);
+    service_submit(service, list, WORK_ON_LOOP);
 }
 
 void mailbox_take(struct mailbox *mailbox,

@@ -14,12 +14,13 @@
 
 #include "base/status.h"
 
+struct service;
+
 struct mailbox {
     struct varve_write_receiver receiver; /* receives the loop's completed write requests */
     _Atomic(struct varve_write_request *) delivered;
     int wake_fd; /* an eventfd: written by mailbox_signal and by a delivery */
     /* writes of this iteration */
-    struct varve_db *gathered_db;
     struct varve_write_request *gathered, **gathered_end;
 };
 
@@ -30,10 +31,9 @@ void mailbox_deinit(struct mailbox *mailbox);
 /* Wakes the loop up. Any thread. */
 void mailbox_signal(struct mailbox *mailbox);
 
-/* Queues a write for this iteration's mailbox_submit. */
-void mailbox_gather(struct mailbox *mailbox, struct varve_db *db,
-                    struct varve_write_request *request);
-void mailbox_submit(struct mailbox *mailbox);
+/* Queues a write or a barrier for this iteration's mailbox_submit. */
+void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request);
+void mailbox_submit(struct mailbox *mailbox, struct service *service);
 
 /* Calls `each` for every delivered request. `each` may free the request. */
 void mailbox_take(struct mailbox *mailbox,

@@ -46,6 +46,20 @@ enum varve_status client_select(struct call *call)
     return VARVE_OK;
 }
 
+enum varve_status client_readonly(struct call *call)
+{
+    call->session->is_readonly = true;
+    reply_ok(call->reply);
+    return VARVE_OK;
+}
+
+enum varve_status client_readwrite(struct call *call)
+{
+    call->session->is_readonly = false;
+    reply_ok(call->reply);
+    return VARVE_OK;
+}
+
 enum varve_status client_time(struct call *call)
 {
     struct timespec now = {0};

@@ -21,14 +21,15 @@ static inline bool transaction_is_full(const struct transaction *transaction)
 }
 
 enum commands_outcome {
-    COMMANDS_SERVED,    /* one command was served, and there may be more */
-    COMMANDS_NONE_LEFT, /* the next command is not complete */
-    COMMANDS_ENOUGH,    /* other clients should have their turn */
-    COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
-    COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
-    COMMANDS_NEED_DISK, /* the next command must run on a worker, or needs another slice */
-    COMMANDS_NEED_WALK, /* the next command must run on a scanner, or needs another slice */
-    COMMANDS_BROWSER,   /* the client is a web page: close the connection */
+    COMMANDS_SERVED,       /* one command was served, and there may be more */
+    COMMANDS_NONE_LEFT,    /* the next command is not complete */
+    COMMANDS_ENOUGH,       /* other clients should have their turn */
+    COMMANDS_FULL,         /* too many replies are unsent: wait for the client to read */
+    COMMANDS_WAIT,         /* the next command must wait for a commit to finish */
+    COMMANDS_NEED_DISK,    /* the next command must run on a worker, or needs another slice */
+    COMMANDS_NEED_WALK,    /* the next command must run on a scanner, or needs another slice */
+    COMMANDS_NEED_BARRIER, /* in a cluster: the next command reads, and must wait for that */
+    COMMANDS_BROWSER,      /* the client is a web page: close the connection */
 };
 
 extern const struct command_table all_commands;

@@ -13,6 +13,7 @@
 
 #include <stddef.h>
 
+#include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/core/service.h"
 #include "service/resp/dispatch.h"
@@ -69,9 +70,11 @@ void command_runs_add(struct command_runs *runs, struct session *session)
     part->begin = part > runs->parts ? part[-1].end : (struct transaction_mark){0};
     part->end = transaction_mark(&runs->transaction);
     part->member_count = 1;
+    part->conflicts = session->conflicts;
     for (; part > runs->parts && !can_split(runs, part - 1, part); part--, runs->part_count--) {
         part[-1].end = part->end;
         part[-1].member_count += part->member_count;
+        part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
     }
 }
 
@@ -115,7 +118,7 @@ static void fail_run(struct command_runs *runs, struct session *session, enum va
             session_go_back(session);
         else
             session_refuse_run(session, VARVE_BUSY);
-    } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN) {
+    } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN || status == VARVE_NO_QUORUM) {
         session_refuse_run(session, status);
     } else {
         runs->alone++;
@@ -145,11 +148,11 @@ static void finish(struct command_runs *runs)
 static void run_commit(struct thread_job *job)
 {
     struct command_part *part = container_of(job, struct command_part, job);
-    transaction_submit(part->db, &part->write, WORK_ON_WORKER);
+    service_submit(part->service, &part->write, WORK_ON_WORKER);
 }
 
 /* Checks that the reads of runs that have written nothing saw one state of the store. This repeats
- * reads that the runs have been charged for. */
+ * reads that the runs have been charged for, and that have passed their barriers. */
 static enum varve_status validate(struct transaction *transaction)
 {
     enum varve_status status = VARVE_OK;
@@ -158,7 +161,7 @@ static enum varve_status validate(struct transaction *transaction)
     struct work work;
     transaction->work = &work;
     do {
-        work = (struct work){0};
+        work = (struct work){.has_barrier = true};
         status = transaction_seal(transaction);
     } while (status == VARVE_WOULD_BLOCK && work_is_spent(&work));
     transaction->work = NULL;
@@ -181,8 +184,9 @@ static void gather(struct command_runs *runs, struct command_part *part)
     write->status = transaction_fill(&runs->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
+    write->tries = part->end.conditions > part->begin.conditions ? part->conflicts + 1 : 0;
     runs->pending++;
-    mailbox_gather(runs->mailbox, runs->transaction.db, write);
+    mailbox_gather(runs->mailbox, write);
 }
 
 void command_runs_commit(struct command_runs *runs)
@@ -191,15 +195,17 @@ void command_runs_commit(struct command_runs *runs)
         return;
     for (size_t i = 0; i < runs->part_count; i++)
         gather(runs, &runs->parts[i]);
-    mailbox_submit(runs->mailbox);
     if (runs->pending == 0)
         finish(runs);
 }
 
-/* Ends the run that a session has had on a worker, if its command has written. */
+/* Ends the run that a session has had on a worker, if its command has written, or its wait
+ * for a barrier. */
 static struct session *take_back(struct command_runs *runs, struct session *session)
 {
     enum varve_status status = session->delivery.status;
+    if (session->outcome == COMMANDS_NEED_BARRIER)
+        work_end_barrier(&session->work, status);
     varve_batch_free(session->delivery.batch);
     session->delivery = (struct varve_write_request){0};
     if (session->is_joined && status == VARVE_OK)
@@ -216,7 +222,7 @@ struct session *command_runs_on_delivered(struct command_runs *runs,
         return take_back(runs, container_of(write, struct session, delivery));
     struct command_part *part = container_of(write, struct command_part, write);
     if (write->status == VARVE_WOULD_BLOCK) {
-        part->db = runs->transaction.db;
+        part->service = runs->loop->service;
         part->job.run = run_commit;
         part->job.priority = THREAD_JOB_HIGH;
         thread_pool_submit(runs->loop->service->workers, &part->job);
@@ -246,11 +252,12 @@ static void run_slice(struct thread_job *job)
         delivery->status = transaction_seal(transaction);
     if (transaction_write_count(transaction) > 0 && delivery->status == VARVE_OK) {
         delivery->batch = transaction->batch;
+        delivery->tries = transaction->conditions.size > 0 ? session->conflicts + 1 : 0;
         transaction->batch = NULL;
     }
     transaction_deinit(transaction);
     if (delivery->batch != NULL)
-        transaction_submit(transaction->db, delivery, WORK_ON_WORKER);
+        service_submit(service, delivery, WORK_ON_WORKER);
     else
         delivery->receiver->deliver(delivery->receiver, delivery);
 }

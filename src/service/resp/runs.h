@@ -25,7 +25,8 @@ struct command_part {
     struct varve_write_request write; /* owns its batch, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
-    struct varve_db *db; /* the store that `job` commits to */
+    unsigned conflicts;      /* the most that one of its members has had in a row */
+    struct service *service; /* for `job` */
     struct thread_job job;
 };
 
@@ -54,8 +55,8 @@ void command_runs_add(struct command_runs *runs, struct session *session);
 void command_runs_wait(struct command_runs *runs, struct session *session);
 
 /*
- * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this at
- * the end of each event loop iteration.
+ * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this and
+ * mailbox_submit at the end of each event loop iteration.
  */
 void command_runs_commit(struct command_runs *runs);
 /* Call it for each request that arrives in the mailbox. Returns the session that has come back from

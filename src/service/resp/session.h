@@ -86,6 +86,7 @@ struct session {
     struct access access;      /* valid unless the peer is a stranger */
     struct buf name;           /* owned: set by CLIENT SETNAME */
     bool wants_other_database; /* the last SELECT was refused, and so are commands on data */
+    bool is_readonly;          /* between READONLY and READWRITE: reads may be stale */
 
     /* input; unparsed commands begin at in_at */
     struct buf in;
@@ -121,7 +122,7 @@ struct session {
     struct session_progress progress;
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
-    /* while a worker uses the session */
+    /* while a worker uses the session, or it waits for a barrier */
     bool is_offloaded;
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */

@@ -54,7 +54,8 @@ static enum exchange_step handle_health(struct exchange *exchange)
     if (service_state(service) == SERVICE_READY)
         varve_stats_read(service_db(service), &stats);
     health_read(service, &stats, &health);
-    if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING)
+    if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING ||
+        health.state == HEALTH_CUT_OFF)
         exchange->response.retry_after_s = HEALTH_RETRY_S;
     return response_status(
         exchange, health_state_serves(health.state) ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
@@ -340,6 +341,12 @@ static enum exchange_step finish_discard(struct exchange *exchange, enum varve_s
 
 static enum exchange_step handle_discard(struct exchange *exchange)
 {
+    if (exchange->loop->service->cluster != NULL) {
+        (void)problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,
+                          "a node of a cluster discards nothing: stop it and empty its directory, "
+                          "and it fetches a peer's store");
+        return exchange_refuse(exchange);
+    }
     return exchange_work(exchange, THREAD_JOB_LOW, run_discard, finish_discard);
 }
 

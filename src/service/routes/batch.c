@@ -23,7 +23,7 @@
 
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
-    bool writes, reads, checks;
+    bool is_parsed, writes, reads, checks;
     unsigned conflicts; /* commits that failed because of reads only */
     bool has_begun;     /* this attempt has its snapshot and its checks */
     size_t done;        /* operations executed in this attempt */
@@ -109,6 +109,9 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
         status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
     if (status == VARVE_OK && (batch->reads || (batch->checks && !batch->writes)))
         status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
+    if (status == VARVE_OK && batch->writes && exchange->work.reads_stale)
+        return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
+                           "consistency=stale is for batches without writes");
     return status;
 }
 
@@ -116,7 +119,7 @@ static enum varve_status begin_attempt(struct transaction *transaction, struct b
 {
     enum varve_status status = batch->reads ? transaction_snapshot(transaction) : VARVE_OK;
     transaction->will_write = batch->writes;
-    batch->has_begun = true;
+    batch->has_begun = status == VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && batch->checks && i < batch->ops.count; i++) {
         const struct batch_op *op = &batch->ops.ops[i];
         if (op->kind == BATCH_CHECK)
@@ -151,8 +154,8 @@ static enum varve_status execute(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
     struct transaction *transaction = &exchange->transaction;
-    bool is_parsed = batch->has_begun || batch->conflicts > 0;
-    enum varve_status status = is_parsed ? VARVE_OK : parse(exchange, batch);
+    enum varve_status status = batch->is_parsed ? VARVE_OK : parse(exchange, batch);
+    batch->is_parsed = true;
     if (status != VARVE_OK)
         return status;
     if (!batch->has_begun)
@@ -257,6 +260,7 @@ static enum exchange_step commit(struct exchange *exchange, enum varve_status st
         return handle_conflict(exchange);
     if (status != VARVE_OK)
         return give_up(exchange);
+    exchange->wait.write.tries = batch->reads ? batch->conflicts + 1 : 0;
     return batch->writes ? exchange_commit(exchange, finish_batch)
                          : respond(exchange, exchange->transaction.revision);
 }
@@ -285,11 +289,12 @@ static enum exchange_step handle_batch(struct exchange *exchange)
     return exchange_execute(exchange, execute, commit);
 }
 
-static const char *const batch_params[] = {"sync", NULL};
+static const char *const batch_params[] = {"sync", "consistency", NULL};
 const struct route batch_route = {
     .meter = METER_BATCH,
     .scopes = TOKEN_READ | TOKEN_WRITE,
     .needs_store = true,
+    .may_be_stale = true,
     .takes_body = true,
     .needs_body = true,
     .params = batch_params,

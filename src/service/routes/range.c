@@ -179,6 +179,8 @@ const struct route range_route = {
     .meter = METER_RANGE,
     .scopes = TOKEN_READ,
     .needs_store = true,
+    .needs_barrier = true,
+    .may_be_stale = true,
     .prepare = prepare_range,
     .handle = handle_range,
 };

@@ -17,9 +17,9 @@
 #include "json/base64.h"
 
 static const char *const known_params[] = {
-    "start",  "start64",    "end",          "end64",     "after",     "after64",
-    "prefix", "prefix64",   "limit",        "reverse",   "keys_only", "encoding",
-    "cursor", "count_only", "skip_damaged", "delimiter", NULL,
+    "start",  "start64",    "end",          "end64",     "after",       "after64",
+    "prefix", "prefix64",   "limit",        "reverse",   "keys_only",   "encoding",
+    "cursor", "count_only", "skip_damaged", "delimiter", "consistency", NULL,
 };
 
 struct bounds_given {

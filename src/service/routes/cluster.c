@@ -1,0 +1,246 @@
+/*
+ * What a node tells of its cluster, and offers to its peers. GET /cluster is answered from memory,
+ * in every state. The files of a checkpoint are streams, so scanners read them, a chunk at a time.
+ */
+#include "service/routes/routes.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "cluster/checkpoints.h"
+#include "service/config/limits.h"
+#include "service/http/exchange.h"
+#include "service/http/stream.h"
+#include "json/json_writer.h"
+
+static const char *const no_params[] = {NULL};
+
+static struct cluster *cluster_of(const struct exchange *exchange)
+{
+    return exchange->loop->service->cluster;
+}
+
+/* All these routes concern all keys. */
+static enum varve_status prepare(struct exchange *exchange)
+{
+    const struct varve_slice open = {0};
+    enum varve_status status = exchange_admit(exchange, open, &open);
+    if (status == VARVE_OK && cluster_of(exchange) == NULL)
+        return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
+                           "this server is a single node, and belongs to no cluster");
+    return status;
+}
+
+static enum exchange_step respond_json(struct exchange *exchange, enum varve_status status)
+{
+    return status == VARVE_OK
+               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
+               : exchange_fail(exchange, status);
+}
+
+static enum exchange_step refuse(struct exchange *exchange, enum problem_code code,
+                                 const char *detail)
+{
+    (void)problem_set(&exchange->problem, code, "%s", detail);
+    return exchange_refuse(exchange);
+}
+
+/* GET /cluster */
+
+static void write_store(struct json_writer *w, struct varve_db *db)
+{
+    struct varve_stats stats;
+    char history[17];
+    varve_stats_read(db, &stats);
+    snprintf(history, sizeof history, "%016" PRIx64, stats.history);
+    json_member_text(w, "history", history);
+    json_member_uint(w, "revision", stats.revision);
+}
+
+static void write_nodes(struct json_writer *w, struct cluster *cluster)
+{
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    const size_t count = cluster_nodes(cluster, nodes);
+    json_write_name(w, "nodes");
+    json_write_array_begin(w);
+    for (const struct cluster_node *node = nodes; node < nodes + count; node++) {
+        json_write_object_begin(w);
+        json_member_text(w, "name", node->name);
+        json_member_text(w, "url", node->url);
+        json_member_text(w, "state", cluster_state_name(node->state));
+        json_member_uint(w, "version", node->version);
+        json_member_uint(w, "synced_version", node->synced_version);
+        json_member_uint(w, "seen_ms", node->seen_ms);
+        json_write_object_end(w);
+    }
+    json_write_array_end(w);
+}
+
+static enum exchange_step handle_cluster(struct exchange *exchange)
+{
+    struct service *service = exchange->loop->service;
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_text(&w, "cluster", service->config->cluster);
+    json_member_text(&w, "node", service->config->node_name);
+    json_member_text(&w, "state", cluster_state_name(cluster_state(service->cluster)));
+    if (service_db(service) != NULL)
+        write_store(&w, service_db(service));
+    write_nodes(&w, service->cluster);
+    json_write_object_end(&w);
+    return respond_json(exchange, json_writer_status(&w));
+}
+
+const struct route cluster_route = {
+    .meter = METER_CLUSTER,
+    .scopes = TOKEN_READ,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_cluster,
+};
+
+/* DELETE /admin/cluster/nodes/NAME */
+
+static void run_forget(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct varve_slice name = slice_skip(exchange->target.path, sizeof CLUSTER_FORGET_PATH - 1);
+    exchange_job_done(exchange, cluster_forget(cluster_of(exchange), name));
+}
+
+static enum exchange_step finish_forget(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_NOT_FOUND)
+        return refuse(exchange, PROBLEM_NOT_FOUND, "the cluster lists no node of this name");
+    if (status == VARVE_EXISTS)
+        return refuse(exchange, PROBLEM_CONFLICT,
+                      "the node was seen within the last 10 s; stop it first");
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_NO_CONTENT, NULL)
+                              : exchange_fail(exchange, status);
+}
+
+static enum exchange_step handle_forget(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_forget, finish_forget);
+}
+
+const struct route cluster_forget_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_forget,
+};
+
+/* POST /admin/cluster/checkpoint */
+
+static void run_checkpoint(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct varve_error error = {0};
+    enum varve_status status = checkpoints_create(cluster_checkpoints(cluster_of(exchange)),
+                                                  exchange->db, &exchange->response.body, &error);
+    if (status != VARVE_OK)
+        logger_print(exchange->loop->service->logger, VARVE_LOG_WARNING,
+                     "cannot make a checkpoint for a peer: %s: %s %s", varve_status_text(status),
+                     error.path, error.text);
+    exchange_job_done(exchange, status);
+}
+
+static enum exchange_step handle_checkpoint(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_checkpoint, respond_json);
+}
+
+const struct route cluster_checkpoint_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .needs_barrier = true,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_checkpoint,
+};
+
+/* GET /admin/cluster/checkpoint/ID/FILE */
+
+struct download {
+    int fd; /* -1: not open */
+    uint64_t left_bytes;
+};
+
+static void free_download(void *state)
+{
+    struct download *download = state;
+    if (download->fd >= 0)
+        close(download->fd);
+    free(download);
+}
+
+static void run_open(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct download *download = exchange->state;
+    struct varve_slice id = {0};
+    struct varve_slice name = slice_skip(exchange->target.path, sizeof CLUSTER_FILE_PATH - 1);
+    (void)slice_take_part(&name, '/', &id);
+    exchange_job_done(exchange, checkpoints_open_file(cluster_checkpoints(cluster_of(exchange)), id,
+                                                      name, &download->fd, &download->left_bytes));
+}
+
+static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
+{
+    struct download *download = exchange->state;
+    const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
+    if (wanted == 0)
+        return VARVE_END;
+    enum varve_status status = buf_reserve(chunk, wanted);
+    if (status != VARVE_OK)
+        return status;
+    const ssize_t size = read(download->fd, chunk->data, wanted);
+    if (size <= 0)
+        return size < 0 ? status_of_errno(errno) : status_raise(VARVE_CORRUPT);
+    chunk->size = (size_t)size;
+    download->left_bytes -= chunk->size;
+    return download->left_bytes > 0 ? VARVE_OK : VARVE_END;
+}
+
+static enum exchange_step send_file(struct exchange *exchange, enum varve_status status)
+{
+    const struct download *download = exchange->state;
+    if (status == VARVE_NOT_FOUND)
+        return refuse(exchange, PROBLEM_NOT_FOUND, "there is no such checkpoint, or no such file");
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (exchange->method != METHOD_HEAD && download->left_bytes > 0)
+        return stream_begin_bytes(exchange, read_chunk);
+    exchange->response.is_length_only = exchange->method == METHOD_HEAD;
+    exchange->response.length = download->left_bytes;
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
+}
+
+static enum exchange_step handle_file(struct exchange *exchange)
+{
+    struct download *download = malloc(sizeof *download);
+    if (download == NULL)
+        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
+    *download = (struct download){.fd = -1};
+    exchange->state = download;
+    exchange->free_state = free_download;
+    return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
+}
+
+const struct route cluster_file_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_file,
+};
