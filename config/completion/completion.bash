@@ -4,6 +4,8 @@ _varve_tool() {
     local words=
     if [ "$COMP_CWORD" = 1 ]; then
         words=$(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
+    elif [[ $COMP_CWORD = 2 && ${COMP_WORDS[1]} = cluster ]]; then
+        words=leave
     elif [[ $2 = -* ]]; then
         words=$(varve-tool --help | grep -F "  ${COMP_WORDS[1]} " | grep -o -e '--[a-z-]*')
     fi

@@ -8,6 +8,7 @@ if test $program = varve-tool
             complete -c varve-tool -n "__fish_seen_subcommand_from $name" -l $option
         end
     end
+    complete -c varve-tool -n 'test (commandline -opc)[-1] = cluster' -f -a leave
 else
     for option in ($program --help | string match -r '(?<=^  --)[a-z0-9-]+')
         complete -c $program -l $option

@@ -4,6 +4,8 @@ if [[ $service != varve-tool ]]; then
     _arguments -- '*-(dir|file)=*:path:_files'
 elif ((CURRENT == 2)); then
     compadd -- $(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
+elif ((CURRENT == 3)) && [[ $words[2] = cluster ]]; then
+    compadd leave
 elif [[ $PREFIX = -* ]]; then
     compadd -- $(varve-tool --help | grep -F "  $words[2] " | grep -o -e '--[a-z-]*')
 else

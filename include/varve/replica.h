@@ -95,7 +95,7 @@ struct varve_applied {
  * The caller fills `position` but for `running_hash`; its `time_ms` and `lead_ms` are the entry's,
  * or 0 if that has none. On success `position` is the store's new position.
  *
- * After a failure nothing is written. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
+ * After a failure nothing is applied. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
  * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CLOSED: see varve_interrupt.
  * After any other failure the replica cannot follow; VARVE_INVALID: the version is not the next
  * one, or a batch follows one that ends an entry.

@@ -8,12 +8,12 @@ fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'res
   'fix_checksums.c', '../unit/format/small_files.c',
   include_directories: fuzz_inc, dependencies: fuzz_deps)
 foreach name : ['batch', 'block', 'current', 'live', 'manifest', 'sstable', 'wal', 'store', 'body',
-    'target', 'headers', 'settings', 'commands', 'etcd']
+    'target', 'headers', 'settings', 'commands', 'etcd', 'entry', 'download']
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
       link_with: fuzz_lib, include_directories: fuzz_inc,
       link_args: get_option('fuzzer') ? '-fsanitize=fuzzer' : [],
-      dependencies: fuzz_deps + (name == 'store' ? [rig_dep] : [])),
+      dependencies: fuzz_deps + (name in ['store', 'entry'] ? [rig_dep] : [])),
     args: fs.exists('corpus' / name) ? files('corpus' / name) : [],
     suite: 'fuzz', env: test_env)
 endforeach

@@ -1,0 +1,265 @@
+/* What a replica does apart from staying equal to its peers (model/test_replicas.c). */
+#include <stdio.h>
+
+#include "engine/backup/backup.h"
+#include "engine/repair/repair.h"
+#include "full_disk_rig.h"
+#include "suite.h"
+
+#define S(text) varve_slice_str(text)
+#define WALL_MS ((uint64_t)1800000000000)
+
+static struct fixture f;
+static struct varve_batch *batch, *decoded;
+
+static void setup(void)
+{
+    fixture_init(&f);
+    shut(&f);
+    clock_take(f.env);
+    crash_env_set_wall_ms(f.crash, WALL_MS);
+    f.options.replica = true;
+    reopen(&f);
+    ck_ok(varve_replica_begin(f.db));
+    ck_ok(varve_batch_new(&batch));
+    ck_ok(varve_batch_new(&decoded));
+}
+
+static void teardown(void)
+{
+    varve_batch_free(batch);
+    varve_batch_free(decoded);
+    fixture_deinit(&f);
+}
+
+static struct varve_position position(void)
+{
+    struct varve_position applied = {0};
+    ck_assert(varve_replica_position(f.db, &applied, NULL));
+    return applied;
+}
+
+/* Applies an entry with the last batch that was proposed, or with none. */
+static enum varve_status entry_apply(uint64_t time_ms, int64_t lead_ms, size_t count)
+{
+    struct varve_position next = {position().version + 1, .time_ms = time_ms, .lead_ms = lead_ms};
+    struct varve_applied applied = {decoded};
+    enum varve_status status = varve_apply(f.db, &next, &applied, count);
+    return status == VARVE_OK && count > 0 ? applied.status : status;
+}
+
+static enum varve_status propose(void)
+{
+    struct varve_proposal proposal = {0};
+    enum varve_status status = varve_batch_encode(f.db, batch, &proposal);
+    if (status == VARVE_OK)
+        ck_ok(varve_batch_decode(decoded, proposal.bytes));
+    varve_batch_clear(batch);
+    return status == VARVE_OK ? entry_apply(0, 0, 1) : status;
+}
+
+static void put(const char *key, uint64_t ttl_ms)
+{
+    ck_ok(ttl_ms == 0 ? varve_batch_put(batch, S(key), S("v"))
+                      : varve_batch_put_expiring_ms(batch, S(key), S("v"),
+                                                    varve_expiry_after_ms(f.db, ttl_ms)));
+    ck_ok(propose());
+}
+
+static void second_pass(void)
+{
+    int64_t lead_ms = 0;
+    clock_us += 1000000;
+    crash_env_pass_ms(f.crash, 1000);
+    const uint64_t now_ms = varve_replica_clock_ms(f.db, &lead_ms);
+    ck_ok(entry_apply(now_ms, lead_ms, 0));
+    ck_ok(varve_replica_sync(f.db));
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+}
+
+static void plain_expect(const char *path, struct varve_stats before)
+{
+    struct varve_db *db = NULL;
+    ck_ok(db_open(path, &f.options, f.env, true, &db, NULL));
+    ck_assert(!varve_replica_position(db, NULL, NULL));
+    ck_assert_uint_ne(rig_stats(db).history, before.history);
+    ck_assert_uint_gt(rig_stats(db).revision, before.revision + ((uint64_t)1 << 40));
+    rig_expect(db, "a", "v");
+    rig_put(db, "b", "v", VARVE_SYNC_ON);
+    ck_ok(varve_close(db));
+}
+
+TEST(only_the_log_changes_a_replica)
+{
+    ck_status(varve_put(f.db, S("a"), S("v"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
+    ck_status(varve_apply(f.db, &(struct varve_position){2}, NULL, 0), VARVE_INVALID);
+    shut(&f);
+    f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    expect_refused(&f, VARVE_INVALID, "recovery_mode tail or strict", 0);
+    f.options.recovery_mode = VARVE_RECOVERY_TAIL;
+    f.options.replica = false;
+    expect_refused(&f, VARVE_INVALID, "varve-tool cluster leave", 0);
+}
+
+TEST(copies_are_plain_stores)
+{
+    put("a", 0);
+    ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
+    ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
+    ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
+    plain_expect("/checkpoint", rig_stats(f.db));
+    plain_expect("/restored", rig_stats(f.db));
+}
+
+static void finding_ignore(void *context, const struct finding *finding, const char *line)
+{
+}
+
+TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
+{
+    struct repair_result result;
+    put("a", 0);
+    const struct varve_stats before = rig_stats(f.db);
+    die(&f);
+    if (_i == 0) {
+        ck_ok(db_replica_leave(RIG_STORE, f.env, NULL));
+    } else {
+        ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));
+        ck_ok(store_repair(f.env, RIG_STORE,
+                           &(struct repair_options){REPAIR_LOSSLESS, finding_ignore}, &result,
+                           NULL));
+    }
+    power_cut(&f, CRASH_CUT_NONE);
+    plain_expect(RIG_STORE, before);
+    ck_status(db_replica_leave(RIG_STORE, f.env, NULL), VARVE_INVALID);
+}
+
+TEST(a_replay_finds_what_expired_after_the_synced_position)
+{
+    put("a", 1000);
+    ck_ok(varve_flush(f.db, true));
+    ck_ok(entry_apply(WALL_MS + 5000, 0, 0));
+    rig_expect(f.db, "a", NULL);
+    ck_ok(varve_compact(f.db, true));
+    power_cut(&f, CRASH_CUT_NONE);
+    crash_env_pass_ms(f.crash, 100000);
+    reopen(&f);
+    ck_assert_uint_eq(position().version, 1);
+    rig_expect(f.db, "a", "v");
+}
+
+TEST(an_idle_replica_collects_expired_keys_and_keeps_its_log_short)
+{
+    char key[32];
+    f.options.changes_keep_ms = 60000;
+    shut(&f);
+    reopen(&f);
+    for (unsigned i = 0; i < 3000; i++) {
+        key_make(key, i);
+        put(key, 2000);
+    }
+    ck_ok(varve_flush(f.db, true));
+    for (unsigned i = 0; i < 5000; i++)
+        second_pass();
+    ck_assert(core_is_idle(&f.db->core));
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", NULL), 0);
+    ck_assert_uint_le(files_find(&f, RIG_STORE, ".wal", NULL), 3);
+    ck_assert_uint_lt(f.db->wal.writer.offset, 200 * 1000);
+}
+
+TEST(deletes_pass_on_a_full_disk)
+{
+    char key[32], value[VALUE_BYTES + 1];
+    enum varve_status status = VARVE_OK;
+    crash_env_set_capacity(f.crash, DISK_BYTES);
+    for (unsigned i = 0; status == VARVE_OK; i++) {
+        key_make(key, i);
+        value_make(value, i);
+        ck_ok(varve_batch_put(batch, S(key), S(value)));
+        status = propose();
+    }
+    ck_status(status, VARVE_NO_SPACE);
+    key_make(key, 0);
+    ck_ok(varve_batch_delete(batch, S(key)));
+    ck_ok(propose());
+    ck_ok(varve_replica_sync(f.db));
+    rig_expect(f.db, key, NULL);
+}
+
+TEST(the_limit_on_range_tombstones_applies_before_proposing)
+{
+    const struct varve_snapshot *snapshot = NULL;
+    char start[32], end[32];
+    enum varve_status status = VARVE_OK;
+    for (unsigned i = 0; i < 300; i++) {
+        snprintf(start, sizeof start, "m%u", i);
+        put(start, 0);
+    }
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    for (unsigned i = 0; status == VARVE_OK && i < 2000; i++) {
+        snprintf(start, sizeof start, "a%u", i);
+        snprintf(end, sizeof end, "z%u", i);
+        ck_ok(varve_batch_delete_range(batch, S(start), S(end)));
+        status = propose();
+    }
+    ck_status(status, VARVE_BUSY);
+    ck_ok(entry_apply(0, 0, 1)); /* as if a peer had proposed it */
+    ck_assert_uint_gt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX);
+    varve_snapshot_release(f.db, snapshot);
+    power_cut(&f, CRASH_CUT_ALL);
+    reopen(&f);
+    rig_expect(f.db, "m0", NULL);
+}
+
+TEST(setting_the_wall_clock_expires_nothing_and_leads_converge)
+{
+    put("a", 10000);
+    crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
+    second_pass();
+    rig_expect(f.db, "a", "v");
+    ck_assert_int_eq(position().lead_ms, -3600000);
+    ck_ok(entry_apply(position().time_ms, -3599990, 0)); /* a peer with the same wall clock */
+    ck_ok(entry_apply(position().time_ms, -3600020, 0));
+    ck_ok(entry_apply(position().time_ms, 0, 0)); /* one with another */
+    second_pass();
+    ck_assert_int_eq(position().lead_ms, -3599990);
+
+    int64_t lead_ms = 0;
+    const uint64_t stored_ms = position().time_ms;
+    power_cut(&f, CRASH_CUT_NONE);
+    crash_env_pass_ms(f.crash, 5000);
+    reopen(&f);
+    ck_assert_uint_eq(position().time_ms, stored_ms);
+    varve_replica_clock_resume(f.db);
+    ck_assert_uint_eq(varve_replica_clock_ms(f.db, &lead_ms), stored_ms + 5010);
+    ck_assert_int_eq(lead_ms, -3599990);
+}
+
+TEST(a_follower_resumes_after_a_power_cut)
+{
+    struct varve_changes *changes = NULL;
+    struct varve_change change = {0};
+    put("a", 0);
+    ck_ok(varve_flush(f.db, true));
+    second_pass();
+    put("b", 0);
+    power_cut(&f, CRASH_CUT_NONE);
+    reopen(&f);
+    put("b", 0);
+    second_pass();
+    put("c", 0);
+    for (uint64_t since = 0; since < 3; since++) {
+        ck_ok(varve_changes_open(
+            f.db, &(struct varve_changes_options){.has_since = true, .since = since}, &changes));
+        ck_ok(varve_changes_next(changes, &change));
+        ck_assert_uint_eq(change.revision, since + 1);
+        ck_assert_int_eq(change.key.data[0], 'a' + (int)since);
+        varve_changes_close(changes);
+    }
+}
+
+int main(void)
+{
+    return suite_run(setup, teardown);
+}

@@ -1,0 +1,238 @@
+/* A node fetches from a peer that serves its checkpoints on a socket, honestly or not. */
+#include <arpa/inet.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/sendfile.h>
+#include <unistd.h>
+
+#include <varve/varve.h>
+
+#include "cluster/checkpoints.h"
+#include "cluster/fetch.h"
+#include "must.h"
+#include "os/env.h"
+#include "suite.h"
+#include "tmpdir.h"
+
+#define S(text) varve_slice_str(text)
+#define TABLE_BYTES 200000u
+
+enum lie { HONEST, SHORT_FILE, LONG_FILE, OTHER_BYTES, SILENCE };
+
+static struct {
+    struct tmpdir dir;
+    char data_dir[300], new_dir[300], url[40];
+    struct varve_db *db;
+    struct checkpoints checkpoints;
+    int listener;
+    pthread_t thread;
+    _Atomic int lie;            /* about the manifest, which comes last */
+    _Atomic(const char *) list; /* replaces the true one */
+    atomic_bool stops;
+    _Atomic uint64_t bytes;
+    struct fetch fetch;
+} peer;
+
+static void file_send(int fd, const char *id, const char *name)
+{
+    static const char zeros[4096];
+    const enum lie lie = name[0] == 'm' ? peer.lie : HONEST;
+    int file = -1;
+    uint64_t bytes = 0;
+    if (checkpoints_open_file(&peer.checkpoints, S(id), S(name), &file, &bytes) != VARVE_OK)
+        return;
+    bytes += (uint64_t)((lie == LONG_FILE) - (lie == SHORT_FILE));
+    dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %" PRIu64 "\r\n\r\n",
+            bytes);
+    if (lie == SILENCE) {
+        peer.stops = true;
+        (void)!read(fd, &(char){0}, 1);
+    } else if (lie == LONG_FILE || lie == OTHER_BYTES) {
+        (void)!write(fd, zeros, bytes);
+    } else {
+        must(sendfile(fd, file, NULL, bytes) == (ssize_t)bytes);
+    }
+    close(file);
+}
+
+static void *serve(void *unused)
+{
+    for (int fd = 0; (fd = accept(peer.listener, NULL, NULL)) >= 0; close(fd)) {
+        char request[1024] = "", id[40], name[40];
+        struct buf json = {0};
+        must(read(fd, request, sizeof request - 1) > 0);
+        if (sscanf(request, "GET /admin/cluster/checkpoint/%39[^/]/%39s", id, name) == 2) {
+            file_send(fd, id, name);
+            continue;
+        }
+        checkpoints_tend(&peer.checkpoints, UINT64_MAX);
+        must_ok(peer.list != NULL ? buf_append_slice(&json, S(peer.list))
+                                  : checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
+        dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n%.*s", (int)json.size, json.data);
+        buf_deinit(&json);
+    }
+    return NULL;
+}
+
+static enum varve_status store_open(const char *path, bool creates, struct varve_db **ret_db)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    options.replica = true;
+    options.create_if_missing = creates;
+    options.compression = options.compression_bottom = VARVE_COMPRESSION_NONE;
+    return varve_open(path, &options, ret_db, NULL);
+}
+
+static void setup(void)
+{
+    static const struct log log;
+    static const char value[TABLE_BYTES];
+    struct sockaddr_in address = {AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    struct varve_stats stats;
+
+    memset(&peer, 0, sizeof peer);
+    tmpdir_make(&peer.dir);
+    strcpy(peer.data_dir, tmpdir_path(&peer.dir, "peer"));
+    strcpy(peer.new_dir, tmpdir_path(&peer.dir, "new"));
+    ck_ok(store_open(peer.data_dir, true, &peer.db));
+    ck_ok(varve_put(peer.db, S("a"), varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL));
+    ck_ok(varve_replica_begin(peer.db));
+    ck_ok(varve_apply(peer.db, &(struct varve_position){1}, NULL, 0));
+    checkpoints_init(&peer.checkpoints, peer.data_dir, &log);
+    peer.listener = socket(AF_INET, SOCK_STREAM, 0);
+    must(bind(peer.listener, (void *)&address, sizeof address) == 0 &&
+         listen(peer.listener, 4) == 0);
+    must(getsockname(peer.listener, (void *)&address, &(socklen_t){sizeof address}) == 0);
+    snprintf(peer.url, sizeof peer.url, "http://127.0.0.1:%u", ntohs(address.sin_port));
+    ck_ok(thread_start(&peer.thread, serve, NULL));
+    varve_stats_read(peer.db, &stats);
+    peer.fetch =
+        (struct fetch){peer.url, "", "", peer.new_dir, stats.history, &peer.stops, &peer.bytes};
+}
+
+static void teardown(void)
+{
+    shutdown(peer.listener, SHUT_RDWR);
+    pthread_join(peer.thread, NULL);
+    close(peer.listener);
+    checkpoints_deinit(&peer.checkpoints);
+    ck_ok(varve_close(peer.db));
+    ck_ok(varve_destroy(peer.data_dir, NULL));
+    ck_assert_int_ne(access(peer.data_dir, F_OK), 0);
+    tmpdir_remove(&peer.dir);
+}
+
+/* Fetches the store, and returns whether its table had to be downloaded. */
+static bool fetch_and_check(void)
+{
+    struct varve_error error = {0};
+    struct varve_db *db = NULL;
+    struct varve_position position = {0};
+    struct varve_value value = {0};
+
+    ck_status(store_open(peer.new_dir, false, &db), VARVE_NOT_FOUND);
+    peer.bytes = 0;
+    ck_assert_msg(fetch_store(&peer.fetch, &error) == VARVE_OK, "%s", error.text);
+    ck_ok(store_open(peer.new_dir, false, &db));
+    ck_status(fetch_store(&peer.fetch, NULL), VARVE_LOCKED);
+    ck_assert(varve_replica_position(db, &position, NULL) && position.version == 1);
+    ck_ok(varve_get(db, S("a"), NULL, &value));
+    ck_assert(value.revision == 1 && value.data.size == TABLE_BYTES);
+    varve_value_release(&value);
+    ck_ok(varve_close(db));
+    ck_status(fetch_store(&peer.fetch, NULL), VARVE_INVALID);
+    return peer.bytes > TABLE_BYTES;
+}
+
+static enum varve_status table_damage(void *context, const char *name)
+{
+    char path[400];
+    snprintf(path, sizeof path, "%s/%s", peer.new_dir, name);
+    FILE *file = strstr(name, ".sst") != NULL ? fopen(path, "r+") : NULL;
+    if (file != NULL)
+        must(fseek(file, 1000, SEEK_SET) == 0 && fputc(1, file) == 1 && fclose(file) == 0);
+    return VARVE_OK;
+}
+
+TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
+{
+    struct varve_db *db = NULL;
+    ck_ok(fetch_probe(&peer.fetch, NULL));
+    ck_assert(fetch_and_check());
+    ck_ok(fetch_discard_store(peer.new_dir, NULL));
+    ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);
+    ck_assert(!fetch_and_check());
+    ck_ok(fetch_discard_store(peer.new_dir, NULL));
+    ck_ok(env_list(env_posix(), peer.new_dir, table_damage, NULL));
+    ck_assert(fetch_and_check());
+}
+
+TEST_LOOP(a_failed_fetch_leaves_no_store_and_is_continued, SHORT_FILE, SILENCE + 1)
+{
+    peer.lie = _i;
+    ck_status(fetch_store(&peer.fetch, NULL), _i == SILENCE ? VARVE_CLOSED : VARVE_CORRUPT);
+    peer.lie = HONEST;
+    peer.stops = false;
+    ck_assert(!fetch_and_check());
+}
+
+TEST(another_history_is_refused)
+{
+    peer.fetch.history++;
+    ck_status(fetch_store(&peer.fetch, NULL), VARVE_CORRUPT);
+    peer.fetch.history--;
+    (void)fetch_and_check();
+}
+
+#define FILE_OF(name, bytes) "{\"name\":\"" name "\",\"bytes\":" bytes ",\"crc32c\":0}"
+#define LIST_WITH(file)                                                                            \
+    "{\"id\":\"x\",\"files\":[" FILE_OF("CURRENT", "1") "," FILE_OF("manifest-000001",             \
+                                                                    "1") "," file "]}"
+
+TEST(hostile_lists_are_refused)
+{
+    static const char *const lists[] = {"",
+                                        "{\"id\":\"x\",\"files\":[]}",
+                                        LIST_WITH(FILE_OF("../000001.sst", "1")),
+                                        LIST_WITH(FILE_OF("LOCK", "1")),
+                                        LIST_WITH(FILE_OF("CURRENT", "1")),
+                                        LIST_WITH(FILE_OF("000001.sst", "-1"))};
+    for (size_t i = 0; i < COUNT_OF(lists); i++) {
+        peer.list = lists[i];
+        ck_status(fetch_store(&peer.fetch, NULL), VARVE_CORRUPT);
+    }
+    peer.list = LIST_WITH(FILE_OF("000001.sst", "9223372036854775807"));
+    ck_status(fetch_store(&peer.fetch, NULL), VARVE_NO_SPACE);
+}
+
+TEST(checkpoints_are_few_and_do_not_last)
+{
+    struct checkpoints *all = &peer.checkpoints;
+    struct buf json = {0};
+    char id[CHECKPOINT_ID_BYTES];
+    uint64_t bytes = 0;
+    int fd = -1;
+
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        ck_ok(checkpoints_create(all, peer.db, &json, NULL));
+        all->mu.slots[i].used_ms += 3600000; /* however slow the machine is */
+    }
+    ck_status(checkpoints_create(all, peer.db, &json, NULL), VARVE_BUSY);
+    buf_deinit(&json);
+    strcpy(id, all->mu.slots[0].id);
+    ck_status(checkpoints_open_file(all, S(id), S("LOCK"), &fd, &bytes), VARVE_NOT_FOUND);
+    ck_status(checkpoints_open_file(all, S(""), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
+    checkpoints_tend(all, all->mu.slots[0].used_ms + CHECKPOINT_UNUSED_MS);
+    ck_ok(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes));
+    close(fd);
+    checkpoints_tend(all, all->mu.slots[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
+    ck_status(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
+    ck_ok(checkpoints_clear(peer.data_dir)); /* as the next process would */
+    ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);
+}
+
+int main(void)
+{
+    return suite_run(setup, teardown);
+}
