@@ -96,6 +96,7 @@ struct varve_change {
     bool more; /* its commit has further changes; otherwise `revision` is a position */
     struct varve_slice key, end, value;
     uint64_t expires_at_ms; /* of a put, in Unix milliseconds; 0: never */
+    size_t read_bytes;      /* how much of the log the call has searched */
 };
 
 /* Returns the next change. The changes of a commit, applied in order, give its result. May read

@@ -27,7 +27,7 @@ FOLDERS = {
     'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
                'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
     'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
-                'http', 'routes'],
+                'feed', 'http', 'routes'],
     'programs': ['common', 'bench', 'cli', 'tool'],
 }
 # Folders that a folder may not use, although they stand before it.
@@ -39,6 +39,7 @@ APART = {
     'service/message': {'resp', 'net', 'metrics'},
     'service/body': {'resp', 'net', 'metrics'},
     'service/scan': {'resp', 'net', 'metrics'},
+    'service/feed': {'resp', 'net', 'metrics'},
     'service/http': {'resp'},
     'service/routes': {'resp'},
     'programs/cli': {'bench'},
@@ -101,6 +102,8 @@ OWNED_CALLS = [
      'writes and barriers leave by service_submit()'),
     ('service', r'\bvarve_(?:get\w*|snapshot_acquire|iterator_new)\s*\(',
      'src/service/core/transaction.c', 'keys are read through a transaction'),
+    ('service', r'\bvarve_(?:changes_(?:open|next\w*|snapshot)|watch_(?:open|arm))\s*\(',
+     'src/service/core/transaction.c', 'keys are followed through a transaction'),
 ]
 
 # The patterns are written so that none matches its own source text.

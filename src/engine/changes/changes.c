@@ -214,7 +214,8 @@ static enum varve_status changes_next(struct varve_changes *changes, bool must_n
             break;
         if (searched >= SEARCH_BYTES) {
             *ret_change = (struct varve_change){.kind = VARVE_CHANGE_PROGRESS,
-                                                .revision = follower->position};
+                                                .revision = follower->position,
+                                                .read_bytes = searched};
             return VARVE_OK;
         }
         if (wal_frame_next_batch(&changes->rest, &batch) == VARVE_OK) {
@@ -236,6 +237,7 @@ static enum varve_status changes_next(struct varve_changes *changes, bool must_n
     *ret_change = change_of(changes, &changes->ahead);
     ahead_find(changes);
     ret_change->more = changes->has_ahead;
+    ret_change->read_bytes = searched;
     return VARVE_OK;
 }
 

@@ -151,6 +151,35 @@ enum varve_status json_response_key(struct buf *out, struct varve_slice key, siz
     return json_writer_status(&w);
 }
 
+static struct json_stamp stamp_of(const struct varve_change *change)
+{
+    return (struct json_stamp){change->revision, change->expires_at_ms};
+}
+
+enum varve_status json_response_change(struct buf *out, const struct varve_change *change)
+{
+    static const char *const ops[] = {[VARVE_CHANGE_PUT] = "put",
+                                      [VARVE_CHANGE_DELETE] = "delete",
+                                      [VARVE_CHANGE_DELETE_RANGE] = "delete_range"};
+    struct json_writer w;
+    json_writer_init(&w, out);
+    json_write_object_begin(&w);
+    json_member_text(&w, "op", ops[change->kind]);
+    if (change->kind != VARVE_CHANGE_DELETE_RANGE)
+        write_key(&w, change->key);
+    else if (change->key.size > 0)
+        write_bytes(&w, "start", "start64", change->key);
+    if (change->end.size > 0)
+        write_bytes(&w, "end", "end64", change->end);
+    if (change->kind == VARVE_CHANGE_PUT)
+        json_member_uint(&w, "size", change->value.size);
+    write_stamp(&w, stamp_of(change));
+    if (change->more)
+        json_member_bool(&w, "more", true);
+    json_write_object_end(&w);
+    return json_writer_status(&w);
+}
+
 static void write_truncated(struct json_writer *w, struct varve_slice next_cursor)
 {
     json_member_bool(w, "truncated", next_cursor.size > 0);
@@ -260,6 +289,14 @@ void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,
     };
 }
 
+void json_item_parts_init_change(struct json_item_parts *parts, const struct varve_change *change,
+                                 enum value_encoding encoding)
+{
+    json_item_parts_init(parts, change->key, change->value, encoding, stamp_of(change));
+    parts->is_change = true;
+    parts->more = change->more;
+}
+
 static void write_value_part(struct json_writer *w, struct json_item_parts *parts, size_t room)
 {
     size_t rest = parts->value.size - parts->done;
@@ -288,6 +325,8 @@ enum varve_status json_item_parts_write(struct json_item_parts *parts, struct bu
     json_writer_resume(&w, out, parts->begun);
     if (!parts->begun) {
         json_write_object_begin(&w);
+        if (parts->is_change)
+            json_member_text(&w, "op", "put");
         write_key(&w, parts->key);
         json_write_name(&w, "value");
         if (parts->encoding == VALUE_JSON)
@@ -304,6 +343,8 @@ enum varve_status json_item_parts_write(struct json_item_parts *parts, struct bu
             json_write_string_end(&w);
         write_encoding(&w, parts->encoding);
         write_stamp(&w, parts->stamp);
+        if (parts->more)
+            json_member_bool(&w, "more", true);
         json_write_object_end(&w);
         parts->complete = true;
     }

@@ -9,6 +9,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <varve/changes.h>
 #include <varve/slice.h>
 
 #include "base/buf.h"
@@ -43,6 +44,11 @@ MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve
 MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
                                                size_t value_bytes, struct json_stamp stamp);
 
+/* {"op":…,"key":…,"revision":…,"more":true}: a change of the feed. A range deletion has "start" and
+ * "end" in place of "key", and a put has the members of json_response_key. */
+MUST_CHECK enum varve_status json_response_change(struct buf *out,
+                                                  const struct varve_change *change);
+
 /* A page of a scan while it is built: call json_page_begin, add the items, then call json_page_end.
  * If an item would make the page exceed LIMIT_RANGE_PAGE_BYTES, the add functions leave it out and
  * return VARVE_END. The first item is always added. */
@@ -74,12 +80,16 @@ struct json_item_parts {
     struct varve_slice key, value; /* borrowed until `complete` */
     enum value_encoding encoding;
     struct json_stamp stamp;
-    size_t done; /* bytes of the value that were written */
+    size_t done;          /* bytes of the value that were written */
+    bool is_change, more; /* it has the members "op" and "more" of the feed */
     bool begun, complete;
 };
 void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,
                           struct varve_slice value, enum value_encoding encoding,
                           struct json_stamp stamp);
+/* The same for a put of the feed, with its value. */
+void json_item_parts_init_change(struct json_item_parts *parts, const struct varve_change *change,
+                                 enum value_encoding encoding);
 #define JSON_ITEM_PART_BYTES_MIN (32u << 10) /* upper bound of an item's size without its value */
 /* Appends the next part of the item, at most `room` bytes. `room` must be at least
  * JSON_ITEM_PART_BYTES_MIN. Sets `parts->complete` after the last part. */

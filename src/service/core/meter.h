@@ -57,6 +57,7 @@ enum request_method {
     X(KEY, "/kv/:key")                                                                             \
     X(RANGE, "/kv/range")                                                                          \
     X(BATCH, "/kv/batch")                                                                          \
+    X(CHANGES, "/changes")                                                                         \
     X(HEALTH, "/health")                                                                           \
     X(STATS, "/stats")                                                                             \
     X(METRICS, "/metrics")                                                                         \
@@ -99,6 +100,7 @@ enum meter_op {
     X(405)                                                                                         \
     X(406)                                                                                         \
     X(409)                                                                                         \
+    X(410)                                                                                         \
     X(411)                                                                                         \
     X(412)                                                                                         \
     X(413)                                                                                         \
@@ -149,6 +151,8 @@ struct meter {
     _Atomic uint64_t connections_accepted, connections_refused, connections_timed_out;
     _Atomic uint64_t denials[METER_DENIAL_COUNT];
     _Atomic uint64_t streams_started, stream_items;
+    _Atomic uint64_t changes_sent, waits_refused;
+    _Atomic uint64_t followers_lost; /* streams that fell behind the log that is kept */
     _Atomic uint64_t scans_cut[CANCEL_REASON_COUNT]; /* cancelled scans, by reason */
     _Atomic uint64_t deferred[METER_OP_COUNT];       /* reads that ran on a worker */
     struct histogram latency_us[METER_OP_COUNT];

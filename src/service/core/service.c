@@ -152,6 +152,16 @@ void service_end_scan(struct service *service, bool is_stream)
                               memory_order_relaxed);
 }
 
+bool service_begin_waiting(struct service *service, size_t limit)
+{
+    return add_within(&service->waiting, 0, 1, limit, false);
+}
+
+void service_end_waiting(struct service *service)
+{
+    atomic_fetch_sub_explicit(&service->waiting, 1, memory_order_relaxed);
+}
+
 uint64_t service_clock_us(void)
 {
     struct timespec now = {0};

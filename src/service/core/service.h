@@ -79,6 +79,7 @@ struct service {
     _Atomic size_t clients;             /* those of them that count towards max_connections */
     _Atomic size_t scans;               /* running long scans: counts and multi-step pages */
     _Atomic size_t streams;             /* running streams */
+    _Atomic size_t waiting;             /* followers, long polls and reads that wait */
     _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
     _Atomic size_t body_bytes_max;      /* limit for body_bytes, from the settings */
     _Atomic size_t response_bytes;      /* bytes reserved for large responses */
@@ -148,6 +149,15 @@ void service_release_response(struct service *service, struct share *share);
 /* Registers another scan or stream. Returns false if `limit` of them are running already. */
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit);
 void service_end_scan(struct service *service, bool is_stream);
+
+/* The same for requests that wait for a change. They leave a quarter of the connections to others,
+ * such as the writers for whom they wait. */
+bool service_begin_waiting(struct service *service, size_t limit);
+void service_end_waiting(struct service *service);
+static inline size_t service_waiting_max(size_t connections_max)
+{
+    return connections_max * 3 / 4;
+}
 
 /* Milliseconds and microseconds of the monotonic clock. */
 uint64_t service_clock_ms(void);

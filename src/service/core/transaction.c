@@ -442,6 +442,58 @@ enum varve_status transaction_iterate(struct transaction *transaction,
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
 }
 
+/* Following */
+
+static enum varve_status admit_interest(struct work *work, const struct varve_interest *interest)
+{
+    return transaction_admit(work, interest->start, interest->one_key ? NULL : &interest->end);
+}
+
+enum varve_status transaction_follow(struct transaction *transaction,
+                                     struct varve_changes_options options,
+                                     struct varve_changes **ret_changes)
+{
+    enum varve_status status = admit_interest(transaction->work, &options.interest);
+    options.must_not_wait = transaction->work->place == WORK_ON_LOOP;
+    return status == VARVE_OK ? varve_changes_open(transaction->db, &options, ret_changes) : status;
+}
+
+enum varve_status transaction_follow_snapshot(struct transaction *transaction,
+                                              struct varve_changes *changes)
+{
+    enum varve_status status = varve_changes_snapshot(changes, &transaction->snapshot);
+    if (status == VARVE_OK)
+        transaction->revision = varve_snapshot_revision(transaction->snapshot);
+    return status;
+}
+
+enum varve_status transaction_next_change(struct transaction *transaction,
+                                          struct varve_changes *changes,
+                                          struct varve_change *ret_change)
+{
+    struct work *work = transaction->work;
+    if (work_is_cancelled(work))
+        return VARVE_CLOSED;
+    enum varve_status status = work->place == WORK_ON_LOOP
+                                   ? varve_changes_next_cached(changes, ret_change)
+                                   : varve_changes_next(changes, ret_change);
+    if (status == VARVE_OK)
+        work_charge(work, WORK_ENTRY_BYTES + ret_change->read_bytes);
+    return status;
+}
+
+enum varve_status transaction_watch(struct transaction *transaction,
+                                    const struct varve_interest *interest,
+                                    struct varve_watch **watch)
+{
+    enum varve_status status = admit_interest(transaction->work, interest);
+    if (status == VARVE_OK && *watch == NULL)
+        return varve_watch_open(transaction->db, interest, watch);
+    if (status == VARVE_OK)
+        varve_watch_arm(*watch);
+    return status;
+}
+
 /* Committing */
 
 bool transaction_condition_held(const struct transaction *transaction, size_t index,

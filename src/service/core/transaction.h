@@ -15,6 +15,7 @@
 #include <stdint.h>
 
 #include <varve/async.h>
+#include <varve/changes.h>
 #include <varve/iterator.h>
 
 #include "base/buf.h"
@@ -105,6 +106,25 @@ MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,
                                                  const struct varve_iterator_options *options,
                                                  struct varve_iterator **ret_iterator);
+
+/* Following. The follower or watch may outlive the transaction. */
+
+/* Like varve_changes_open, which must not wait on an event loop. */
+MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
+                                                struct varve_changes_options options,
+                                                struct varve_changes **ret_changes);
+/* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
+MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
+                                                         struct varve_changes *changes);
+/* Like varve_changes_next, or _next_cached on an event loop. VARVE_CLOSED: the work has been
+ * cancelled. */
+MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
+                                                     struct varve_changes *changes,
+                                                     struct varve_change *ret_change);
+/* Arms `*watch`, or opens it with varve_watch_open if it is NULL. */
+MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
+                                               const struct varve_interest *interest,
+                                               struct varve_watch **watch);
 
 /* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY. */
 

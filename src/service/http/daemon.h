@@ -51,6 +51,7 @@ struct http_loop {
     size_t exchanges;      /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
     size_t spare_exchange_count;
+    _Atomic int end_of_waits; /* any thread: 1 + the code of http_end_waits; 0: none is pending */
 };
 
 static inline struct http_loop *http_loop_of(struct event_loop *loop)

@@ -97,6 +97,36 @@ enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice s
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 
+enum varve_status exchange_new_scan(struct exchange *exchange)
+{
+    enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
+    if (status != VARVE_OK)
+        return problem_set_status(&exchange->problem, status);
+    exchange->scan->slots = exchange->loop->settings->config.max_streams;
+    return VARVE_OK;
+}
+
+enum varve_status exchange_take_slot(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    bool is_stream = exchange->range_form == RANGE_STREAM;
+    if (!scan->is_slotted && !service_begin_scan(exchange->loop->service, is_stream, scan->slots))
+        return problem_set(&exchange->problem, PROBLEM_BUSY, "the limit of %zu %s is reached",
+                           scan->slots, is_stream ? "streams" : "long scans");
+    scan->is_slotted = true;
+    return VARVE_OK;
+}
+
+void exchange_end_scan(struct exchange *exchange)
+{
+    if (exchange->scan == NULL)
+        return;
+    if (exchange->scan->is_slotted)
+        service_end_scan(exchange->loop->service, exchange->range_form == RANGE_STREAM);
+    scan_free(exchange->scan);
+    exchange->scan = NULL;
+}
+
 enum varve_status exchange_read_sync(struct exchange *exchange)
 {
     static const char name[] = "sync";
@@ -128,9 +158,16 @@ enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key
 
 static void wait(struct exchange *exchange, exchange_then_fn *then)
 {
-    exchange->phase = EXCHANGE_WAITING;
+    if (exchange->phase != EXCHANGE_ANSWERED)
+        exchange->phase = EXCHANGE_WAITING;
     exchange->then = then;
     request_wait_offload(exchange->loop, &exchange->wait);
+}
+
+void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
+{
+    wait(exchange, then);
+    request_wait_suspend(&exchange->wait);
 }
 
 /* Submits the write from a worker, which may block. After a successful submission the exchange
@@ -185,8 +222,7 @@ enum exchange_step exchange_handle(struct exchange *exchange)
 enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
                                  void (*run)(struct thread_job *job), exchange_then_fn *then)
 {
-    wait(exchange, then);
-    request_wait_suspend(&exchange->wait);
+    exchange_suspend(exchange, then);
     exchange->job.run = run;
     exchange->job.priority = priority;
     thread_pool_submit(exchange->loop->service->workers, &exchange->job);
@@ -253,9 +289,8 @@ static void hand_to_scanner(struct exchange *exchange, void (*run)(struct thread
 enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
                                  exchange_then_fn *then)
 {
-    wait(exchange, then);
     exchange->peer->is_scan = true;
-    request_wait_suspend(&exchange->wait);
+    exchange_suspend(exchange, then);
     hand_to_scanner(exchange, run);
     return EXCHANGE_WAITS;
 }
@@ -342,6 +377,9 @@ struct exchange *exchange_take(struct event_loop *loop)
 /* Frees what belongs to a single request. */
 static void end_request(struct exchange *exchange)
 {
+    varve_watch_close(exchange->sleeper.watch);
+    if (exchange->sleeper.is_admitted)
+        service_end_waiting(exchange->loop->service);
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
     json_results_deinit(&exchange->results);
@@ -371,14 +409,16 @@ static void buf_recycle(struct buf *buf)
         buf_deinit(buf);
 }
 
-static void end_scan(struct exchange *exchange)
+void exchange_forget_response(struct exchange *exchange)
 {
-    if (exchange->scan == NULL)
-        return;
-    if (exchange->scan->is_slotted)
-        service_end_scan(exchange->loop->service, exchange->range_form == RANGE_STREAM);
-    scan_free(exchange->scan);
-    exchange->scan = NULL;
+    exchange_end_scan(exchange);
+    service_release_response(exchange->loop->service, &exchange->response_share);
+    varve_value_release(&exchange->response.pinned);
+    buf_deinit(&exchange->response.body);
+    exchange->response = (struct response){0};
+    exchange->has_problem = exchange->needs_worker = false;
+    exchange->work.read_bytes = 0;
+    exchange->work.has_barrier = false;
 }
 
 void exchange_put_back(struct exchange *exchange)
@@ -389,7 +429,7 @@ void exchange_put_back(struct exchange *exchange)
     exchange_release_body(exchange);
     varve_value_release(&exchange->response.pinned);
     service_release_response(loop->service, &exchange->response_share);
-    end_scan(exchange);
+    exchange_end_scan(exchange);
     end_request(exchange);
     if (http->spare_exchange_count >= SPARE_EXCHANGES_MAX) {
         exchange_free(exchange);

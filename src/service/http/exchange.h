@@ -64,7 +64,8 @@ struct response {
     enum entity_form tag_form;
     uint64_t page_hash;
     bool nosniff;
-    bool streams;           /* the body is produced by the exchange's scan */
+    bool streams;           /* the body is produced while it is sent */
+    bool is_live;           /* a proxy must neither keep it nor hold it back */
     unsigned retry_after_s; /* 0: none */
 };
 
@@ -78,12 +79,24 @@ static inline struct varve_slice response_bytes(const struct response *response)
 struct stream {
     /* Fills an empty chunk, like scan_fill. Runs on a scanner. */
     enum varve_status (*fill)(struct exchange *exchange, struct buf *chunk);
-    struct buf chunks[2]; /* owned; a scanner fills the one that is not being sent */
-    unsigned sending;     /* index of the chunk that is being sent */
-    size_t sent;          /* bytes of that chunk that have been sent */
-    bool has_next;        /* the other chunk is ready to be sent */
-    bool ended;           /* the scan has finished or failed; it fills no more chunks */
-    uint64_t items;       /* items scanned so far, and already counted in the metrics */
+    struct buf chunks[2];      /* owned; a scanner fills the one that is not being sent */
+    unsigned sending;          /* index of the chunk that is being sent */
+    size_t sent;               /* bytes of that chunk that have been sent */
+    bool has_next;             /* the other chunk is ready to be sent */
+    bool ended;                /* the scan has finished or failed; it fills no more chunks */
+    uint64_t items;            /* items scanned so far, and already counted in the metrics */
+    exchange_then_fn *produce; /* of stream_follow; NULL: `fill` is used */
+};
+
+/* The state of a request that may sleep (service/http/sleep.h). */
+struct sleeper {
+    _Atomic int state;
+    bool is_admitted; /* counts towards service->waiting */
+    bool is_ended;    /* by http_end_waits */
+    enum problem_code end_code;
+    uint64_t until_ms;         /* the end of `wait`, by service_clock_ms; 0: it does not wait */
+    uint64_t since_us;         /* when its last sleep began */
+    struct varve_watch *watch; /* owned: of a waiting read */
 };
 
 /* The part of a handler that uses `transaction`. After VARVE_WOULD_BLOCK it is called again, on a
@@ -138,9 +151,10 @@ struct exchange {
     void *state; /* owned: state of the handler; may be NULL */
     void (*free_state)(void *state);
     enum range_form range_form;
-    struct scan *scan;    /* owned; for GET /kv/range */
-    struct stream stream; /* state of the response if it is a stream */
-    bool waits_for_job;   /* wait for the end of a flush or compaction, not only for its start */
+    struct scan *scan;      /* owned; for GET /kv/range */
+    struct stream stream;   /* state of the response if it is a stream */
+    uint64_t expires_at_ms; /* of the value that GET has found; 0: never */
+    bool waits_for_job;     /* wait for the end of a flush or compaction, not only for its start */
     bool accepts_data_loss;
     struct varve_slice job_start, job_end; /* range of a compaction; empty: no bound */
 
@@ -153,6 +167,7 @@ struct exchange {
     bool needs_worker; /* the task is too long for the event loop */
     struct work work;
     struct thread_job job;
+    struct sleeper sleeper;
 
     /* the response */
     bool varies_by_accept;
@@ -164,11 +179,20 @@ struct exchange {
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
 
+/* Whether the response is a stream with an end. The feed's is counted and logged when it begins. */
+static inline bool exchange_streams_scan(const struct exchange *exchange)
+{
+    return exchange->response.streams && exchange->stream.produce == NULL;
+}
+
 /* Returns the revision of the commit that the exchange has waited for. */
 static inline uint64_t exchange_revision(const struct exchange *exchange)
 {
     return exchange->wait.write.revision;
 }
+
+/* Undoes what a read has set and frees what it holds, so that exchange_handle can read again. */
+void exchange_forget_response(struct exchange *exchange);
 
 /* Sets the response's status and type. Handlers append its body to response.body. */
 enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
@@ -202,6 +226,14 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
 MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
                                             const struct varve_slice *end);
 
+/* Creates the exchange's scan. On failure the problem is set. */
+MUST_CHECK enum varve_status exchange_new_scan(struct exchange *exchange);
+/* Acquires a slot for long scans or streams, as `range_form` says. On failure the problem is set.
+ * For the thread that currently uses the exchange. */
+MUST_CHECK enum varve_status exchange_take_slot(struct exchange *exchange);
+/* Frees the scan, if there is one, and its slot. It must have no iterator. */
+void exchange_end_scan(struct exchange *exchange);
+
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
 
@@ -233,6 +265,8 @@ enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_prio
  * the job to service->scanners again or calls exchange_job_done. */
 enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
                                  exchange_then_fn *then);
+/* Waits until somebody calls exchange_job_done. */
+void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the job itself sets the response or the problem. */
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status);
 

@@ -21,6 +21,7 @@
 #include "service/http/exchange.h"
 #include "service/http/request.h"
 #include "service/http/response.h"
+#include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/http/wire.h"
 
@@ -218,7 +219,7 @@ static void release(struct exchange *exchange, enum lifecycle_step step)
 static void cancel_scan(struct exchange *exchange)
 {
     cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
-    if (exchange->response.streams)
+    if (exchange_streams_scan(exchange))
         meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->work.cancel)], 1);
 }
 
@@ -231,8 +232,9 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     http_loop_of(loop)->has_moved = true;
     if (done == NULL)
         return;
-    if (done->response.streams)
+    if (exchange_streams_scan(done))
         response_record(done);
+    event_loop_unwatch(loop, done->peer);
     /* Data that arrives after the idle phase begins counts as the next request. */
     connection_enter(done->peer, CONNECTION_IDLE, precise_now_us(loop) / 1000);
     http_connection_of(done->peer)->request = NULL;
@@ -248,9 +250,57 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
 {
     struct exchange *exchange = container_of(request, struct exchange, wait.write);
     enum lifecycle_step step = request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
-    if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange->phase == EXCHANGE_ANSWERED)
+    sleep_on_delivered(exchange);
+    if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
         stream_on_filled(exchange);
     release(exchange, step);
+}
+
+/* Requests that sleep */
+
+static void on_alarm(struct connection *peer)
+{
+    sleep_wake(http_connection_of(peer)->request);
+}
+
+/* A socket is watched during its handshake, and for the end of a client whose request may sleep. */
+static void on_event(struct event_loop *loop, struct connection *peer, uint32_t events)
+{
+    struct exchange *exchange = http_connection_of(peer)->request;
+    if (exchange == NULL) {
+        daemon_resume_handshake(loop, peer, events);
+        return;
+    }
+    cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
+    sleep_wake(exchange);
+}
+
+void http_end_waits(struct event_loop *loop, enum problem_code code)
+{
+    atomic_store(&http_loop_of(loop)->end_of_waits, 1 + (int)code);
+    mailbox_signal(&loop->mailbox);
+}
+
+static void end_waits(struct event_loop *loop, enum problem_code code)
+{
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        struct exchange *exchange = http_connection_of(c)->request;
+        if (exchange == NULL)
+            continue;
+        exchange->sleeper.is_ended = true;
+        exchange->sleeper.end_code = code;
+        sleep_wake(exchange);
+    }
+}
+
+/* The protocol */
+
+static bool serve(struct event_loop *loop)
+{
+    _Atomic int *end = &http_loop_of(loop)->end_of_waits;
+    if (atomic_load_explicit(end, memory_order_relaxed) != 0)
+        end_waits(loop, (enum problem_code)(atomic_exchange(end, 0) - 1));
+    return daemon_run(loop);
 }
 
 static enum varve_status init(struct event_loop *loop)
@@ -273,7 +323,8 @@ const struct protocol http_protocol = {
     .init = init,
     .deinit = deinit,
     .on_accept = daemon_add,
-    .on_event = daemon_resume_handshake,
+    .on_event = on_event,
     .on_delivered = on_delivered,
-    .serve = daemon_run,
+    .serve = serve,
+    .on_alarm = on_alarm,
 };

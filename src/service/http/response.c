@@ -80,6 +80,8 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
             add_header(out, "Content-Type", response->content_type)) &&
            (!response->has_revision || add_revision_headers(out, response)) &&
            (!response->nosniff || add_header(out, "X-Content-Type-Options", "nosniff")) &&
+           (!response->is_live || (add_header(out, "Cache-Control", "no-store") &&
+                                   add_header(out, "X-Accel-Buffering", "no"))) &&
            add_retry_after(out, response->retry_after_s) &&
            (!exchange->has_problem || exchange->problem.allow == NULL ||
             add_header(out, "Allow", exchange->problem.allow)) &&
@@ -230,7 +232,8 @@ void response_record(struct exchange *exchange)
         .bytes_in = exchange->body_seen,
         .bytes_out = sends_body(exchange) ? exchange->peer->response_bytes : 0,
         .duration_us = duration_us,
-        .is_scan = exchange->scan != NULL && exchange->range_form != RANGE_PAGE,
+        .is_scan = exchange->scan != NULL && exchange->range_form != RANGE_PAGE &&
+                   exchange->stream.produce == NULL,
     };
     meter_record(&loop->meter, &event);
     if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
@@ -254,7 +257,8 @@ static void enter_response(struct exchange *exchange)
     if (!exchange->response.streams)
         peer->cancel = NULL;
     if (exchange->response.streams)
-        connection_enter(peer, CONNECTION_STREAM, now_ms);
+        connection_enter(
+            peer, exchange_streams_scan(exchange) ? CONNECTION_STREAM : CONNECTION_FOLLOW, now_ms);
     else if (exchange->response_share.bytes > 0)
         connection_enter_charged_response(peer, now_ms);
     else
@@ -281,7 +285,7 @@ static enum MHD_Result queue_response(struct exchange *exchange)
         exchange->phase = EXCHANGE_ANSWERED;
         enter_response(exchange);
         exchange->peer->response_bytes = response_bytes(response).size;
-        if (!response->streams)
+        if (!exchange_streams_scan(exchange))
             response_record(exchange);
     }
     return result;

@@ -1,5 +1,5 @@
 /*
- * A stream has two chunks: one is sent while a scanner fills the other. If the next chunk is not
+ * A scan has two chunks: one is sent while a scanner fills the other. If the next chunk is not
  * ready in time, the connection is suspended until it is. If both are full, no scanner works for
  * the stream. So a stream needs the memory of two chunks and runs at the speed of the scanner or
  * the client, whichever is slower.
@@ -105,9 +105,57 @@ enum exchange_step stream_begin_bytes(struct exchange *exchange,
     return exchange_scan(exchange, run_fill, finish_first);
 }
 
+enum exchange_step stream_follow(struct exchange *exchange, const char *content_type,
+                                 exchange_then_fn *produce)
+{
+    exchange->stream.produce = produce;
+    exchange->then = NULL;
+    exchange->response.streams = true;
+    return exchange_respond(exchange, HTTP_OK, content_type);
+}
+
+static ssize_t take_bytes(struct exchange *exchange, char *buffer, size_t size)
+{
+    struct stream *stream = &exchange->stream;
+    const struct buf *chunk = stream_chunk(exchange);
+    size_t rest = chunk->size - stream->sent;
+    size = size < rest ? size : rest;
+    memcpy(buffer, chunk->data + stream->sent, size);
+    stream->sent += size;
+    exchange->peer->response_bytes += size;
+    return (ssize_t)size;
+}
+
+/* `exchange->then` is set from the beginning of a wait until its result has been used. */
+static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t size)
+{
+    struct stream *stream = &exchange->stream;
+    exchange_then_fn *then = exchange->then;
+    enum exchange_step step = EXCHANGE_DONE;
+    if (exchange->wait.life.offloaded)
+        return 0;
+    exchange->then = NULL;
+    if (then != NULL) {
+        step = then(exchange, exchange->wait.write.status);
+    } else if (stream->sent == stream_chunk(exchange)->size) {
+        if (stream->ended)
+            return STREAM_END;
+        buf_clear(stream_chunk(exchange));
+        stream->sent = 0;
+        step = stream->produce(exchange, VARVE_OK);
+    }
+    if (step != EXCHANGE_DONE)
+        return step == EXCHANGE_WAITS ? 0 : STREAM_CUT;
+    const ssize_t bytes = take_bytes(exchange, buffer, size);
+    meter_add(&exchange->loop->meter.bytes_out, (uint64_t)bytes);
+    return bytes;
+}
+
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
+    if (stream->produce != NULL)
+        return read_followed(exchange, buffer, size);
     if (cancel_get(&exchange->work.cancel) != CANCEL_NONE)
         return STREAM_CUT;
     if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
@@ -117,13 +165,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
         request_wait_suspend(&exchange->wait);
         return 0;
     }
-    const struct buf *chunk = &stream->chunks[stream->sending];
-    size_t rest = chunk->size - stream->sent;
-    size = size < rest ? size : rest;
-    memcpy(buffer, chunk->data + stream->sent, size);
-    stream->sent += size;
-    exchange->peer->response_bytes += size;
-    return (ssize_t)size;
+    return take_bytes(exchange, buffer, size);
 }
 
 void stream_on_filled(struct exchange *exchange)

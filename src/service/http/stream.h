@@ -1,6 +1,6 @@
 /*
- * service/http/stream.h: a response that is produced while it is sent: the items of a scan, as
- * NDJSON. service/scan/scan.h reads the items from the store. For the event loop's thread only.
+ * service/http/stream.h: a response that is produced while it is sent: the items of a scan as
+ * NDJSON, or the change feed. It does not read the store. For the event loop's thread only.
  */
 #ifndef SERVICE_HTTP_STREAM_H
 #define SERVICE_HTTP_STREAM_H
@@ -17,6 +17,18 @@ enum exchange_step stream_begin(struct exchange *exchange);
 enum exchange_step stream_begin_bytes(struct exchange *exchange,
                                       enum varve_status (*fill)(struct exchange *exchange,
                                                                 struct buf *chunk));
+
+/* Responds with a stream that has no time limit, and begins with the text in stream_chunk. Whenever
+ * that has been sent, it is emptied and `produce` is called with VARVE_OK. It puts at least a byte
+ * there (EXCHANGE_DONE), waits as a handler does, or cuts the stream (EXCHANGE_DROPS). With the
+ * last chunk it sets `stream.ended`. */
+enum exchange_step stream_follow(struct exchange *exchange, const char *content_type,
+                                 exchange_then_fn *produce);
+
+static inline struct buf *stream_chunk(struct exchange *exchange)
+{
+    return &exchange->stream.chunks[exchange->stream.sending];
+}
 
 #define STREAM_END (-1) /* the stream is complete */
 #define STREAM_CUT (-2) /* the scan was cancelled: close the connection */

@@ -61,6 +61,7 @@ bool header_is_token(struct varve_slice text);
     X(CONTENT_DIGEST, "Content-Digest", false)                                                     \
     X(REPR_DIGEST, "Repr-Digest", false)                                                           \
     X(DIGEST, "Digest", false)                                                                     \
+    X(LAST_EVENT_ID, "Last-Event-ID", true)                                                        \
     X(CONNECTION, "Connection", false)                                                             \
     X(USER_AGENT, "User-Agent", false) /* ignored, but sent with most requests */
 

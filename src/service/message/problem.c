@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "service/config/limits.h"
+#include "json/digits.h"
 #include "json/json_writer.h"
 
 struct problem_kind {
@@ -87,7 +88,7 @@ enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_co
     return status_of(code);
 }
 
-static enum problem_code code_of(enum varve_status status)
+enum problem_code problem_code_of(enum varve_status status)
 {
     switch (status) {
     case VARVE_NOT_FOUND:
@@ -125,10 +126,12 @@ static enum problem_code code_of(enum varve_status status)
         return PROBLEM_INSUFFICIENT_SCOPE;
     case VARVE_CLOSED:
         return PROBLEM_DRAINING;
+    case VARVE_HISTORY_GONE:
+        return PROBLEM_HISTORY_GONE;
+    case VARVE_HISTORY_CHANGED:
+        return PROBLEM_HISTORY_CHANGED;
     case VARVE_OK:
     case VARVE_END:
-    case VARVE_HISTORY_GONE:
-    case VARVE_HISTORY_CHANGED:
     case VARVE_UNSUPPORTED:
         break;
     }
@@ -145,12 +148,14 @@ static const char *detail_of(enum varve_status status)
         return "a store file cannot be read or written; if this persists, see the server log";
     if (status == VARVE_DENIED)
         return "the token is for a prefix, and this request concerns other keys";
+    if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
+        return "the changes after this position cannot be sent; begin again with initial=true";
     return varve_status_text(status);
 }
 
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status)
 {
-    struct problem fresh = {.code = code_of(status)};
+    struct problem fresh = {.code = problem_code_of(status)};
     if (status == VARVE_DENIED)
         fresh.challenge = PROBLEM_CHALLENGE ", error=\"insufficient_scope\"";
     snprintf(fresh.detail, sizeof fresh.detail, "%s", detail_of(status));
@@ -276,6 +281,12 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
         write_errors(&w, problem);
     if (problem->has_current_revision)
         json_member_uint(&w, "current_revision", problem->current_revision);
+    if (problem->history != 0) {
+        char history[HEX_DIGITS_ALL + 1] = "";
+        hex_digits_write(problem->history, history);
+        json_member_text(&w, "history", history);
+        json_member_uint(&w, "oldest_revision", problem->oldest_revision);
+    }
     if (problem->failed_ops.size > 0)
         write_failed_ops(&w, problem);
     json_write_object_end(&w);

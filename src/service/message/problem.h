@@ -36,6 +36,8 @@
     X(NOT_ACCEPTABLE, "not_acceptable", 406, false, 0, "No representation satisfies Accept")       \
     X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
+    X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
+    X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position is not of this store")      \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \
     X(PRECONDITION_FAILED, "precondition_failed", 412, false, 0, "A condition does not hold")      \
     X(BODY_TOO_LARGE, "body_too_large", 413, true, 0, "The body is too large")                     \
@@ -94,8 +96,9 @@ struct problem {
     struct problem_error *errors; /* owned */
     size_t error_count;
     bool has_current_revision;
-    uint64_t current_revision; /* 0: the key is absent */
-    struct buf failed_ops;     /* owned: an array of struct problem_failed_op */
+    uint64_t current_revision;         /* 0: the key is absent */
+    uint64_t history, oldest_revision; /* of a 410; `history` is 0 otherwise */
+    struct buf failed_ops;             /* owned: an array of struct problem_failed_op */
 };
 
 /* Accepts a zeroed struct. */
@@ -113,6 +116,7 @@ enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_co
                                     uint64_t limit, uint64_t actual, const char *format, ...)
     PRINTF_LIKE(5, 6);
 
+enum problem_code problem_code_of(enum varve_status status); /* for a failure of the store */
 /* Sets code and detail for a failure of the store. Returns `status`. */
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status);
 

@@ -355,7 +355,7 @@ enum varve_status query_get_bool(const struct query *query, const char *name, bo
     return VARVE_OK;
 }
 
-static bool parse_uint(struct varve_slice text, uint64_t *ret_number)
+bool decimal_parse(struct varve_slice text, uint64_t *ret_number)
 {
     uint64_t number = 0;
     for (size_t i = 0; i < text.size; i++) {
@@ -375,7 +375,7 @@ enum varve_status query_get_uint(const struct query *query, const char *name, ui
     if (param == NULL)
         return VARVE_OK;
     uint64_t number = 0;
-    if (!parse_uint(param->value, &number) || number < min || number > max)
+    if (!decimal_parse(param->value, &number) || number < min || number > max)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "the query parameter \"%s\" must be a number from %" PRIu64
                            " to %" PRIu64,

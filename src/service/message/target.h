@@ -68,6 +68,9 @@ void query_deinit(struct query *query); /* accepts a zeroed struct */
 MUST_CHECK enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *decoded,
                                             struct varve_slice *ret);
 
+/* Returns false unless the text is only digits, and their number has at most 64 bits. */
+bool decimal_parse(struct varve_slice text, uint64_t *ret_number);
+
 /* Splits and decodes the text after the '?'. Borrows `raw` until query_deinit. Duplicate parameters
  * are refused, empty ones (`a=1&&b=2`) are ignored. `query` must be zeroed. */
 MUST_CHECK enum varve_status query_parse(struct query *query, struct varve_slice raw,

@@ -25,6 +25,7 @@ struct metrics {
     struct { /* copied from the service and its settings */
         uint64_t started_at, uptime_seconds, http_threads, connections, connections_limit;
         uint64_t body_bytes_used, response_bytes_used, response_bytes_limit, responses_refused;
+        uint64_t waiting, waiting_limit;
         uint64_t scans, streams, scans_limit, reloads, reloads_failed, log_lines_dropped;
         uint64_t disk_size_bytes, disk_free_bytes;
     } server;

@@ -45,6 +45,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->is_extended = false;
     connection->is_charged = false;
     connection->acked_ms = 0;
+    connection->taken_bytes = 0;
     connection->starved = false;
     connection->lag_ms = 0;
     connection->busy_lag_ms = 0;
@@ -108,18 +109,23 @@ static struct tcp_view read_tcp_state(const struct connection *connection, uint6
     };
 }
 
+/* Returns how many bytes in the kernel's send queue the client has not acknowledged. */
+static uint64_t unsent_bytes(const struct connection *connection)
+{
+    int unsent = 0;
+    return ioctl(connection->fd, TIOCOUTQ, &unsent) == 0 && unsent > 0 ? (uint64_t)unsent : 0;
+}
+
 /*
  * Records where this response begins in the TCP stream, so that bytes of earlier responses that are
  * still in the kernel's send queue do not count as its progress.
  */
 void connection_enter_charged_response(struct connection *connection, uint64_t now_ms)
 {
-    int unsent = 0;
     connection_enter(connection, CONNECTION_RESPONSE, now_ms);
     connection->is_charged = true;
-    if (ioctl(connection->fd, TIOCOUTQ, &unsent) != 0 || unsent < 0)
-        unsent = 0;
-    connection->acked_before = read_tcp_state(connection, 0).acked_bytes + (uint64_t)unsent;
+    const uint64_t unsent = unsent_bytes(connection);
+    connection->acked_before = read_tcp_state(connection, 0).acked_bytes + unsent;
 }
 
 void connection_describe(const struct connection *connection,
@@ -282,6 +288,7 @@ enum connection_verdict connection_check(struct connection *connection,
         return check_body(connection, config, age_ms);
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
+    case CONNECTION_FOLLOW:
     case CONNECTION_HALF_CLOSED:
         return CONNECTION_STAYS;
     case CONNECTION_RESPONSE:
@@ -343,12 +350,32 @@ static enum cancel_reason check_stream(struct connection *connection,
     return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 
+/* A follower only has to read. One that has taken all it was sent costs no system call. */
+static enum cancel_reason check_follower(struct connection *connection,
+                                         const struct service_config *config, uint64_t now_ms)
+{
+    if (connection->taken_bytes == connection->response_bytes || unsent_bytes(connection) == 0) {
+        connection->taken_bytes = connection->response_bytes;
+        connection->acked_ms = 0;
+        return CANCEL_NONE;
+    }
+    struct tcp_view view = read_tcp_state(connection, 0);
+    if (!view.is_tcp)
+        view.acked_bytes = connection->response_bytes;
+    return response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms ? CANCEL_STUCK
+                                                                                : CANCEL_NONE;
+}
+
 enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
                                          const struct shortage *shortage)
 {
     const uint64_t age_ms = phase_age_ms(connection, now_ms);
     if (connection->cancel == NULL || connection->phase < CONNECTION_WORK)
+        return CANCEL_NONE;
+    if (connection->phase == CONNECTION_FOLLOW)
+        return check_follower(connection, config, now_ms);
+    if (connection->alarm_ms != 0)
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)
         return CANCEL_TIMED_OUT;

@@ -24,6 +24,7 @@ enum connection_phase {
     CONNECTION_WORK,        /* the request is complete, its response is not ready */
     CONNECTION_RESPONSE,    /* the response is being sent */
     CONNECTION_STREAM,      /* the response is being sent while it is produced */
+    CONNECTION_FOLLOW,      /* the same, but the response has no end, and may be silent for long */
     CONNECTION_HALF_CLOSED, /* the protocol is done with it, and further input is discarded */
 };
 
@@ -48,6 +49,7 @@ struct connection {
     struct token token;   /* the last valid one; zeroed for a stranger, and if none is needed */
 
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
+    uint64_t alarm_ms;   /* when its request, which sleeps, wakes at the latest; 0: it is awake */
     enum connection_phase phase;
     uint64_t since_ms;   /* when the phase began */
     bool is_scan;        /* WORK: it is cancelled as soon as the client closes its sending side */
@@ -57,9 +59,10 @@ struct connection {
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
     uint64_t acked_bytes;    /* RESPONSE, STREAM: total bytes that the client has acknowledged */
-    uint64_t acked_ms;  /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
-    bool starved;       /* STREAM: there is no data to send yet */
-    uint64_t looked_ms; /* STREAM: when it was last checked; HALF_CLOSED: its last input */
+    uint64_t acked_ms; /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
+    uint64_t taken_bytes; /* FOLLOW: response_bytes when the client last had all of them */
+    bool starved;         /* STREAM: there is no data to send yet */
+    uint64_t looked_ms;   /* STREAM: when it was last checked; HALF_CLOSED: its last input */
     /* STREAM: how far the client lags behind body_min_rate and response_min_rate, respectively */
     int64_t lag_ms, busy_lag_ms;
 };

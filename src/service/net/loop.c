@@ -5,7 +5,7 @@
  *   2. accept new connections;
  *   3. take what the store and the workers have delivered;
  *   4. let the protocol serve each ready connection once;
- *   5. twice a second, check all deadlines;
+ *   5. ring the alarms that are due, and twice a second check all deadlines;
  *   6. during a shutdown, shut the connections that are idle.
  *
  * The loop never frees a protocol's connection. It shuts the socket down, which is an event, and
@@ -24,12 +24,14 @@
 
 #include <varve/db.h>
 
+#include "base/minmax.h"
 #include "service/config/shares.h"
 #include "service/net/listener.h"
 
 #define EVENTS_MAX 256
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
+#define ALARM_STEP_MS 20u
 #define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
 #define ACCEPTS_MAX 16u
@@ -218,6 +220,29 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
         uncount_connection(loop);
 }
 
+/*
+ * Alarms. They ring at multiples of ALARM_STEP_MS, so however many there are, the loop looks
+ * through its connections at most that often, and keeps no order among them.
+ */
+
+void event_loop_set_alarm(struct event_loop *loop, struct connection *connection, uint64_t at_ms)
+{
+    connection->alarm_ms = at_ms;
+    loop->alarm_ms =
+        min_u64(loop->alarm_ms, (at_ms + ALARM_STEP_MS - 1) / ALARM_STEP_MS * ALARM_STEP_MS);
+}
+
+static void ring_alarms(struct event_loop *loop)
+{
+    loop->alarm_ms = UINT64_MAX;
+    for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
+        if (c->alarm_ms > loop->now_ms)
+            event_loop_set_alarm(loop, c, c->alarm_ms);
+        else if (c->alarm_ms != 0)
+            loop->protocol->on_alarm(c);
+    }
+}
+
 /* Tokens. */
 
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
@@ -259,6 +284,8 @@ static void revoke_tokens(struct event_loop *loop)
             continue;
         if (c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_REVOKED);
+        if (c->alarm_ms != 0)
+            event_loop_set_alarm(loop, c, loop->now_ms);
         event_loop_forget_token(
             loop, c,
             c->phase >= CONNECTION_BODY ? REVOKED_MS : loop->settings->config.header_timeout_ms);
@@ -405,7 +432,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
     if (reason != CANCEL_NONE) {
         cancel_set(connection->cancel, reason);
         shortage->of_streams = false; /* each tick cancels at most one stream to free a slot */
-        if (connection->phase == CONNECTION_STREAM)
+        if (connection->phase == CONNECTION_STREAM || connection->phase == CONNECTION_FOLLOW)
             connection_shut(connection);
     }
     if (connection->is_stranger && connection->cancel == NULL)
@@ -491,12 +518,15 @@ static void *run(void *context)
         take_events(loop, timeout_ms);
         mailbox_take(&loop->mailbox, on_delivered, loop);
         const bool has_more = loop->protocol->serve(loop);
+        if (loop->now_ms >= loop->alarm_ms)
+            ring_alarms(loop);
         if (loop->now_ms - loop->ticked_ms >= CONNECTION_CHECK_MS)
             tick(loop);
         const uint64_t until_ms = atomic_load_explicit(&loop->drain_until_ms, memory_order_acquire);
         if (until_ms != 0 && drain(loop, until_ms))
             break;
         timeout_ms = has_more ? 0 : until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
+        timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
     }
     report_left_out(loop, UINT64_MAX);
     return NULL;

@@ -47,6 +47,8 @@ struct protocol {
     bool (*serve)(struct event_loop *loop);
     /* Called for each connection twice a second. It must not remove any connection. May be NULL. */
     void (*on_tick)(struct event_loop *loop, struct connection *connection);
+    /* Wakes the connection's request (event_loop_set_alarm). NULL if the protocol sets no alarm. */
+    void (*on_alarm)(struct connection *connection);
 };
 
 struct event_loop {
@@ -78,6 +80,7 @@ struct event_loop {
     struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
+    uint64_t alarm_ms;       /* no connection's alarm is due before */
     uint64_t refused_before; /* service->responses_refused at the last tick */
 };
 
@@ -137,6 +140,11 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
  * token is only logged for a request that `is_admin`. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
                       enum meter_denial denial, bool is_admin, struct logger_audit line);
+
+/* Has `on_alarm` called within 20 ms after `at_ms`, or when the connection's token is revoked.
+ * Until the protocol clears `connection->alarm_ms`, no time limit applies to the connection's work,
+ * and the protocol has to watch for its end. */
+void event_loop_set_alarm(struct event_loop *loop, struct connection *connection, uint64_t at_ms);
 
 /* Has `on_event` called for the socket's epoll `events`, until event_loop_unwatch or
  * event_loop_remove. Returns false if the kernel has no memory for that. */

@@ -11,8 +11,8 @@
 #include "service/routes/routes.h"
 
 #include "service/body/json_response.h"
-#include "service/config/settings.h"
 #include "service/http/exchange.h"
+#include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/message/headers.h"
 #include "service/scan/range_query.h"
@@ -26,6 +26,8 @@ static enum varve_status prepare_range(struct exchange *exchange)
     bool counts = false;
     enum varve_status status =
         query_get_bool(&exchange->target.query, "count_only", &counts, &exchange->problem);
+    if (status == VARVE_OK)
+        status = sleep_read_wait(exchange);
     if (status != VARVE_OK)
         return status;
     status = exchange_choose_type(exchange, types, counts ? 1 : 2, &choice);
@@ -35,32 +37,21 @@ static enum varve_status prepare_range(struct exchange *exchange)
     return status;
 }
 
-/* Acquires a slot for long scans. On failure the problem is set. Only the thread that currently
- * uses the exchange may call this. */
-static enum varve_status take_slot(struct exchange *exchange)
-{
-    struct scan *scan = exchange->scan;
-    bool is_stream = exchange->range_form == RANGE_STREAM;
-    if (!scan->is_slotted && !service_begin_scan(exchange->loop->service, is_stream, scan->slots))
-        return problem_set(&exchange->problem, PROBLEM_BUSY, "the limit of %zu %s is reached",
-                           scan->slots, is_stream ? "streams" : "long scans");
-    scan->is_slotted = true;
-    return VARVE_OK;
-}
-
 /* Creates the exchange's scan. On failure the problem is set. */
 static enum varve_status begin_scan(struct exchange *exchange)
 {
-    enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
+    enum varve_status status = exchange_new_scan(exchange);
     if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
-    exchange->scan->slots = exchange->loop->settings->config.max_streams;
+        return status;
     struct range_query *range = &exchange->scan->range;
     status =
         range_query_parse(range, &exchange->target.query, exchange->range_form, &exchange->problem);
     if (status == VARVE_OK) /* HEAD may end without an iterator */
         status = exchange_admit(exchange, range->start, &range->end);
-    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? take_slot(exchange) : status;
+    if (status == VARVE_OK && !range->none)
+        status = sleep_watch(exchange, range->start, &range->end);
+    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? exchange_take_slot(exchange)
+                                                                    : status;
 }
 
 static void run_again(struct exchange *exchange)
@@ -82,7 +73,7 @@ static void run_count(struct thread_job *job)
  * the problem is set. */
 static enum varve_status hold_page(struct exchange *exchange)
 {
-    enum varve_status status = take_slot(exchange);
+    enum varve_status status = exchange_take_slot(exchange);
     if (status == VARVE_OK)
         status = exchange_reserve_response(exchange, exchange->response.body.size);
     if (status != VARVE_OK) {
@@ -116,12 +107,13 @@ static enum exchange_step respond_page(struct exchange *exchange)
     response->tag_form = ENTITY_PAGE;
     response->page_hash = exchange->scan->page_hash;
     enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
-    if (status == VARVE_OK)
-        return exchange_respond(exchange, HTTP_OK, type);
-    if (status != VARVE_CONFLICT)
+    if (status != VARVE_OK && status != VARVE_CONFLICT)
         return exchange_refuse(exchange);
-    buf_clear(&response->body);
-    return exchange_respond(exchange, HTTP_NOT_MODIFIED, type);
+    if (status == VARVE_CONFLICT)
+        buf_clear(&response->body);
+    (void)exchange_respond(exchange, status == VARVE_OK ? HTTP_OK : HTTP_NOT_MODIFIED, type);
+    return sleep_or_respond(exchange, exchange->scan->page.count == 0,
+                            exchange->scan->expires_at_ms);
 }
 
 /* Continues a count or page request on the event loop after its scan has ended. */

@@ -17,9 +17,9 @@
 #include "json/base64.h"
 
 static const char *const known_params[] = {
-    "start",  "start64",    "end",          "end64",     "after",       "after64",
-    "prefix", "prefix64",   "limit",        "reverse",   "keys_only",   "encoding",
-    "cursor", "count_only", "skip_damaged", "delimiter", "consistency", NULL,
+    "start",        "start64",   "end",         "end64",     "after",    "after64", "prefix",
+    "prefix64",     "limit",     "reverse",     "keys_only", "encoding", "cursor",  "count_only",
+    "skip_damaged", "delimiter", "consistency", "wait",      NULL,
 };
 
 struct bounds_given {
@@ -242,6 +242,9 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
     if (status == VARVE_OK && ret_range->skip_damaged && form != RANGE_STREAM)
         status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                              "\"skip_damaged\" is only for streams (Accept: application/x-ndjson)");
+    if (status == VARVE_OK && form != RANGE_PAGE && query_find(query, "wait") != NULL)
+        status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                             "\"wait\" is only for paginated scans, not for streams or counts");
     if (status == VARVE_OK)
         status = parse_bounds(ret_range, query, &given, ret_problem);
     if (status == VARVE_OK)
@@ -253,6 +256,31 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
     ret_range->behind_hash =
         cursor_bound_hash(ret_range->reverse ? ret_range->end : ret_range->start);
     return cursor != NULL ? apply_cursor(ret_range, cursor->value, &given, ret_problem) : VARVE_OK;
+}
+
+enum varve_status range_query_parse_followed(struct range_query *ret_range, struct query *query,
+                                             bool *ret_one_key, struct problem *ret_problem)
+{
+    struct bounds_given given = {0};
+    struct varve_slice key = {0};
+    enum varve_status status =
+        query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem);
+    if (status == VARVE_OK)
+        status = query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem);
+    if (status == VARVE_OK)
+        status = parse_bounds(ret_range, query, &given, ret_problem);
+    if (status == VARVE_OK)
+        status = query_get_bound(query, "key", "key64", &key, ret_one_key, ret_problem);
+    if (status != VARVE_OK || !*ret_one_key)
+        return status;
+    if (key.size == 0 || given.start || given.end)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           key.size == 0 ? "\"key\" is empty"
+                                         : "\"key\" cannot be combined with a prefix or bounds");
+    status = key_successor(key, &ret_range->bound);
+    ret_range->start = key;
+    ret_range->end = buf_slice(&ret_range->bound);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(ret_problem, status);
 }
 
 struct varve_slice range_query_group(const struct range_query *range, struct varve_slice key)

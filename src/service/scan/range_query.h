@@ -45,6 +45,11 @@ struct range_query {
  * failure. */
 MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, struct query *query,
                                                enum range_form form, struct problem *ret_problem);
+/* Like range_query_parse, for the change feed: reads only `keys_only`, `encoding`, and the bounds
+ * or `key`. Sets `*ret_one_key` if there is a `key`; the range then has no other. */
+MUST_CHECK enum varve_status range_query_parse_followed(struct range_query *ret_range,
+                                                        struct query *query, bool *ret_one_key,
+                                                        struct problem *ret_problem);
 void range_query_deinit(struct range_query *range); /* accepts a zeroed struct */
 
 /* Returns the part of the key up to and including the first delimiter after the requested prefix.

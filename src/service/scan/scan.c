@@ -63,6 +63,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
     struct varve_iterator_options options = {
         .start = range->start,
         .end = range->end,
+        .snapshot = scan->snapshot,
         .fill_cache = is_page,
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
@@ -122,6 +123,27 @@ enum varve_status scan_count(struct scan *scan)
     if (status == VARVE_OK || status == VARVE_BUSY)
         return VARVE_OK;
     return end(scan, status);
+}
+
+/* Frees what the iterator can while the client receives a chunk. */
+static void pause_on_item(struct scan *scan)
+{
+    varve_iterator_pause(scan->iterator);
+    scan->paused = true;
+}
+
+enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context)
+{
+    enum varve_status status = begin_step(scan, false);
+    while (status == VARVE_OK && !work_is_spent(scan->work)) {
+        status = visit(context, scan->iterator);
+        if (status == VARVE_OK)
+            status = move_on(scan);
+    }
+    if (status != VARVE_OK && status != VARVE_WOULD_BLOCK && status != VARVE_BUSY)
+        return end(scan, status);
+    pause_on_item(scan);
+    return VARVE_OK;
 }
 
 static struct json_stamp stamp_of(const struct varve_iterator *iterator)
@@ -215,10 +237,8 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         if (status == VARVE_OK && !full && !has_more)
             status = leave_item(scan);
     }
-    if (status == VARVE_OK && full) { /* pause until the client has received the chunk */
-        varve_iterator_pause(scan->iterator);
-        scan->paused = true;
-    }
+    if (status == VARVE_OK && full)
+        pause_on_item(scan);
     if (status == VARVE_OK && !full && !has_more)
         return VARVE_BUSY;
     if (status == VARVE_END || has_more)
@@ -282,6 +302,9 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
     while (status == VARVE_OK && !has_more && !work_is_spent(scan->work)) {
         struct varve_slice key = varve_iterator_key(scan->iterator);
         struct varve_slice group = range_query_group(&scan->range, key);
+        const uint64_t expires_at_ms = varve_iterator_expires_at_ms(scan->iterator);
+        if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
+            scan->expires_at_ms = expires_at_ms;
         enum varve_status added = add_page_item(scan, group);
         has_more = added == VARVE_END;
         status = has_more ? VARVE_OK : added;

@@ -21,9 +21,10 @@
 #include "service/scan/range_query.h"
 
 struct scan {
-    struct range_query range;        /* owned */
-    struct varve_db *db;             /* borrowed */
-    struct work *work;               /* borrowed: each step is a slice of it */
+    struct range_query range;              /* owned */
+    struct varve_db *db;                   /* borrowed */
+    struct work *work;                     /* borrowed: each step is a slice of it */
+    const struct varve_snapshot *snapshot; /* borrowed; NULL: the state at the first step */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
     bool paused;                     /* the iterator is paused; the next step must resume it */
     size_t slots;                    /* limit on concurrent long scans (max_streams) */
@@ -34,6 +35,7 @@ struct scan {
     bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
     struct buf target;           /* owned: seek target that skips the keys with that prefix */
     uint64_t page_hash;          /* hash of a page's content, without the snapshot's revision */
+    uint64_t expires_at_ms;      /* the earliest expiry that can change a page; 0: none */
     struct json_page page;       /* zeroed before the page begins */
     struct json_item_parts item; /* the large item that a stream is sending in parts */
     bool in_item;
@@ -66,5 +68,11 @@ MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
  * full. VARVE_BUSY: it is not full, and needs another step. VARVE_END: the last line was written.
  * VARVE_CLOSED: the scan was cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
+
+/* Runs a step that passes the items to `visit`, with the statuses of scan_count. `visit` returns
+ * VARVE_OK to move on, VARVE_WOULD_BLOCK to get the same item again in the next step, or a failure.
+ */
+typedef enum varve_status scan_visit_fn(void *context, const struct varve_iterator *iterator);
+MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context);
 
 #endif

@@ -1,0 +1,150 @@
+/*
+ * To the loop, a sleep is like any other wait: the request is offloaded, and comes back through the
+ * mailbox. Whoever changes its state from ASLEEP delivers it, so that happens exactly once.
+ *
+ *            sleep_until            sleep_wake, which delivers
+ *     AWAKE ------------> ASLEEP ----------------------------> WOKEN --> AWAKE, on delivery
+ *       '------------------- sleep_wake; sleep_until delivers ---^
+ */
+#include "service/http/sleep.h"
+
+#include <sys/epoll.h>
+
+#include "base/minmax.h"
+#include "service/config/limits.h"
+
+enum { AWAKE, ASLEEP, WOKEN };
+
+enum varve_status sleep_read_wait(struct exchange *exchange)
+{
+    uint64_t wait_s = 0;
+    enum varve_status status = query_get_uint(&exchange->target.query, "wait", 0, LIMIT_WAIT_S,
+                                              &wait_s, &exchange->problem);
+    if (wait_s > 0)
+        exchange->sleeper.until_ms = service_clock_ms() + 1000 * wait_s + 1;
+    return status;
+}
+
+bool sleep_is_over(const struct exchange *exchange)
+{
+    return exchange->loop->now_ms >= exchange->sleeper.until_ms;
+}
+
+bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code)
+{
+    if (cancel_get(&exchange->work.cancel) == CANCEL_REVOKED)
+        *ret_code = PROBLEM_INVALID_TOKEN;
+    else if (exchange->sleeper.is_ended)
+        *ret_code = exchange->sleeper.end_code;
+    else if (service_state(exchange->loop->service) == SERVICE_DRAINING)
+        *ret_code = PROBLEM_DRAINING;
+    else
+        return false;
+    return true;
+}
+
+enum exchange_step sleep_refuse(struct exchange *exchange, enum problem_code code)
+{
+    if (code == PROBLEM_INVALID_TOKEN)
+        (void)access_refuse_token(&exchange->problem);
+    else
+        (void)problem_set(&exchange->problem, code, "the server has ended the wait");
+    return exchange_refuse(exchange);
+}
+
+/* Nobody reads from a suspended connection, so the loop watches for its end. */
+enum varve_status sleep_admit(struct exchange *exchange)
+{
+    struct event_loop *loop = exchange->loop;
+    const size_t limit = service_waiting_max(event_loop_connections_max(loop));
+    if (exchange->sleeper.is_admitted)
+        return VARVE_OK;
+    if (!service_begin_waiting(loop->service, limit)) {
+        meter_add(&loop->meter.waits_refused, 1);
+        return problem_set(&exchange->problem, PROBLEM_BUSY,
+                           "the limit of %zu followers and waiting reads is reached (three "
+                           "quarters of max_connections)",
+                           limit);
+    }
+    exchange->sleeper.is_admitted = true;
+    if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
+        return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
+    return VARVE_OK;
+}
+
+enum exchange_step sleep_until(struct exchange *exchange, uint64_t until_ms, exchange_then_fn *then)
+{
+    int state = AWAKE;
+    exchange->sleeper.since_us = service_clock_us();
+    event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
+    exchange_suspend(exchange, then);
+    if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
+        exchange_job_done(exchange, VARVE_OK);
+    return EXCHANGE_WAITS;
+}
+
+void sleep_wake(void *context)
+{
+    struct exchange *exchange = context;
+    if (atomic_exchange(&exchange->sleeper.state, WOKEN) == ASLEEP)
+        exchange_job_done(exchange, VARVE_OK);
+}
+
+/* The time of the sleep counts neither as latency nor towards a deadline. */
+void sleep_on_delivered(struct exchange *exchange)
+{
+    struct connection *peer = exchange->peer;
+    if (peer == NULL || peer->alarm_ms == 0)
+        return;
+    peer->alarm_ms = 0;
+    peer->since_ms = exchange->loop->now_ms;
+    exchange->started_us += left_of(exchange->loop->now_us, exchange->sleeper.since_us);
+    (void)atomic_exchange(&exchange->sleeper.state, AWAKE);
+}
+
+/* Waiting reads */
+
+enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
+                              const struct varve_slice *end)
+{
+    if (sleep_is_over(exchange))
+        return VARVE_OK;
+    const struct varve_interest interest = {.start = start,
+                                            .end = end != NULL ? *end : (struct varve_slice){0},
+                                            .one_key = end == NULL,
+                                            .wake = sleep_wake,
+                                            .context = exchange};
+    struct transaction reader = {.db = exchange->db, .work = &exchange->work};
+    enum varve_status status = transaction_watch(&reader, &interest, &exchange->sleeper.watch);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
+static enum exchange_step read_again(struct exchange *exchange, enum varve_status status)
+{
+    enum problem_code code;
+    if (sleep_is_ended(exchange, &code) && code != PROBLEM_DRAINING)
+        return sleep_refuse(exchange, code);
+    return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_handle(exchange);
+}
+
+enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
+                                    uint64_t expires_at_ms)
+{
+    const bool is_held = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
+                             ? exchange->response.status == HTTP_NOT_MODIFIED
+                             : is_empty;
+    enum problem_code code;
+    if (!is_held || sleep_is_over(exchange))
+        return EXCHANGE_DONE;
+    if (sleep_is_ended(exchange, &code))
+        return code == PROBLEM_DRAINING ? EXCHANGE_DONE : sleep_refuse(exchange, code);
+    if (sleep_admit(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    uint64_t until_ms = exchange->sleeper.until_ms;
+    if (expires_at_ms != 0) {
+        const uint64_t left_ms = left_of(expires_at_ms, varve_store_time_ms(exchange->db));
+        until_ms = min_u64(until_ms, service_clock_ms() + min_u64(left_ms, until_ms) + 1);
+    }
+    exchange_forget_response(exchange);
+    return sleep_until(exchange, until_ms, read_again);
+}

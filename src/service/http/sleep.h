@@ -1,0 +1,55 @@
+/*
+ * service/http/sleep.h: requests that wait for a commit or for a time: followers, long polls and
+ * waiting reads. A request that sleeps holds no thread, and has no deadline but its own. README.md
+ * has the argument. For the event loop's thread only, except for sleep_wake.
+ */
+#ifndef SERVICE_HTTP_SLEEP_H
+#define SERVICE_HTTP_SLEEP_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/changes.h>
+
+#include "service/http/exchange.h"
+
+/* Reads the query parameter `wait`, which begins to run now. On failure the problem is set. */
+MUST_CHECK enum varve_status sleep_read_wait(struct exchange *exchange);
+/* Returns whether the time of `wait` has passed, or there is none. */
+bool sleep_is_over(const struct exchange *exchange);
+
+/* Returns whether the request must not go on waiting, and why: its token has been revoked, the
+ * server drains, or http_end_waits has been called. */
+bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code);
+/* Sends the problem with that code. */
+enum exchange_step sleep_refuse(struct exchange *exchange, enum problem_code code);
+
+/* Counts the request among those that may sleep, unless it is. If they are too many, the problem is
+ * set. */
+MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
+
+/* Suspends an admitted request until sleep_wake, `until_ms` (of service_clock_ms), or the
+ * cancelling of its work, and then calls `then` with VARVE_OK. It may wake without a reason. A call
+ * of sleep_wake since its last sleep counts too. */
+enum exchange_step sleep_until(struct exchange *exchange, uint64_t until_ms,
+                               exchange_then_fn *then);
+/* Takes a struct exchange, and suits struct varve_interest. Any thread, at any time. */
+void sleep_wake(void *context);
+/* Not for handlers: call it when a request has been delivered to the loop. */
+void sleep_on_delivered(struct exchange *exchange);
+
+/*
+ * Waiting reads. A handler calls sleep_watch before it reads, and sleep_or_respond when its
+ * response or problem is set. After a sleep the request is handled anew (exchange_handle).
+ */
+
+/* If the request may wait, watches the keys from `start` to `*end`, or only the key `start` if
+ * `end` is NULL. On failure the problem is set. */
+MUST_CHECK enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
+                                         const struct varve_slice *end);
+/* Holds the request if its response is a 304, or `is_empty` without If-None-Match. `expires_at_ms`
+ * is the earliest expiry that the read has seen; 0: none. */
+enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
+                                    uint64_t expires_at_ms);
+
+#endif

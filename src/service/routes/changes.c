@@ -1,0 +1,290 @@
+/*
+ * GET /changes. A follower that keeps up is served on the event loop, from the store's memory. One
+ * that is behind, or meets a large commit, gets slices on a scanner, and comes back to the loop
+ * after each. With nothing to send it sleeps. Only the loop decides how a response goes on.
+ *
+ * A stream has one chunk, which is filled when the last one has been sent. So nothing is done or
+ * queued for a client that does not read. A long poll is charged to the budget for responses.
+ */
+#include "service/routes/routes.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "service/feed/follower.h"
+#include "service/http/sleep.h"
+#include "service/http/stream.h"
+
+#define BUSY_RETRY_MS 100u /* while the store has no memory for another large commit */
+/* Heartbeats are sent at multiples of this time, so that idle followers wake the loop together. */
+#define HEARTBEAT_STEP_MS 250u
+
+static const char *const form_types[] = {
+    [FEED_NDJSON] = "application/x-ndjson",
+    [FEED_EVENTS] = "text/event-stream",
+    [FEED_POLL] = "application/json",
+};
+
+struct following {
+    struct feed_follower follower;
+    uint64_t heartbeat_ms;  /* when a stream that has sent nothing else sends "progress" */
+    uint64_t counted_lines; /* those of the follower that are in the metrics */
+};
+
+static struct feed_follower *follower_of(struct exchange *exchange)
+{
+    return &((struct following *)exchange->state)->follower;
+}
+
+static void following_free(void *state)
+{
+    struct following *following = state;
+    follower_deinit(&following->follower);
+    free(following);
+}
+
+static void count_lines(struct exchange *exchange)
+{
+    struct following *following = exchange->state;
+    meter_add(&exchange->loop->meter.changes_sent,
+              following->follower.lines - following->counted_lines);
+    following->counted_lines = following->follower.lines;
+}
+
+/* Whether the status of follower_fill means that the follower cannot go on. */
+static bool is_failure(enum varve_status status)
+{
+    return status_failed(status) && status != VARVE_WOULD_BLOCK && status != VARVE_BUSY;
+}
+
+/* Sends the problem for a failure of the store. */
+static enum exchange_step fail(struct exchange *exchange, enum varve_status status)
+{
+    struct problem *problem = &exchange->problem;
+    (void)problem_set_status(problem, status);
+    if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED) {
+        struct varve_history history;
+        varve_history_read(exchange->db, &history);
+        problem->history = history.id;
+        problem->oldest_revision = history.oldest_revision;
+    }
+    return exchange_refuse(exchange);
+}
+
+/* Streams */
+
+static enum varve_status fill_chunk(struct exchange *exchange, enum work_place place)
+{
+    work_begin(&exchange->work, place);
+    return follower_fill(follower_of(exchange), stream_chunk(exchange));
+}
+
+static void run_fill_chunk(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    enum varve_status status = fill_chunk(exchange, WORK_ON_WORKER);
+    exchange_job_done(exchange, status == VARVE_WOULD_BLOCK ? VARVE_OK : status);
+}
+
+static void delay_heartbeat(struct exchange *exchange)
+{
+    struct following *following = exchange->state;
+    const uint64_t at_ms = exchange->loop->now_ms + 1000 * following->follower.query.heartbeat_s;
+    following->heartbeat_ms = at_ms - at_ms % HEARTBEAT_STEP_MS + HEARTBEAT_STEP_MS;
+}
+
+static enum exchange_step end_stream(struct exchange *exchange, enum problem_code code)
+{
+    struct feed_follower *follower = follower_of(exchange);
+    if (code == PROBLEM_HISTORY_GONE)
+        meter_add(&exchange->loop->meter.followers_lost, 1);
+    exchange->stream.ended = true;
+    if (follower->in_line ||
+        follower_end_stream(follower, code, stream_chunk(exchange)) != VARVE_OK)
+        return EXCHANGE_DROPS;
+    return EXCHANGE_DONE;
+}
+
+/* Makes the stream's next chunk. `status` is that of a scanner's slice, or else VARVE_OK. */
+static enum exchange_step produce(struct exchange *exchange, enum varve_status status)
+{
+    struct following *following = exchange->state;
+    struct feed_follower *follower = &following->follower;
+    struct buf *chunk = stream_chunk(exchange);
+    const uint64_t now_ms = exchange->loop->now_ms;
+    enum problem_code code;
+
+    const bool is_ended = sleep_is_ended(exchange, &code);
+    if (!is_ended && work_is_cancelled(&exchange->work))
+        return EXCHANGE_DROPS;
+    if (status == VARVE_OK && chunk->size == 0 && (!is_ended || follower->in_line))
+        status = fill_chunk(exchange, WORK_ON_LOOP);
+    count_lines(exchange);
+    if (follower->scan == NULL)
+        exchange_end_scan(exchange);
+    if (is_failure(status) || (is_ended && !follower->in_line))
+        return end_stream(exchange, is_ended ? code : problem_code_of(status));
+    if (chunk->size == 0 && now_ms >= following->heartbeat_ms &&
+        follower_is_at_position(follower) && follower_progress(follower, chunk) != VARVE_OK)
+        return EXCHANGE_DROPS;
+    if (chunk->size > 0) {
+        delay_heartbeat(exchange);
+        return EXCHANGE_DONE;
+    }
+    if (status != VARVE_END && status != VARVE_BUSY)
+        return exchange_scan(exchange, run_fill_chunk, produce);
+    buf_deinit(chunk);
+    return sleep_until(
+        exchange, status == VARVE_END ? following->heartbeat_ms : now_ms + BUSY_RETRY_MS, produce);
+}
+
+static enum exchange_step begin_stream(struct exchange *exchange)
+{
+    struct feed_follower *follower = follower_of(exchange);
+    exchange->range_form = RANGE_STREAM;
+    if (follower_needs_scan(follower) &&
+        (exchange_new_scan(exchange) != VARVE_OK || exchange_take_slot(exchange) != VARVE_OK))
+        return exchange_refuse(exchange);
+    enum varve_status status = follower_begin(follower, exchange->scan, stream_chunk(exchange));
+    if (status != VARVE_OK)
+        return fail(exchange, status);
+    delay_heartbeat(exchange);
+    return stream_follow(exchange, form_types[follower->query.form], produce);
+}
+
+/* Long polls */
+
+/* Adds changes to the response until the budget of work is spent. If the response budget refuses
+ * them, the problem is set. */
+static enum varve_status collect(struct exchange *exchange, enum work_place place)
+{
+    struct buf *body = &exchange->response.body;
+    enum varve_status status = VARVE_OK;
+    work_begin(&exchange->work, place);
+    while (status == VARVE_OK && !exchange->has_problem) {
+        status = follower_fill(follower_of(exchange), body);
+        exchange->has_problem = exchange_reserve_response(exchange, body->size) != VARVE_OK;
+    }
+    return status;
+}
+
+static void run_collect(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    enum varve_status status = collect(exchange, WORK_ON_WORKER);
+    exchange_job_done(exchange, status == VARVE_WOULD_BLOCK ? VARVE_OK : status);
+}
+
+static enum exchange_step respond_poll(struct exchange *exchange)
+{
+    enum varve_status status = follower_end_poll(follower_of(exchange), &exchange->response.body);
+    count_lines(exchange);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, form_types[FEED_POLL])
+                              : fail(exchange, status);
+}
+
+/* Goes on with a long poll. `status` is that of a scanner's slice, or else VARVE_OK. Whole commits
+ * that came before a failure are sent; the next poll meets the failure again. */
+static enum exchange_step poll_on(struct exchange *exchange, enum varve_status status)
+{
+    const struct feed_follower *follower = follower_of(exchange);
+    const bool was_on_scanner = exchange->work.place == WORK_ON_WORKER;
+    enum problem_code code;
+
+    const bool is_ended = sleep_is_ended(exchange, &code);
+    if (is_ended && code != PROBLEM_DRAINING)
+        return sleep_refuse(exchange, code);
+    if (work_is_cancelled(&exchange->work))
+        return EXCHANGE_DROPS;
+    if (status == VARVE_OK)
+        status = collect(exchange, WORK_ON_LOOP);
+    if (exchange->has_problem)
+        return EXCHANGE_DONE;
+    const bool can_respond = follower_is_at_position(follower);
+    if (status == VARVE_WOULD_BLOCK && !(is_ended && was_on_scanner && can_respond))
+        return exchange_scan(exchange, run_collect, poll_on);
+    if (can_respond && follower->lines > 0)
+        return respond_poll(exchange);
+    if (is_failure(status) || (status == VARVE_BUSY && sleep_is_over(exchange)))
+        return fail(exchange, status);
+    if (is_ended || sleep_is_over(exchange))
+        return respond_poll(exchange);
+    if (sleep_admit(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    return sleep_until(exchange,
+                       status == VARVE_END ? exchange->sleeper.until_ms
+                                           : exchange->loop->now_ms + BUSY_RETRY_MS,
+                       poll_on);
+}
+
+/* The request */
+
+static enum varve_status prepare_changes(struct exchange *exchange)
+{
+    struct query *query = &exchange->target.query;
+    const enum feed_form first = query_find(query, "wait") != NULL ? FEED_POLL : FEED_NDJSON;
+    size_t choice = 0;
+    struct following *following = calloc(1, sizeof *following);
+    if (following == NULL)
+        return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
+    exchange->state = following;
+    exchange->free_state = following_free;
+    exchange->response.is_live = true;
+    struct feed_query *feed = &following->follower.query;
+    following->follower.reader = (struct transaction){.db = exchange->db, .work = &exchange->work};
+
+    enum varve_status status =
+        exchange_choose_type(exchange, &form_types[first], first == FEED_POLL ? 1 : 2, &choice);
+    if (status == VARVE_OK)
+        status = sleep_read_wait(exchange);
+    if (status == VARVE_OK)
+        status = feed_query_parse(feed, query, &exchange->fields, (enum feed_form)(first + choice),
+                                  &exchange->problem);
+    if (status == VARVE_OK)
+        status =
+            exchange_admit(exchange, feed->range.start, feed->one_key ? NULL : &feed->range.end);
+    return status;
+}
+
+static enum varve_status open_follower(struct exchange *exchange)
+{
+    return follower_open(follower_of(exchange), sleep_wake, exchange);
+}
+
+static enum exchange_step begin(struct exchange *exchange, enum varve_status status)
+{
+    struct feed_follower *follower = follower_of(exchange);
+    work_begin(&exchange->work, WORK_ON_LOOP);
+    if (status == VARVE_OK && follower->query.form != FEED_POLL)
+        return begin_stream(exchange);
+    if (status == VARVE_OK)
+        status = follower_begin(follower, NULL, &exchange->response.body);
+    return status == VARVE_OK ? poll_on(exchange, VARVE_OK) : fail(exchange, status);
+}
+
+static enum exchange_step handle_changes(struct exchange *exchange)
+{
+    const enum feed_form form = follower_of(exchange)->query.form;
+    if (exchange->method == METHOD_HEAD) {
+        exchange->response.is_length_only = true;
+        exchange->response.length = RESPONSE_LENGTH_UNKNOWN;
+        return exchange_respond(exchange, HTTP_OK, form_types[form]);
+    }
+    if (form != FEED_POLL && sleep_admit(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    return exchange_execute(exchange, open_follower, begin);
+}
+
+static const char *const changes_params[] = {
+    "key",   "key64",   "prefix",    "prefix64", "start",     "start64", "end",   "end64",
+    "since", "initial", "keys_only", "encoding", "heartbeat", "wait",    "limit", NULL,
+};
+const struct route changes_route = {
+    .meter = METER_CHANGES,
+    .scopes = TOKEN_READ,
+    .needs_store = true,
+    .needs_barrier = true,
+    .params = changes_params,
+    .prepare = prepare_changes,
+    .handle = handle_changes,
+};
