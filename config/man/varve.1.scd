@@ -57,11 +57,12 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *put* _KEY_ [_VALUE_] [*--file* _FILE_] [*--ttl* _TIME_] [*--if-absent*] [*--if-revision* _N_] [*--no-sync*]
 	Write a value. Without _VALUE_ it is the content of _FILE_, or of standard input. The command ends
 	when the value is on stable storage, or with *--no-sync* when the server has it. With *--ttl* the
-	key expires after that time: *90s*, *1h* or *30d*.
+	key expires after that time: *250ms*, *90s*, *1h* or *30d*.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
-	the first of them, and asks, unless *--yes* is given.
+	the first of them, and asks, unless *--yes* is given. A prefix or all keys go in one commit,
+	however many they are.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*--dirs*] [*-0*]
 	Print keys in their order, one a line. *-l* adds revision and expiry, *--dirs* prints all keys up
@@ -70,9 +71,23 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
 	Print how many keys there are.
 
+*watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_]
+	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
+	It begins now, or after _POSITION_: the *history* of the first line, a dot, and the *revision* of
+	a line without *more*. *--initial* prints the present keys first, and then *synced*; if the
+	connection breaks before that, they begin again with *start*. Expiry is not a change.
+
+	Once it has reached the server it resumes by itself, also after a restart, and misses and repeats
+	nothing. If the server no longer has the changes that it needs, the exit status is 4.
+
+	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the present keys, and once for
+	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
+	*watch* ends with status 7 and names the position from which to try again.
+
 *batch* [_FILE_] [*--no-sync*]
 	Apply operations, all or none of them. Each line has one, in the form of the server's interface:
-	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *delete*, *get* and *check*.
+	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *delete*, *get*, *check* and
+	*delete_range*.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
 	Print keys with values, revisions and expiry, a line of JSON each, all as of one moment. The last
@@ -86,7 +101,7 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
 	number of keys: without it the keys are written, but the exit status is 7. Batches get as small
 	as the server demands. A value that fits into a request only as it is, is sent alone, and its
-	expiry may then be a second later.
+	expiry may then be a little later.
 
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
@@ -154,6 +169,10 @@ Copy all settings to another server:
 Do something only if nobody else has done it within the hour:
 
 	varve put done/report "$HOSTNAME" --if-absent --ttl 1h && ./report
+
+Reload a service whenever its settings change:
+
+	varve watch settings/ --exec 'systemctl reload app'
 
 # SEE ALSO
 

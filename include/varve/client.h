@@ -96,6 +96,7 @@ struct varve_client_write {
     bool if_absent;       /* only if there is no such key */
     uint64_t if_revision; /* only if the key has this revision; 0: no condition */
     enum varve_client_sync sync;
+    uint64_t ttl_ms; /* in place of ttl_s, which ends on a whole second: exact milliseconds */
 };
 /* `how` and `ret_revision` may be NULL. VARVE_CONFLICT: the condition does not hold. Deleting a key
  * that is absent is VARVE_OK. */
@@ -114,6 +115,9 @@ enum varve_client_op_kind {
     VARVE_CLIENT_DELETE,
     VARVE_CLIENT_GET,   /* sees the earlier writes of the batch */
     VARVE_CLIENT_CHECK, /* requires that the key has `revision` before the batch; 0: absent */
+    /* Both delete any number of keys, also earlier writes of the batch. No bound may be empty. */
+    VARVE_CLIENT_DELETE_RANGE,  /* from `key`, inclusive, to `end`, exclusive, which is greater */
+    VARVE_CLIENT_DELETE_PREFIX, /* all keys that begin with `key` */
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;
@@ -126,9 +130,13 @@ struct varve_client_op {
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */
     uint64_t revision;
+    struct varve_slice end; /* of VARVE_CLIENT_DELETE_RANGE */
+    /* Like ttl_s and expires_at, in milliseconds; used in their place unless 0. A get sets both
+     * forms of the expiry time. */
+    uint64_t ttl_ms, expires_at_ms;
 };
-/* VARVE_CONFLICT: a check does not hold. VARVE_TOO_LARGE: over 10,000 operations or the server's
- * limit of bytes. */
+/* VARVE_CONFLICT: a check does not hold. VARVE_TOO_LARGE: over 10,000 operations, 100 range
+ * deletions or the server's limit of bytes. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_batch(struct varve_client *client, struct varve_client_op *ops, size_t count,
                    enum varve_client_sync sync, uint64_t *ret_revision);
@@ -139,7 +147,8 @@ varve_client_batch(struct varve_client *client, struct varve_client_op *ops, siz
 struct varve_client_item {
     struct varve_slice key, value;
     uint64_t revision;
-    uint64_t expires_at; /* unix seconds; 0: never */
+    uint64_t expires_at;    /* unix seconds, rounded up; 0: never */
+    uint64_t expires_at_ms; /* the same in milliseconds, exact */
 };
 struct varve_client_range {
     struct varve_slice prefix;     /* an alternative to start and end */
@@ -170,6 +179,59 @@ varve_client_range(struct varve_client *client, const struct varve_client_range 
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_count(struct varve_client *client, const struct varve_client_range *range,
                    uint64_t *ret_count);
+
+/* Deletes the range in one commit, however many keys it has. Only its `prefix`, or both `start` and
+ * `end`, are used; an empty bound is VARVE_INVALID. `ret_revision` may be NULL. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_delete_range(struct varve_client *client, const struct varve_client_range *range,
+                          enum varve_client_sync sync, uint64_t *ret_revision);
+
+/*
+ * Following the store: every commit, in order, once. Expiry is no commit: a copy drops keys by
+ * their expiry time.
+ */
+enum varve_client_change_kind {
+    /* Comes first. With `more` the present keys follow as puts, and then _SYNCED. If the connection
+     * breaks before that, _START comes again: drop the keys that you have got so far. */
+    VARVE_CLIENT_CHANGE_START,
+    VARVE_CLIENT_CHANGE_PUT,
+    VARVE_CLIENT_CHANGE_DELETE,
+    VARVE_CLIENT_CHANGE_DELETE_RANGE, /* from `item.key` to `end`; an empty bound is open */
+    VARVE_CLIENT_CHANGE_SYNCED,
+    VARVE_CLIENT_CHANGE_PROGRESS, /* nothing has changed up to `position` */
+    /* The connection is lost, and the client is about to try again. varve_client_failure says why,
+     * and may be called from the callback. */
+    VARVE_CLIENT_CHANGE_RETRY,
+};
+struct varve_client_change {
+    enum varve_client_change_kind kind;
+    struct varve_client_item item;
+    struct varve_slice end;
+    bool more; /* the commit, or the list of present keys, goes on */
+    /* The last complete commit, as "HISTORY.REVISION", for a later `since`. Empty: none yet. */
+    const char *position;
+    struct varve_slice json; /* the server's line, without its line feed; empty for _RETRY */
+};
+struct varve_client_follow {
+    struct varve_slice prefix;     /* an alternative to start and end */
+    struct varve_slice start, end; /* inclusive, exclusive; empty: no bound */
+    const char *since;             /* a position, or a bare revision; NULL: now */
+    bool initial;                  /* the present keys first; cannot be combined with `since` */
+    bool keys_only;                /* the values are empty */
+    uint32_t heartbeat_s;          /* time without a change until _PROGRESS: 1 to 60; 0: 15 */
+};
+/* `change` is borrowed until the callback returns. The callback must not use the client. Any status
+ * but VARVE_OK ends varve_client_follow, which returns that status. */
+typedef enum varve_status (*varve_client_change_fn)(void *context,
+                                                    const struct varve_client_change *change);
+/* Calls `each` until it or the feed fails. Once the server has been reached, the client resumes by
+ * itself, for as long as it takes, and never passes on a part of a commit twice.
+ * VARVE_HISTORY_GONE: the changes after the position are not kept any more. VARVE_HISTORY_CHANGED:
+ * the position is not of this store, or a crash has undone it. After both, begin anew with
+ * `initial`. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_follow(struct varve_client *client, const struct varve_client_follow *follow,
+                    varve_client_change_fn each, void *context);
 
 /*
  * Status and administration of the server.

@@ -10,22 +10,30 @@ static void write_put(struct json_writer *writer, const struct varve_client_op *
 {
     json_write_name(writer, "value");
     json_write_base64(writer, op->value);
-    if (op->expires_at != 0) {
-        json_member_uint(writer, "expires_at", op->expires_at);
-    } else if (op->ttl_s != 0) {
+    if (op->expires_at != 0 || op->expires_at_ms != 0)
+        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
+    else if (op->ttl_ms != 0)
+        json_member_uint(writer, "ttl_ms", op->ttl_ms);
+    else if (op->ttl_s != 0)
         json_member_uint(writer, "ttl", op->ttl_s);
-    }
 }
 
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
-    static const char *const names[] = {"put", "delete", "get", "check"};
+    static const char *const names[] = {"put",   "delete",       "get",
+                                        "check", "delete_range", "delete_range"};
     struct json_writer writer;
     json_writer_init(&writer, body);
     json_write_object_begin(&writer);
-    if (op->kind != VARVE_CLIENT_PUT || op->expires_at == 0)
+    if (op->kind != VARVE_CLIENT_PUT || (op->expires_at == 0 && op->expires_at_ms == 0))
         json_member_text(&writer, "op", names[op->kind]);
-    item_write_key(&writer, op->key);
+    item_write_key(&writer,
+                   op->kind == VARVE_CLIENT_DELETE_RANGE    ? "start"
+                   : op->kind == VARVE_CLIENT_DELETE_PREFIX ? "prefix"
+                                                            : "key",
+                   op->key);
+    if (op->kind == VARVE_CLIENT_DELETE_RANGE)
+        item_write_key(&writer, "end", op->end);
     if (op->kind == VARVE_CLIENT_PUT)
         write_put(&writer, op);
     if (op->kind == VARVE_CLIENT_CHECK)
@@ -56,6 +64,9 @@ static enum varve_status read_gets(struct buf *bytes, json_t *results, struct va
         ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
         ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
         ops[i].expires_at = (uint64_t)json_integer_value(json_object_get(result, "expires_at"));
+        ops[i].expires_at_ms = ops[i].expires_at * 1000;
+        if (!item_read_number(result, "expires_at_ms", &ops[i].expires_at_ms))
+            status = status_raise(VARVE_INVALID);
     }
     return status;
 }
@@ -108,7 +119,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     buf_clear(&client->body);
     enum varve_status status = target_begin(client, "/kv/batch");
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        request.writes |= ops[i].kind == VARVE_CLIENT_PUT || ops[i].kind == VARVE_CLIENT_DELETE;
+        request.writes |= ops[i].kind != VARVE_CLIENT_GET && ops[i].kind != VARVE_CLIENT_CHECK;
         status = write_op(&client->body, &ops[i]);
         if (status != VARVE_OK)
             return request_fail(client, status, "out of memory");
@@ -124,4 +135,18 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = request.revision;
     return status;
+}
+
+enum varve_status varve_client_delete_range(struct varve_client *client,
+                                            const struct varve_client_range *range,
+                                            enum varve_client_sync sync, uint64_t *ret_revision)
+{
+    struct varve_client_op op = {
+        .kind = VARVE_CLIENT_DELETE_RANGE, .key = range->start, .end = range->end};
+    if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
+        return request_fail(client, VARVE_INVALID,
+                            "a range can have a prefix or bounds, but not both");
+    if (range->prefix.size > 0)
+        op = (struct varve_client_op){.kind = VARVE_CLIENT_DELETE_PREFIX, .key = range->prefix};
+    return varve_client_batch(client, &op, 1, sync, ret_revision);
 }

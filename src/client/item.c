@@ -1,6 +1,7 @@
 /* Values are decoded into one buffer. Its memory is reserved first, so it never moves. */
 #include "client/item.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #include <varve/options.h>
@@ -10,6 +11,7 @@
 #include "json/base64.h"
 #include "json/json_cursor.h"
 
+#define NAME_BYTES 16u
 #define NUMBER_END 9007199254740992.0 /* 2^53; revisions stay below it */
 
 static struct varve_slice text_of(json_t *object, const char *name)
@@ -61,9 +63,13 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
         (is_document && value.size > 0 && memchr(value.data, 0, value.size) != NULL) ||
         !item_read_number(object, "revision", &item.revision) ||
         !item_read_number(object, "expires_at", &item.expires_at) ||
+        !item_read_number(object, "expires_at_ms", &item.expires_at_ms) ||
         (json_object_get(object, "value") != NULL) != (value.data != NULL) ||
         (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64")))
         return status_raise(VARVE_INVALID);
+    item.expires_at = item_expiry_s(item.expires_at, item.expires_at_ms);
+    if (item.expires_at_ms == 0)
+        item.expires_at_ms = item.expires_at * 1000;
 
     buf_clear(bytes);
     enum varve_status status =
@@ -85,6 +91,32 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
     return status;
 }
 
+/* `bytes` has room for a key already. */
+static enum varve_status read_bound(json_t *object, const char *name, struct buf *bytes,
+                                    struct varve_slice *ret_bound)
+{
+    char name64[NAME_BYTES];
+    snprintf(name64, sizeof name64, "%s64", name);
+    const struct varve_slice text = text_of(object, name), text64 = text_of(object, name64);
+    const size_t from = bytes->size;
+    if ((text.size > 0 && text64.size > 0) || text.size > VARVE_KEY_BYTES_MAX ||
+        text64.size > 2 * VARVE_KEY_BYTES_MAX)
+        return status_raise(VARVE_INVALID);
+    enum varve_status status = text64.size > 0 ? base64url_decode(text64, bytes) : VARVE_OK;
+    *ret_bound = text64.size > 0 ? varve_slice_of(bytes->data + from, bytes->size - from) : text;
+    return status;
+}
+
+enum varve_status item_read_bounds(json_t *object, const char *start_name, struct buf *bytes,
+                                   struct varve_slice *ret_start, struct varve_slice *ret_end)
+{
+    buf_clear(bytes);
+    enum varve_status status = buf_reserve(bytes, 4 * VARVE_KEY_BYTES_MAX);
+    if (status == VARVE_OK)
+        status = read_bound(object, start_name, bytes, ret_start);
+    return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
+}
+
 bool item_read_end(json_t *object, struct item_end *ret_end)
 {
     struct item_end end = {.truncated = json_is_true(json_object_get(object, "truncated"))};
@@ -97,29 +129,38 @@ bool item_read_end(json_t *object, struct item_end *ret_end)
     return true;
 }
 
-void item_write_key(struct json_writer *writer, struct varve_slice key)
+void item_write_key(struct json_writer *writer, const char *name, struct varve_slice key)
 {
+    char name64[NAME_BYTES];
     if (utf8_is_text(key)) {
-        json_write_name(writer, "key");
+        json_write_name(writer, name);
         json_write_string(writer, key);
     } else {
-        json_write_name(writer, "key64");
+        snprintf(name64, sizeof name64, "%s64", name);
+        json_write_name(writer, name64);
         json_write_base64url(writer, key);
     }
+}
+
+void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t expires_at_ms)
+{
+    if (expires_at != 0 || expires_at_ms != 0)
+        json_member_uint(writer, "expires_at", item_expiry_s(expires_at, expires_at_ms));
+    if (item_expiry_needs_ms(expires_at_ms))
+        json_member_uint(writer, "expires_at_ms", expires_at_ms);
 }
 
 void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only)
 {
     json_write_object_begin(writer);
-    item_write_key(writer, item->key);
+    item_write_key(writer, "key", item->key);
     if (!keys_only) {
         json_write_name(writer, "value");
         json_write_base64(writer, item->value);
         json_member_text(writer, "encoding", "base64");
     }
     json_member_uint(writer, "revision", item->revision);
-    if (item->expires_at != 0)
-        json_member_uint(writer, "expires_at", item->expires_at);
+    item_write_expiry(writer, item->expires_at, item->expires_at_ms);
     json_write_object_end(writer);
 }
 

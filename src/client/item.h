@@ -33,6 +33,12 @@ struct item_end {
 MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
                                        struct varve_client_item *ret_item);
 
+/* Reads the members `start_name` and "end", or their forms in base64url. A bound that is absent is
+ * empty. Borrows and fails like item_read. */
+MUST_CHECK enum varve_status item_read_bounds(json_t *object, const char *start_name,
+                                              struct buf *bytes, struct varve_slice *ret_start,
+                                              struct varve_slice *ret_end);
+
 /* Reads the member `name` into `*ret_number`. Returns false if it is not a whole number from 0 to
  * 2^53 - 1. If the member is absent, returns true and leaves `*ret_number` unchanged. */
 bool item_read_number(json_t *object, const char *name, uint64_t *ret_number);
@@ -41,8 +47,21 @@ bool item_read_number(json_t *object, const char *name, uint64_t *ret_number);
  * Returns false if the object has no valid summary. */
 bool item_read_end(json_t *object, struct item_end *ret_end);
 
-/* Writes the member "key" or "key64". */
-void item_write_key(struct json_writer *writer, struct varve_slice key);
+/* Writes the member `name`, or `name` with 64 appended if the key is not text. */
+void item_write_key(struct json_writer *writer, const char *name, struct varve_slice key);
+/* Whether an expiry time needs milliseconds. UINT64_MAX stands for one that they cannot express. */
+static inline bool item_expiry_needs_ms(uint64_t expires_at_ms)
+{
+    return expires_at_ms % 1000 != 0 && expires_at_ms != UINT64_MAX;
+}
+/* Returns an expiry time that is given in one or both units in seconds, rounded up. */
+static inline uint64_t item_expiry_s(uint64_t expires_at, uint64_t expires_at_ms)
+{
+    return expires_at_ms == 0 || expires_at_ms == UINT64_MAX ? expires_at
+                                                             : (expires_at_ms - 1) / 1000 + 1;
+}
+/* Writes "expires_at" unless both times are 0, and "expires_at_ms" if that was rounded. */
+void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t expires_at_ms);
 /* Writes the item as a JSON object. The value is in base64, or is omitted if `keys_only` is set. */
 void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only);
 /* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */

@@ -14,7 +14,7 @@ struct scan {
     struct varve_client *client;
     varve_client_item_fn each;
     void *context;
-    struct buf line;       /* the beginning of a line that is not complete yet */
+    struct request_lines lines;
     uint64_t count, limit; /* limit 0: none */
     bool has_end;
     struct item_end end;
@@ -33,8 +33,9 @@ static enum varve_status take_item(struct scan *scan, struct varve_slice line, j
     return status == VARVE_OK ? scan->each(scan->context, &item) : status;
 }
 
-static enum varve_status take_line(struct scan *scan, struct varve_slice line)
+static enum varve_status take_line(void *context, struct varve_slice line)
 {
+    struct scan *scan = context;
     json_t *object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
     if (object == NULL || scan->has_end) {
         json_decref(object);
@@ -46,48 +47,10 @@ static enum varve_status take_line(struct scan *scan, struct varve_slice line)
     return status;
 }
 
-static enum varve_status take_part(void *context, struct varve_slice part)
-{
-    struct scan *scan = context;
-    while (part.size > 0) {
-        const uint8_t *feed = memchr(part.data, '\n', part.size);
-        size_t size = feed != NULL ? (size_t)(feed - part.data) : part.size;
-        struct varve_slice line = varve_slice_of(part.data, size);
-        if (scan->line.size + size > REQUEST_BODY_BYTES_MAX)
-            return status_raise(VARVE_CORRUPT);
-        if (feed == NULL || scan->line.size > 0) {
-            enum varve_status status = buf_append_slice(&scan->line, line);
-            if (status != VARVE_OK || feed == NULL)
-                return status;
-            line = buf_slice(&scan->line);
-        }
-        enum varve_status status = take_line(scan, line);
-        if (status != VARVE_OK)
-            return status;
-        buf_clear(&scan->line);
-        part = varve_slice_of(feed + 1, part.size - size - 1);
-    }
-    return VARVE_OK;
-}
-
-static enum varve_status begin_range(struct varve_client *client,
-                                     const struct varve_client_range *range)
-{
-    if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
-        return request_fail(client, VARVE_INVALID,
-                            "a range can have a prefix or bounds, but not both");
-    enum varve_status status = target_begin(client, "/kv/range");
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "prefix", range->prefix);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "start", range->start);
-    return status == VARVE_OK ? target_add_bytes(client, "end", range->end) : status;
-}
-
 static enum varve_status begin_items(struct varve_client *client,
                                      const struct varve_client_range *range, uint64_t limit)
 {
-    enum varve_status status = begin_range(client, range);
+    enum varve_status status = target_begin_range(client, "/kv/range", range);
     if (status == VARVE_OK && range->reverse)
         status = target_add_bytes(client, "reverse", varve_slice_str("true"));
     if (status == VARVE_OK && range->keys_only)
@@ -104,14 +67,14 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
         .method = "GET",
         .may_take_long = true,
         .headers = {"Accept: application/x-ndjson"},
-        .part = take_part,
-        .context = scan,
+        .part = request_split_lines,
+        .context = &scan->lines,
     };
     enum varve_status status = begin_items(client, range, range->limit);
     if (status == VARVE_OK)
         status = request_perform(client, &request);
     if (status == VARVE_OK &&
-        (!scan->has_end || scan->line.size > 0 || scan->count != scan->end.count))
+        (!scan->has_end || scan->lines.rest.size > 0 || scan->count != scan->end.count))
         status = request_fail(client, VARVE_CLOSED,
                               "the response ended early, after %" PRIu64 " keys", scan->count);
     return status;
@@ -171,8 +134,9 @@ enum varve_status varve_client_range(struct varve_client *client,
                                      uint64_t *ret_revision)
 {
     struct scan scan = {.client = client, .each = each, .context = context, .limit = range->limit};
+    scan.lines = (struct request_lines){.each = take_line, .context = &scan};
     enum varve_status status = range->paged ? read_pages(&scan, range) : read_stream(&scan, range);
-    buf_deinit(&scan.line);
+    buf_deinit(&scan.lines.rest);
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = scan.end.revision;
     if (status == VARVE_OK && range->ret_damaged != NULL)
@@ -186,7 +150,7 @@ enum varve_status varve_client_count(struct varve_client *client,
     struct request request = {
         .method = "GET", .may_take_long = true, .headers = {"Accept: application/json"}};
     struct item_end end = {0};
-    enum varve_status status = begin_range(client, range);
+    enum varve_status status = target_begin_range(client, "/kv/range", range);
     if (status == VARVE_OK)
         status = target_add_bytes(client, "count_only", varve_slice_str("true"));
     if (status == VARVE_OK)

@@ -116,6 +116,10 @@ static enum varve_status status_of(int http_status, const char *code, bool try_a
     if (strcmp(code, "conflict") == 0)
         return VARVE_EXISTS;
     switch (http_status) {
+    case 410:
+        return strcmp(code, "history_gone") == 0      ? VARVE_HISTORY_GONE
+               : strcmp(code, "history_changed") == 0 ? VARVE_HISTORY_CHANGED
+                                                      : VARVE_INVALID;
     case 412:
         return VARVE_CONFLICT;
     case 413:
@@ -308,6 +312,30 @@ enum varve_status request_perform(struct varve_client *client, struct request *r
     }
 }
 
+enum varve_status request_split_lines(void *context, struct varve_slice part)
+{
+    struct request_lines *lines = context;
+    while (part.size > 0) {
+        const uint8_t *feed = memchr(part.data, '\n', part.size);
+        size_t size = feed != NULL ? (size_t)(feed - part.data) : part.size;
+        struct varve_slice line = varve_slice_of(part.data, size);
+        if (lines->rest.size + size > REQUEST_BODY_BYTES_MAX)
+            return status_raise(VARVE_CORRUPT);
+        if (feed == NULL || lines->rest.size > 0) {
+            enum varve_status status = buf_append_slice(&lines->rest, line);
+            if (status != VARVE_OK || feed == NULL)
+                return status;
+            line = buf_slice(&lines->rest);
+        }
+        enum varve_status status = lines->each(lines->context, line);
+        if (status != VARVE_OK)
+            return status;
+        buf_clear(&lines->rest);
+        part = varve_slice_of(feed + 1, part.size - size - 1);
+    }
+    return VARVE_OK;
+}
+
 /* Short text is percent-encoded, so that it is readable in the server's log. Everything else is
  * sent as base64url, which is shorter: even two bounds of 4 KiB fit into a request target. */
 
@@ -322,6 +350,20 @@ enum varve_status target_begin(struct varve_client *client, const char *path)
 {
     buf_clear(&client->target);
     return checked(client, buf_append_format(&client->target, "%s%s", client->url, path));
+}
+
+enum varve_status target_begin_range(struct varve_client *client, const char *path,
+                                     const struct varve_client_range *range)
+{
+    if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
+        return request_fail(client, VARVE_INVALID,
+                            "a range can have a prefix or bounds, but not both");
+    enum varve_status status = target_begin(client, path);
+    if (status == VARVE_OK)
+        status = target_add_bytes(client, "prefix", range->prefix);
+    if (status == VARVE_OK)
+        status = target_add_bytes(client, "start", range->start);
+    return status == VARVE_OK ? target_add_bytes(client, "end", range->end) : status;
 }
 
 static enum varve_status add_name(struct varve_client *client, const char *name)

@@ -56,6 +56,15 @@ struct request {
  * client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
 
+/* With this as its `context`, request_split_lines is a request_part_fn that passes each whole line
+ * to `each`, without its line feed. The caller frees `rest`. */
+struct request_lines {
+    request_part_fn each;
+    void *context;
+    struct buf rest; /* the beginning of a line that is not complete yet */
+};
+MUST_CHECK enum varve_status request_split_lines(void *context, struct varve_slice part);
+
 /* Stores the failure in the client and returns `status`. */
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...) PRINTF_LIKE(3, 4);
@@ -67,6 +76,10 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
 
 /* Starts a new URL: the server's address followed by `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
+
+/* The same, with the range's prefix or bounds. VARVE_INVALID: it has both. */
+MUST_CHECK enum varve_status target_begin_range(struct varve_client *client, const char *path,
+                                                const struct varve_client_range *range);
 
 /* These functions add a parameter to the query. They add nothing for empty `bytes` or for
  * VARVE_CLIENT_SYNC_DEFAULT. */

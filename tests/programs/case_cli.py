@@ -469,7 +469,7 @@ class Outcomes(harness.Case):
 
     def test_more_or_longer_keys_than_requested(self):
         """The client rejects more keys than it requested, and keys that are too long."""
-        for count, key, command in ((1001, "k", ["del", "--yes", "--prefix", "k"]),
+        for count, key, command in ((1001, "k", ["ls", "--limit", "1000"]),
                                     (1, "k" * 5000, ["ls", "--dirs"])):
             page = {"items": [{"key": key, "revision": 1}] * count, "count": count, "revision": 1,
                     "truncated": False}

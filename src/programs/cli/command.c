@@ -21,17 +21,29 @@ volatile sig_atomic_t cli_interrupted;
 const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
 
 const struct command *const commands[] = {
-    &command_get,     &command_put,
-    &command_del,     &command_ls,
-    &command_count,   &command_batch,
-    &command_export,  &command_import,
-    &command_health,  &command_stats,
-    &command_top,     &command_backup,
-    &command_flush,   &command_compact,
-    &command_discard, &command_bench,
-    &command_shell,   &command_serve,
-    &command_help,    &command_completion,
-    &command_version, NULL,
+    &command_get,
+    &command_put,
+    &command_del,
+    &command_ls,
+    &command_count,
+    &command_watch,
+    &command_batch,
+    &command_export,
+    &command_import,
+    &command_health,
+    &command_stats,
+    &command_top,
+    &command_backup,
+    &command_flush,
+    &command_compact,
+    &command_discard,
+    &command_bench,
+    &command_shell,
+    &command_serve,
+    &command_help,
+    &command_completion,
+    &command_version,
+    NULL,
 };
 
 const struct command *command_find(const char *name)
@@ -82,6 +94,8 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
     case VARVE_EXISTS:
     case VARVE_NO_SPACE:
     case VARVE_READ_ONLY:
+    case VARVE_HISTORY_GONE:
+    case VARVE_HISTORY_CHANGED:
         return CLI_REFUSED;
     default:
         return http_status == 403 ? CLI_REFUSED : CLI_OTHER;
@@ -261,15 +275,13 @@ static size_t drop_kept(struct varve_client_op *ops, size_t count)
 /* Writes one key without the JSON around it, which makes a value a third larger. */
 static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *op)
 {
-    const uint64_t now_s = env_wall_ms(env_posix()) / 1000;
+    const uint64_t now_ms = env_wall_ms(env_posix());
     const struct varve_client_write how = {
-        .ttl_s = op->expires_at != 0 ? max_u64(left_of(op->expires_at, now_s), 1) : 0,
+        .ttl_ms = op->expires_at_ms != 0 ? max_u64(left_of(op->expires_at_ms, now_ms), 1) : 0,
         .if_absent = GIVEN(cli, if_absent),
         .sync = cli_sync(cli),
     };
-    return op->kind == VARVE_CLIENT_PUT
-               ? cli->store->ops->put(cli->store, op->key, op->value, &how, NULL)
-               : cli->store->ops->remove(cli->store, op->key, &how, NULL);
+    return cli->store->ops->put(cli->store, op->key, op->value, &how, NULL);
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)

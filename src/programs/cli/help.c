@@ -72,7 +72,7 @@ static void print_bash(void)
            "        return\n"
            "    fi\n"
            "    case ${COMP_WORDS[1]} in\n"
-           "    get | put | del | ls | count | export)\n"
+           "    get | put | del | ls | count | export | watch)\n"
            "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
            "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
@@ -97,7 +97,7 @@ static void print_zsh(void)
     printf("\n"
            "    else\n"
            "        case ${words[2]} in\n"
-           "        get | put | del | ls | count | export)\n"
+           "        get | put | del | ls | count | export | watch)\n"
            "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
            "        *) _files ;;\n"
            "        esac\n"
@@ -116,8 +116,8 @@ static void print_fish(void)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
     }
-    printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export' -f "
-           "-a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
+    printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export watch' "
+           "-f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
 
 static enum cli_exit completion(struct cli *cli, int count, char **operands)

@@ -173,8 +173,10 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
     if (has_check)
         import->ops[import->count++] =
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
-    import->ops[import->count++] = (struct varve_client_op){
-        .kind = VARVE_CLIENT_PUT, .key = key, .value = item->value, .expires_at = item->expires_at};
+    import->ops[import->count++] = (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
+                                                            .key = key,
+                                                            .value = item->value,
+                                                            .expires_at_ms = item->expires_at_ms};
     import->items++;
     bool is_full =
         import->count >= (has_check ? 2 : 1) * BATCH_OPS || import->bytes.size >= BATCH_BYTES;
@@ -286,17 +288,33 @@ struct batch {
     size_t count;
 };
 
-static const char *const kinds[] = {"put", "delete", "get", "check"};
+static const char *const kinds[] = {"put",   "delete",       "get",
+                                    "check", "delete_range", "delete_range"};
 
 /* Detects unknown members, so that a typo such as "tll" is not silently ignored. */
 static bool has_other_members(json_t *line)
 {
-    static const char *const names[] = {"op",       "key", "key64",    "value",
-                                        "encoding", "ttl", "revision", "expires_at"};
+    static const char *const names[] = {"op",  "key",      "key64",      "value",  "encoding",
+                                        "ttl", "revision", "expires_at", "ttl_ms", "expires_at_ms"};
     size_t known = 0;
     for (size_t i = 0; i < ARRAY_COUNT(names); i++)
         known += json_object_get(line, names[i]) != NULL;
     return known != json_object_size(line);
+}
+
+/* Like read_op. The line has a prefix or both bounds, and nothing else. */
+static bool read_range_op(struct batch *batch, json_t *line)
+{
+    struct varve_client_op *op = &batch->ops[batch->count];
+    const bool has_prefix = json_object_size(line) == 2;
+    op->kind = has_prefix ? VARVE_CLIENT_DELETE_PREFIX : VARVE_CLIENT_DELETE_RANGE;
+    if (json_object_size(line) > 3 ||
+        item_read_bounds(line, has_prefix ? "prefix" : "start", &batch->decoded[batch->count],
+                         &op->key, &op->end) != VARVE_OK ||
+        op->key.size == 0 || (op->end.size == 0) != has_prefix)
+        return false;
+    batch->lines[batch->count++] = line;
+    return true;
 }
 
 /* Adds the line's operation to the batch. Returns false if the line is not a valid operation. A
@@ -307,23 +325,27 @@ static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
     struct varve_client_item item = {0};
     const char *kind = json_string_value(json_object_get(line, "op"));
     bool has_ttl = json_object_get(line, "ttl") != NULL;
+    bool has_ttl_ms = json_object_get(line, "ttl_ms") != NULL;
     uint64_t ttl_s = 0;
     size_t i = 0;
     while (kind != NULL && i < ARRAY_COUNT(kinds) && strcmp(kinds[i], kind) != 0)
         i++;
     op->kind = (enum varve_client_op_kind)i;
+    if (op->kind == VARVE_CLIENT_DELETE_RANGE)
+        return read_range_op(batch, line);
     if (i == ARRAY_COUNT(kinds) || has_other_members(line) ||
         (kind == NULL && json_object_get(line, "op") != NULL) ||
         item_read(text, line, &batch->decoded[batch->count], &item) != VARVE_OK ||
         (op->kind == VARVE_CLIENT_PUT) != (json_object_get(line, "value") != NULL) ||
         (op->kind == VARVE_CLIENT_CHECK && json_object_get(line, "revision") == NULL) ||
-        !item_read_number(line, "ttl", &ttl_s) ||
+        !item_read_number(line, "ttl", &ttl_s) || !item_read_number(line, "ttl_ms", &op->ttl_ms) ||
+        (has_ttl_ms && (op->kind != VARVE_CLIENT_PUT || has_ttl || op->ttl_ms < 1)) ||
         (has_ttl && (op->kind != VARVE_CLIENT_PUT || ttl_s < 1)))
         return false;
     op->key = item.key;
     op->value = item.value;
     op->revision = op->kind == VARVE_CLIENT_CHECK ? item.revision : 0;
-    op->expires_at = item.expires_at;
+    op->expires_at_ms = item.expires_at_ms;
     op->ttl_s = ttl_s;
     batch->lines[batch->count++] = line;
     return true;
@@ -373,8 +395,7 @@ static void write_result(struct json_writer *writer, const struct varve_client_o
         json_write_base64(writer, op->value);
         json_member_text(writer, "encoding", "base64");
         json_member_uint(writer, "revision", op->revision);
-        if (op->expires_at != 0)
-            json_member_uint(writer, "expires_at", op->expires_at);
+        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
     }
     json_write_object_end(writer);
 }

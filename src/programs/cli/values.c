@@ -13,7 +13,6 @@
 #include "programs/common/key_range.h"
 
 #define READ_BYTES ((size_t)1 << 16)
-#define DELETE_KEYS 1000u /* maximum for one batch */
 #define SHOWN_KEYS 5u
 
 static enum varve_status take_first(void *context, const struct varve_client_item *item)
@@ -93,7 +92,7 @@ static enum cli_exit read_value(const char *path, struct buf *value)
 static enum cli_exit put(struct cli *cli, int count, char **operands)
 {
     struct varve_client_write how = {
-        .ttl_s = (NUMBER_OF(cli, ttl) + 999) / 1000,
+        .ttl_ms = NUMBER_OF(cli, ttl),
         .if_absent = GIVEN(cli, if_absent),
         .if_revision = NUMBER_OF(cli, if_revision),
         .sync = cli_sync(cli),
@@ -137,39 +136,25 @@ const struct command command_put = {
     .run = put,
 };
 
-/* Keys that are deleted in the next batch. */
-struct doomed {
-    struct buf bytes;
-    size_t sizes[DELETE_KEYS];
-    size_t count;
-};
-
-static enum varve_status take_key(void *context, const struct varve_client_item *item)
+static enum varve_status show_key(void *context, const struct varve_client_item *item)
 {
-    struct doomed *doomed = context;
-    enum varve_status status = buf_append_slice(&doomed->bytes, item->key);
-    if (status == VARVE_OK)
-        doomed->sizes[doomed->count++] = item->key.size;
-    return status;
-}
-
-static void make_ops(const struct doomed *doomed, struct varve_client_op ops[DELETE_KEYS])
-{
-    const uint8_t *at = doomed->bytes.data;
-    for (size_t i = 0; i < doomed->count; at += doomed->sizes[i++])
-        ops[i] = (struct varve_client_op){.kind = VARVE_CLIENT_DELETE,
-                                          .key = varve_slice_of(at, doomed->sizes[i])};
+    char text[ESCAPE_SHORT_BYTES];
+    (void)context;
+    fprintf(stderr, "  %s\n", escape_short(item->key, text));
+    return VARVE_OK;
 }
 
 /* Asks for confirmation on the terminal. Everything except yes means no, including the end of the
  * input. */
-static enum cli_exit ask(const struct varve_client_op *ops, size_t op_count,
-                         struct varve_slice prefix, uint64_t count)
+static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t count)
 {
+    const struct varve_client_range first = {
+        .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
     char answer[16] = "", text[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
-    for (size_t i = 0; i < op_count && i < SHOWN_KEYS; i++)
-        fprintf(stderr, "  %s\n", escape_short(ops[i].key, text));
+    enum varve_status status = cli->store->ops->range(cli->store, &first, show_key, NULL, NULL);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
     if (count > SHOWN_KEYS)
         fprintf(stderr, "  ...\n");
     if (isatty(STDIN_FILENO) != 1)
@@ -182,53 +167,42 @@ static enum cli_exit ask(const struct varve_client_op *ops, size_t op_count,
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
 
+/* No bound may be open, so all keys are those from the least to the greatest, and the greatest. */
+static enum varve_status delete_all(struct cli *cli)
+{
+    uint8_t bytes[VARVE_KEY_BYTES_MAX];
+    const struct varve_slice greatest =
+        varve_slice_of(memset(bytes, 0xff, sizeof bytes), sizeof bytes);
+    struct varve_client_op ops[] = {
+        {.kind = VARVE_CLIENT_DELETE_RANGE, .key = varve_slice_of("", 1), .end = greatest},
+        {.kind = VARVE_CLIENT_DELETE, .key = greatest},
+    };
+    return cli->store->ops->batch(cli->store, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+}
+
 static enum cli_exit delete_prefix(struct cli *cli)
 {
-    struct doomed doomed = {0};
-    struct varve_slice prefix = {0};
-    struct key_bound start, end;
-    static struct varve_client_op ops[DELETE_KEYS];
-    struct cli_bulk bulk = {.cli = cli};
-    uint64_t count = 0;
-    bool asked = GIVEN(cli, yes);
-    enum cli_exit result = cli_read_key(cli, GIVEN(cli, all) ? "" : TEXT_OF(cli, prefix), &prefix);
+    struct varve_client_op op = {.kind = VARVE_CLIENT_DELETE_PREFIX};
     enum varve_status status = VARVE_OK;
-    key_bound_after_prefix(&end, prefix);
-    if (prefix.size > sizeof start.data)
-        return cli_fail(CLI_USAGE, "no key is longer than %zu bytes", sizeof start.data);
-    memcpy(start.data, prefix.data, prefix.size);
-    start.size = prefix.size;
-    while (result == CLI_OK && status == VARVE_OK) {
-        const struct varve_client_range range = {
-            .start = key_bound_slice(&start),
-            .end = key_bound_slice(&end),
-            .keys_only = true,
-            .paged = true,
-            .limit = DELETE_KEYS,
-        };
-        doomed.count = 0;
-        buf_clear(&doomed.bytes);
-        status = cli->store->ops->range(cli->store, &range, take_key, &doomed, NULL);
-        if (status != VARVE_OK || doomed.count == 0)
-            break;
-        make_ops(&doomed, ops);
-        if (!asked) {
-            status = cli->store->ops->count(cli->store, &range, &count);
-            result = status == VARVE_OK ? ask(ops, doomed.count, prefix, count) : CLI_OK;
-            asked = true;
-        }
-        key_bound_after(&start, ops[doomed.count - 1].key);
-        if (result == CLI_OK && status == VARVE_OK)
-            result = cli_write_bulk(&bulk, ops, doomed.count);
-        if (start.size == 0)
-            break; /* no key can follow, and an empty start would mean the first key of the store */
+    enum cli_exit result =
+        GIVEN(cli, all) ? CLI_OK : cli_read_key(cli, TEXT_OF(cli, prefix), &op.key);
+    if (op.key.size > VARVE_KEY_BYTES_MAX)
+        return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
+    if (result == CLI_OK && !GIVEN(cli, yes)) {
+        uint64_t count = 0;
+        status = cli->store->ops->count(cli->store, &(struct varve_client_range){.prefix = op.key},
+                                        &count);
+        if (status != VARVE_OK)
+            return cli_fail_store(cli, status, NULL);
+        if (count == 0)
+            return cli_fail(CLI_OK, "there are no such keys");
+        result = ask(cli, op.key, count);
     }
-    buf_deinit(&doomed.bytes);
-    if (result == CLI_OK && status != VARVE_OK)
-        result = cli_fail_store(cli, status, NULL);
-    if (bulk.written > 0 || result == CLI_OK)
-        fprintf(stderr, "%" PRIu64 " keys deleted\n", bulk.written);
-    return result;
+    if (result != CLI_OK)
+        return result;
+    status = GIVEN(cli, all) ? delete_all(cli)
+                             : cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), NULL);
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
 static enum cli_exit del(struct cli *cli, int count, char **operands)

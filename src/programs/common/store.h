@@ -29,6 +29,8 @@ struct store_ops {
                                varve_client_item_fn each, void *context, uint64_t *ret_revision);
     enum varve_status (*count)(struct store *store, const struct varve_client_range *range,
                                uint64_t *ret_count);
+    enum varve_status (*follow)(struct store *store, const struct varve_client_follow *follow,
+                                varve_client_change_fn each, void *context);
     enum varve_status (*read)(struct store *store, enum varve_client_document which,
                               struct varve_slice *ret_json);
     enum varve_status (*flush)(struct store *store);

@@ -9,6 +9,7 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
+#include "client/item.h"
 #include "programs/common/key_range.h"
 #include "programs/common/store.h"
 #include "service/core/transaction.h"
@@ -99,15 +100,31 @@ static enum varve_status directory_get(struct store *store, struct varve_slice k
     return VARVE_OK;
 }
 
+static enum varve_status run_put(struct directory *dir, const struct varve_client_op *op)
+{
+    if (op->ttl_ms != 0 || item_expiry_needs_ms(op->expires_at_ms))
+        return transaction_put_ms(&dir->transaction, op->key, op->value,
+                                  op->ttl_ms != 0 ? varve_expiry_after_ms(dir->db, op->ttl_ms)
+                                                  : op->expires_at_ms);
+    return transaction_put(&dir->transaction, op->key, op->value,
+                           op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
+                                          : item_expiry_s(op->expires_at, op->expires_at_ms));
+}
+
 static enum varve_status run_op(struct directory *dir, struct varve_client_op *op)
 {
     const struct varve_value *value = NULL;
     enum varve_status status = VARVE_OK;
     switch (op->kind) {
     case VARVE_CLIENT_PUT:
-        return transaction_put(&dir->transaction, op->key, op->value,
-                               op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
-                                              : op->expires_at);
+        return run_put(dir, op);
+    case VARVE_CLIENT_DELETE_RANGE:
+        return op->key.size > 0 && varve_slice_compare(op->key, op->end) < 0
+                   ? transaction_delete_range(&dir->transaction, op->key, op->end)
+                   : status_raise(VARVE_INVALID);
+    case VARVE_CLIENT_DELETE_PREFIX:
+        return op->key.size > 0 ? transaction_delete_prefix(&dir->transaction, op->key)
+                                : status_raise(VARVE_INVALID);
     case VARVE_CLIENT_DELETE:
         return transaction_delete(&dir->transaction, op->key);
     case VARVE_CLIENT_GET:
@@ -115,6 +132,7 @@ static enum varve_status run_op(struct directory *dir, struct varve_client_op *o
         op->value = value->data;
         op->revision = value->revision;
         op->expires_at = value->expires_at;
+        op->expires_at_ms = value->expires_at_ms;
         return status == VARVE_NOT_FOUND ? VARVE_OK : status;
     case VARVE_CLIENT_CHECK:
         return VARVE_OK;
@@ -188,6 +206,7 @@ static enum varve_status write_one(struct store *store, struct varve_client_op o
     bool has_check = how != NULL && (how->if_absent || how->if_revision != 0);
     ops[0].revision = has_check ? how->if_revision : 0;
     ops[1].ttl_s = how != NULL ? how->ttl_s : 0;
+    ops[1].ttl_ms = how != NULL ? how->ttl_ms : 0;
     return directory_batch(store, has_check ? ops : ops + 1, has_check ? 2 : 1,
                            how != NULL ? how->sync : VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
 }
@@ -237,6 +256,7 @@ static enum varve_status directory_range(struct store *store,
             .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
             .revision = varve_iterator_revision(it),
             .expires_at = varve_iterator_expires_at(it),
+            .expires_at_ms = varve_iterator_expires_at_ms(it),
         };
         enum varve_status taken = each(context, &item);
         if (taken != VARVE_OK) {
@@ -266,6 +286,15 @@ directory_count(struct store *store, const struct varve_client_range *range, uin
         .prefix = range->prefix, .start = range->start, .end = range->end, .keys_only = true};
     *ret_count = 0;
     return directory_range(store, &all, count_item, ret_count, NULL);
+}
+
+static enum varve_status directory_follow(struct store *store,
+                                          const struct varve_client_follow *follow,
+                                          varve_client_change_fn each, void *context)
+{
+    (void)follow, (void)each, (void)context;
+    return fail(of(store), VARVE_INVALID,
+                "only a server can be watched: nobody else can write to an open directory");
 }
 
 static void write_stats(struct json_writer *writer, struct varve_db *db)
@@ -398,6 +427,7 @@ static const struct store_ops directory_ops = {
     .batch = directory_batch,
     .range = directory_range,
     .count = directory_count,
+    .follow = directory_follow,
     .read = directory_read,
     .flush = directory_flush,
     .compact = directory_compact,

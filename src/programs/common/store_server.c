@@ -53,6 +53,13 @@ static enum varve_status server_count(struct store *store, const struct varve_cl
     return varve_client_count(client_of(store), range, ret_count);
 }
 
+static enum varve_status server_follow(struct store *store,
+                                       const struct varve_client_follow *follow,
+                                       varve_client_change_fn each, void *context)
+{
+    return varve_client_follow(client_of(store), follow, each, context);
+}
+
 static enum varve_status server_read(struct store *store, enum varve_client_document which,
                                      struct varve_slice *ret_json)
 {
@@ -109,6 +116,7 @@ static const struct store_ops server_ops = {
     .batch = server_batch,
     .range = server_range,
     .count = server_count,
+    .follow = server_follow,
     .read = server_read,
     .flush = server_flush,
     .compact = server_compact,

@@ -1,0 +1,206 @@
+/*
+ * Follows GET /changes. The lines of a commit are held back until its last one has arrived, so a
+ * connection that breaks inside a commit leaves the caller at a position to resume from. The
+ * present keys may be more than memory holds; they are passed on at once, and begin again after a
+ * break.
+ */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "client/item.h"
+#include "client/request.h"
+#include "os/sync.h"
+
+#define HISTORY_DIGITS 16u
+#define HEARTBEAT_DEFAULT_S 15u
+#define PAUSE_MS_MIN 50u
+#define PAUSE_MS_MAX 2000u
+
+struct follower {
+    struct varve_client *client;
+    varve_client_change_fn each;
+    void *context;
+    enum varve_status stopped; /* what `each` has returned */
+    bool has_connected;
+    char history[HISTORY_DIGITS + 1];
+    char position[HISTORY_DIGITS + sizeof ".18446744073709551615"]; /* empty: none yet */
+    uint64_t pause_ms;                                              /* before the next connection */
+    /* Of the present connection: */
+    struct request_lines lines;
+    struct buf held; /* the lines of a commit whose last one is missing */
+    bool has_started;
+    char end_code[32]; /* of the line "end" */
+};
+
+static const char *text_of(json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text != NULL ? text : "";
+}
+
+static enum varve_status tell(struct follower *follower, struct varve_client_change *change)
+{
+    change->position = follower->position;
+    return follower->stopped = follower->each(follower->context, change);
+}
+
+/* VARVE_INVALID: the line is malformed. */
+static enum varve_status pass_on(struct follower *follower, struct varve_slice line, json_t *object)
+{
+    static const char *const ops[] = {"start",        "put",    "delete",
+                                      "delete_range", "synced", "progress"};
+    struct buf *bytes = &follower->client->bytes;
+    struct varve_client_change change = {.json = line,
+                                         .more = json_is_true(json_object_get(object, "more"))};
+    enum varve_status status = VARVE_OK;
+    while (change.kind < ARRAY_COUNT(ops) && strcmp(ops[change.kind], text_of(object, "op")) != 0)
+        change.kind++;
+    if (change.kind == ARRAY_COUNT(ops) ||
+        !item_read_number(object, "revision", &change.item.revision) ||
+        (!change.more && json_object_get(object, "revision") == NULL))
+        return status_raise(VARVE_INVALID);
+    if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
+        status = item_read(line, object, bytes, &change.item);
+    if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
+        status = item_read_bounds(object, "start", bytes, &change.item.key, &change.end);
+    if (status != VARVE_OK)
+        return status;
+    if (!change.more)
+        snprintf(follower->position, sizeof follower->position, "%s.%" PRIu64, follower->history,
+                 change.item.revision);
+    return tell(follower, &change);
+}
+
+static enum varve_status take_start(struct follower *follower, struct varve_slice line,
+                                    json_t *object)
+{
+    const char *history = text_of(object, "history");
+    if (strcmp(text_of(object, "op"), "start") != 0 || strlen(history) != HISTORY_DIGITS ||
+        strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
+        return status_raise(VARVE_INVALID);
+    memcpy(follower->history, history, sizeof follower->history);
+    follower->has_started = follower->has_connected = true;
+    return follower->position[0] == '\0' ? pass_on(follower, line, object) : VARVE_OK;
+}
+
+static enum varve_status take_change(struct follower *follower, struct varve_slice line,
+                                     json_t *object)
+{
+    struct buf *text = &follower->held;
+    enum varve_status status = VARVE_OK;
+    follower->pause_ms = PAUSE_MS_MIN;
+    if (json_is_true(json_object_get(object, "more")) && follower->position[0] != '\0') {
+        if (text->size + line.size > 4 * REQUEST_BODY_BYTES_MAX)
+            return status_raise(VARVE_TOO_LARGE);
+        status = buf_append_slice(text, line);
+        return status == VARVE_OK ? buf_append_byte(text, '\n') : status;
+    }
+    for (size_t at = 0; status == VARVE_OK && at < text->size;) {
+        const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
+        const struct varve_slice held =
+            varve_slice_of(text->data + at, (size_t)(feed - text->data) - at);
+        json_t *parsed = json_loadb((const char *)held.data, held.size, JSON_ALLOW_NUL, NULL);
+        status = parsed != NULL ? pass_on(follower, held, parsed) : status_raise(VARVE_NO_MEMORY);
+        json_decref(parsed);
+        at += held.size + 1;
+    }
+    buf_clear(text);
+    return status == VARVE_OK ? pass_on(follower, line, object) : status;
+}
+
+static enum varve_status take_line(void *context, struct varve_slice line)
+{
+    struct follower *follower = context;
+    json_t *object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
+    enum varve_status status = VARVE_OK;
+    if (strcmp(text_of(object, "op"), "end") == 0)
+        snprintf(follower->end_code, sizeof follower->end_code, "%s", text_of(object, "code"));
+    else
+        status = (follower->has_started ? take_change : take_start)(follower, line, object);
+    json_decref(object);
+    return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
+}
+
+/* The server has ended the stream. VARVE_CLOSED: a new request either resumes, or is refused with
+ * the full reason. */
+static enum varve_status explain_end(struct follower *follower)
+{
+    static const char *const codes[] = {
+        "", "draining", "busy", "no_quorum", "invalid_token", "history_gone", "history_changed"};
+    struct varve_client *client = follower->client;
+    enum varve_status status =
+        strcmp(follower->end_code, "corruption") == 0 ? VARVE_CORRUPT : VARVE_IO;
+    for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
+        if (strcmp(codes[i], follower->end_code) == 0)
+            status = VARVE_CLOSED;
+    snprintf(client->failure.code, sizeof client->failure.code, "%s", follower->end_code);
+    return request_fail(client, status, "the server has ended the feed (%s)",
+                        follower->end_code[0] != '\0' ? follower->end_code : "no reason given");
+}
+
+/* Reads one connection to its end, which is always a failure. */
+static enum varve_status read_feed(struct follower *follower,
+                                   const struct varve_client_follow *follow)
+{
+    struct varve_client *client = follower->client;
+    const struct varve_client_range range = {
+        .prefix = follow->prefix, .start = follow->start, .end = follow->end};
+    const uint32_t heartbeat_s =
+        follow->heartbeat_s != 0 ? follow->heartbeat_s : HEARTBEAT_DEFAULT_S;
+    const bool resumes = follower->position[0] != '\0';
+    const char *since = resumes ? follower->position : follow->since;
+    struct request request = {
+        .method = "GET",
+        .wait_ms = (uint32_t)min_u64(heartbeat_s * UINT64_C(1000) + client->timeout_ms, UINT32_MAX),
+        .headers = {"Accept: application/x-ndjson"},
+        .part = request_split_lines,
+        .context = &follower->lines,
+    };
+    buf_clear(&follower->lines.rest);
+    buf_clear(&follower->held);
+    follower->has_started = false;
+    follower->end_code[0] = '\0';
+    enum varve_status status = target_begin_range(client, "/changes?encoding=utf8", &range);
+    if (status == VARVE_OK)
+        status = target_add_uint(client, "heartbeat", heartbeat_s);
+    if (status == VARVE_OK && since != NULL)
+        status = target_add_bytes(client, "since", varve_slice_str(since));
+    if (status == VARVE_OK && follow->initial && !resumes)
+        status = target_add_bytes(client, "initial", varve_slice_str("true"));
+    if (status == VARVE_OK && follow->keys_only)
+        status = target_add_bytes(client, "keys_only", varve_slice_str("true"));
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    return status == VARVE_OK ? explain_end(follower) : status;
+}
+
+static bool may_pass(const struct varve_client_failure *failure)
+{
+    return failure->status == VARVE_CLOSED || failure->status == VARVE_BUSY ||
+           failure->http_status == 502 || failure->http_status == 504;
+}
+
+enum varve_status varve_client_follow(struct varve_client *client,
+                                      const struct varve_client_follow *follow,
+                                      varve_client_change_fn each, void *context)
+{
+    struct follower follower = {
+        .client = client, .each = each, .context = context, .pause_ms = PAUSE_MS_MIN};
+    follower.lines = (struct request_lines){.each = take_line, .context = &follower};
+    if (follow->since != NULL && follow->since[0] == '\0')
+        return request_fail(client, VARVE_INVALID, "the position is empty");
+    enum varve_status status = read_feed(&follower, follow);
+    while (follower.stopped == VARVE_OK && follower.has_connected && may_pass(&client->failure) &&
+           tell(&follower, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
+               VARVE_OK) {
+        sleep_us(follower.pause_ms * 1000);
+        follower.pause_ms = min_u64(2 * follower.pause_ms, PAUSE_MS_MAX);
+        status = read_feed(&follower, follow);
+    }
+    buf_deinit(&follower.lines.rest);
+    buf_deinit(&follower.held);
+    return follower.stopped != VARVE_OK
+               ? request_fail(client, follower.stopped, "%s", varve_status_text(follower.stopped))
+               : status;
+}
