@@ -1,12 +1,13 @@
-"""Tests of linear.py and order.py: which histories they must accept, and which ones they must
-reject."""
+"""Tests of linear.py, order.py and stream.py: which histories they must accept, and which ones
+they must reject."""
 
 import itertools
 import random
 import unittest
 
-from linear import ABSENT, INFINITE, UNCHANGED, Checker, Op, Violation, check
+from linear import ABSENT, INFINITE, UNCHANGED, Checker, Op, Violation, check, delete_range
 from order import Order
+from stream import Commit, check_stream
 
 KEYS = ["a", "b"]
 
@@ -292,6 +293,72 @@ class Revisions(unittest.TestCase):
         simulated.setUp()
         for width, spread in ((0, 4000), (0.1, 3000)):
             Order().check(simulated.history(2000, width, spread))
+
+
+class RangeDeletions(unittest.TestCase):
+    def history(self, end, outcome, *reads):
+        parts = delete_range(KEYS, "a", end)
+        return [put(0, 1, "a", "x", done(1)), put(2, 3, "b", "y", done(2)),
+                Op(parts, 4, 9, outcome and done(3, *[None] * len(parts))), *reads]
+
+    def test_key_that_survives_or_goes_wrongly(self):
+        for judge in (lambda history: check(history, KEYS), lambda history: Order().check(history)):
+            for end, right, wrong in (("c", done(0, ABSENT), read("y", 2)),
+                                      ("b", read("y", 2), done(0, ABSENT))):
+                judge(self.history(end, True, get(10, 11, "b", right)))
+                with self.assertRaises(Violation):
+                    judge(self.history(end, True, get(10, 11, "b", wrong)))
+
+    def test_half_of_a_range(self):
+        for outcome in (True, None):
+            gone = get(5, 6, "a", done(0, ABSENT))
+            check(self.history("c", outcome, gone, get(7, 8, "b", done(0, ABSENT))), KEYS)
+            with self.assertRaises(Violation):
+                check(self.history("c", outcome, gone, get(7, 8, "b", read("y", 2))), KEYS)
+
+
+class Streams(unittest.TestCase):
+    """Revision 3 is a command, and revision 5 got no response."""
+
+    def setUp(self):
+        self.history = [
+            put(0, 1, "a", "x", done(1)),
+            Op(delete_range(KEYS, "a", "c"), 2, 3, done(2, None, None)),
+            Op([("put", "b", "y")], 4, 5, done(0), is_command=True), put(6, 7, "b", "z", done(4)),
+            delete(8, 9, "b", None),
+            Op([("get", "a"), ("get", "b")], 10, 11, done(5, ABSENT, ABSENT))]
+        self.commits = [Commit(at + 1, op.parts) for at, op in enumerate(self.history[:-1])]
+
+    def caught(self, why, commits):
+        with self.assertRaisesRegex(Violation, why):
+            check_stream(self.history, commits)
+
+    def without(self, revision, *others):
+        return [*self.commits[:revision - 1], *others, *self.commits[revision:]]
+
+    def test_whole_stream(self):
+        check_stream(self.history, self.commits)
+
+    def test_missing_commit(self):
+        self.caught("got None", self.without(1))
+        self.caught("never got", self.without(3))
+        self.caught("the copy has", self.without(5))
+
+    def test_repeated_or_late_commit(self):
+        self.caught("after revision", self.without(2, self.commits[1], self.commits[1]))
+        self.caught("after revision", self.without(1) + self.commits[:1])
+        self.caught("no request", [*self.commits, Commit(6, self.commits[2].parts)])
+
+    def test_part_of_a_range(self):
+        self.caught("the follower got", self.without(2, Commit(2, [("delete", "a")])))
+
+    def test_commit_that_nobody_made(self):
+        self.caught("no request", [*self.commits, Commit(6, [("delete", "a")])])
+
+    def test_snapshot_excuses_only_what_it_replaces(self):
+        check_stream(self.history, [self.commits[0], Commit(2, [], True), *self.commits[2:]])
+        self.caught("got None", [Commit(1, [("put", "a", "x")], True), *self.commits[2:]])
+        self.caught("the copy has", [Commit(5, [("put", "a", "x")], True)])
 
 
 class Simulated(unittest.TestCase):

@@ -18,6 +18,7 @@ from history import record
 from linear import TooManyOrders, check
 from nemesis import KINDS, Switches
 from order import Order
+from stream import check_stream
 
 LIVES = int(os.environ.get("FAULTS_LIVES") or budget_choose(1, 2, 200))
 SECONDS = int(os.environ.get("FAULTS_SECONDS") or 0)
@@ -26,6 +27,7 @@ REQUESTS = budget_choose(500, 1000, 1000)
 STRIKES = budget_choose(4, 5, 6)  # per history
 CHOSEN = [kind for kind in os.environ.get("FAULTS_KINDS", "").split(",") if kind] or list(KINDS)
 POLICIES = ("tiered", "leveled")
+KEEP_BYTES = ("1MiB", "256MiB")  # with the first, a follower falls behind what is kept
 # Flushes and compactions run all the time, and limits are low, so writers must wait for them.
 # Condition keys of waiting writes are then often read before the last flush.
 ENV = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_MAX_MEMTABLES": "2", "VARVE_TABLE_BYTES": "64KiB",
@@ -56,7 +58,8 @@ class Faults(unittest.TestCase):
         self.addCleanup(daemon.remove)
         switches = Switches(daemon.dir)
         policy = POLICIES[seed % len(POLICIES)]
-        daemon.env = {**ENV, **switches.env(), "VARVE_COMPACTION": policy}
+        daemon.env = {**ENV, **switches.env(), "VARVE_COMPACTION": policy,
+                      "VARVE_CHANGES_KEEP_BYTES": source.choice(KEEP_BYTES)}
         daemon.start()
         for number in range(HISTORIES):
             if SECONDS and time.monotonic() > self.end:
@@ -64,14 +67,17 @@ class Faults(unittest.TestCase):
             strikes = source.choices(CHOSEN, [KINDS[kind] for kind in CHOSEN], k=STRIKES)
             where = "seed %d, %s, history %d: %s" % (seed, policy, number, ", ".join(strikes))
             try:
-                keys, history = record(daemon, "h%d" % number, REQUESTS, source.getrandbits(32),
-                                       strikes, switches)
+                keys, history, commits = record(daemon, "h%d" % number, REQUESTS,
+                                                source.getrandbits(32), strikes, switches)
+                check_stream(history, commits)
                 order.check(history)
                 self.search(history, keys)
             except Exception as error:
                 print("%s\n%s\n%s" % (where, error, daemon.log_tail()), flush=True)
                 raise AssertionError(where) from error
             self.counts.update(histories=1, requests=len(history), strikes=STRIKES,
+                               followed=len(commits),
+                               snapshots=sum(commit.is_snapshot for commit in commits),
                                unanswered=sum(op.outcome is None for op in history))
         daemon.stop()
         self.counts.update({"calls that failed": switches.failed()})

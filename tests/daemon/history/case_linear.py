@@ -10,6 +10,7 @@ from harness import Daemon, free_port, varved_path
 from history import record
 from linear import Violation, check
 from order import Order
+from stream import check_stream
 
 # histories, requests per history, kills per history
 BUDGETS = {"small": (2, 600, 2), "": (4, 2000, 3), "long": (50, 2000, 4)}
@@ -36,10 +37,14 @@ class Histories(unittest.TestCase):
         judged = unanswered = planted = commands = 0
         for number in range(histories):
             seed = source.getrandbits(32)
-            keys, history = record(self.daemon, "h%d" % number, requests, seed, ["kill"] * kills)
+            keys, history, commits = record(self.daemon, "h%d" % number, requests, seed,
+                                            ["kill"] * kills)
             with self.subTest(seed=self.seed, number=number):
                 check(history, keys)
                 order.check(history)
+                check_stream(history, commits)
+                self.assertFalse(any(commit.is_snapshot for commit in commits),
+                                 "a position did not survive a kill")
                 planted += self.plant(keys, history, random.Random(seed))
             judged += len(history)
             commands += sum(op.is_command for op in history)

@@ -8,6 +8,8 @@ with the error `outcome_unknown` may take effect until the next process is ready
 refused without effect are not in the history, so a read of such a value is a violation.
 
 If the daemon has a `resp_port`, some reads, writes and transactions are commands there.
+
+A follower records the changes of the same keys, which stream.py checks.
 """
 
 import base64
@@ -18,9 +20,10 @@ import threading
 import time
 
 from harness import ProtocolError, b64, make_request, percent
-from linear import ABSENT, INFINITE, UNCHANGED, Op
+from linear import ABSENT, INFINITE, UNCHANGED, Op, delete_range
 from nemesis import STALL_S, Nemesis
 from resp import ReplyError, Resp
+from stream import Follower
 
 KEYS = 4
 FAULT_KEYS = (4, 20, 100)  # with more keys, reads find fewer of them in a memtable
@@ -266,7 +269,7 @@ class Client:
     def _draw(self):
         """Returns (parts, condition, bytes of the request, function that parses the response)."""
         kinds = {"get": 26, "put": 22, "delete": 8, "put_if": 12, "delete_if": 4, "get_if": 3,
-                 "batch": 12, "check": 8, "scan": 5}
+                 "batch": 12, "check": 8, "scan": 5, "delete_range": 2}
         if self.run.switches:  # more requests that read before they write
             kinds |= {"get": 13, "put": 8, "put_if": 35, "check": 20}
         kind = self.random.choices(list(kinds), list(kinds.values()))[0]
@@ -353,6 +356,22 @@ class Client:
         request = make_request("DELETE", "/kv/%s%s" % (key, query and "?" + query), None, headers)
         return [("delete", key)], condition, request, read_delete
 
+    def _range(self):
+        """Returns (start, end) around at least one key. The end is a key, or just behind one."""
+        keys = self.run.keys
+        first = self.random.randrange(len(keys))
+        last = min(first + self.random.choice((0, 1, 3, 30)), len(keys) - 1)
+        return keys[first], self.random.choice((keys[last] + "0", *keys[last + 1:last + 2]))
+
+    def _draw_delete_range(self):
+        start, end = self._range()
+        query = "start=%s&end=%s" % (start, end)
+        parts = delete_range(self.run.keys, start, end)
+        if self.random.random() < 0.2:
+            query, parts = "prefix=%s/" % self.run.name, [("delete", key) for key in self.run.keys]
+        request = make_request("DELETE", "/kv?" + "&".join(filter(None, (query, self._sync()))))
+        return parts, None, request, lambda answer: spread(read_delete(answer), [0] * len(parts))
+
     def _condition(self, key):
         """Returns (condition, header fields that express it)."""
         known = self._known(key)
@@ -368,18 +387,25 @@ class Client:
         parts = [("check", key, self._known(key))
                  for key in self.random.sample(self.run.keys, checks)]
         parts += [self._part() for _ in range(self.random.randint(1, 4))]
+        if self.random.random() < 0.1:
+            parts.append(("delete_range", *self._range()))
         self.random.shuffle(parts)
-        ops = []
-        for part in parts:
-            op = {"op": part[0], "key": part[1]}
+        ops, expanded, origins = [], [], []
+        for index, part in enumerate(parts):
+            op, own = {"op": part[0], "key": part[1]}, [part]
             if part[0] == "put":
                 op["value"] = b64(pad(part[2]))
             elif part[0] == "check":
                 op["revision"] = part[2]
+            elif part[0] == "delete_range":
+                op = {"op": part[0], "start": part[1], "end": part[2]}
+                own = delete_range(self.run.keys, *part[1:])
             ops.append(op)
+            expanded += own
+            origins += [index] * len(own)
         query = self._sync()
         request = make_request("POST", "/kv/batch" + (query and "?" + query), {"ops": ops})
-        return parts, None, request, read_batch
+        return expanded, None, request, lambda answer: spread(read_batch(answer), origins)
 
     def _draw_check(self):
         return self._draw_batch(self.random.randint(1, 2))
@@ -462,6 +488,14 @@ def read_batch(answer):
     return "done", document["revision"], results
 
 
+def spread(outcome, origins):
+    """The outcome for parts, of which a range deletion has several. `origins` has the index in the
+    request for each part."""
+    if outcome[0] == "failed":
+        return "failed", {origins.index(index): current for index, current in outcome[1].items()}
+    return "done", outcome[1], [outcome[2][index] for index in origins]
+
+
 def read_page(answer, keys):
     expect(answer, 200)
     document = answer.json()
@@ -472,9 +506,9 @@ def read_page(answer, keys):
 
 
 def record(daemon, name, count, seed, kinds, switches=None):
-    """Returns (keys, history) of `count` requests. Meanwhile each of the `kinds` of nemesis.py
-    disturbs the daemon, one after the other. The daemon must be running, and runs afterwards.
-    It was started with `switches`."""
+    """Returns (keys, history, the follower's commits) of `count` requests. Meanwhile each of the
+    `kinds` of nemesis.py disturbs the daemon, one after the other. The daemon must be running, and
+    runs afterwards. It was started with `switches`."""
     source = random.Random(seed)
     run = Run(daemon, name, count, source.choice(FAULT_KEYS) if switches else KEYS, switches)
     marks = sorted(source.sample(range(count // 10, count), len(kinds)))
@@ -484,6 +518,7 @@ def record(daemon, name, count, seed, kinds, switches=None):
         clients += [threading.Thread(target=Filler(run, source.random()).work)
                     for _ in range(FILLERS)]
     nemesis = Nemesis(run, switches, source)
+    follower = Follower(run, unpad)
     for client in clients:
         client.start()
     try:
@@ -493,17 +528,21 @@ def record(daemon, name, count, seed, kinds, switches=None):
                 break
             nemesis.strike(kind)
         watch(run, lambda: not any(client.is_alive() for client in clients))
+        follower.is_stopping = True
         if not run.errors:
             nemesis.strike("kill")
             run.ops.append(read_all(run))
     except AssertionError as error:
         run.errors.append(error)
         daemon.kill()
-    for client in clients:
-        client.join()
+    finally:
+        follower.is_stopping = True
+    for thread in (*clients, follower.thread):
+        thread.join()
     if run.errors:
         raise run.errors[0]
-    return run.keys, settle(run)
+    follower.catch_up(run.ops[-1].outcome[1])
+    return run.keys, settle(run), follower.commits
 
 
 def read_all(run):

@@ -78,6 +78,12 @@ class Op:
                                                     text, self.outcome)
 
 
+def delete_range(keys, start, end):
+    """The parts of a range deletion: it deletes each of the history's keys from `start` to before
+    `end`, in one step."""
+    return [("delete", key) for key in keys if start <= key < end]
+
+
 class Revisions:
     """The revision of each value, as far as the responses reveal it."""
 
