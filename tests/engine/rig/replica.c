@@ -112,7 +112,8 @@ static enum varve_status follow(struct replica *replica, uint64_t commits, bool 
 {
     struct varve_change change = {0};
 
-    replica->is_armed = replica->is_woken = false;
+    replica->is_armed = false;
+    replica->is_woken = false;
     while (commits > 0) {
         const uint64_t inside = change.more ? change.revision : 0;
         enum varve_status status =
