@@ -576,6 +576,8 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
         wal->full.writer = wal->writer;
         wal->full.last_sequence = wal->last_sequence;
         wal->full.position = core_position(wal->core);
+        /* A flush can see the full memtable now, and waits only for this lock. */
+        wal_segments_begin(&wal->segments, memtable_segment_id(memtable), wal->last_sequence);
         atomic_store_explicit(&wal->core->figures.full_bytes, wal->writer.offset,
                               memory_order_relaxed);
     }
@@ -597,7 +599,6 @@ static void active_set_locked(struct wal_set *wal, const struct wal_writer *writ
     wal->writer = *writer;
     wal->memtable = memtable;
     wal->marked_offset = writer->synced_offset;
-    wal_segments_begin(&wal->segments, writer->segment_id, wal->last_sequence);
     atomic_store(&wal->core->figures.active_segment, writer->segment_id);
     atomic_store_explicit(&wal->core->figures.active_bytes, writer->offset, memory_order_relaxed);
     atomic_store_explicit(&wal->core->figures.active_allocated_bytes, writer->written_until,
