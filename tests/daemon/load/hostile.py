@@ -274,7 +274,8 @@ def giant_commands(attack, _):
         data = attack.random.choice((
             b"*2\r\n$3\r\nGET\r\n$%d\r\n" % (1 << 40) + hidden * 9999, b"*99999999\r\n" + hidden,
             b"PING " + b"x" * 200000 + b"\r\n" + hidden, b"PUT a %d\n" % (1 << 40) + line * 99999,
-            b"GET " + b"k" * 200000 + line, pack("multi") + hidden * 10001 + pack("exec")))
+            b"GET " + b"k" * 200000 + line,
+            pack("multi") + hidden + b"*99999999\r\n" + pack("exec")))
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
