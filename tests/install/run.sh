@@ -38,7 +38,7 @@ static=$libdir/libvarve.a
 declared() {
     case $1 in
     *varve-client*) headers="client.h status.h" ;;
-    *) headers="batch.h db.h iterator.h options.h shared.h slice.h status.h varve.h" ;;
+    *) headers=$(ls /usr/local/include/varve | grep -vx client.h) ;;
     esac
     # shellcheck disable=SC2086 # a list
     (cd /usr/local/include/varve && cat $headers) | tr '\n' ' ' | grep -oE 'VARVE_API [^;{]*;' |
