@@ -203,6 +203,17 @@ static bool sends_body(const struct exchange *exchange)
     return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
 }
 
+/* A browser's EventSource gives up for good on any status but 200. So a server that will be back
+ * sends it a stream without events, after which it asks again. */
+static bool defers_event_source(const struct exchange *exchange)
+{
+    const enum problem_code code = exchange->problem.code;
+    const struct header *accept = fields_find(&exchange->fields, FIELD_ACCEPT);
+    return (code == PROBLEM_RECOVERING || code == PROBLEM_DRAINING || code == PROBLEM_NO_QUORUM) &&
+           exchange->route != NULL && exchange->route->meter == METER_CHANGES && accept != NULL &&
+           slice_is(accept->value, "text/event-stream");
+}
+
 /* Turns the response into an error response that describes `exchange->problem`. */
 static enum varve_status encode_problem(struct exchange *exchange)
 {
@@ -215,6 +226,13 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->has_tag = false;
     response->nosniff = false;
     response->is_length_only = false;
+    if (defers_event_source(exchange)) {
+        response->status = HTTP_OK;
+        response->content_type = "text/event-stream";
+        response->is_live = true;
+        return buf_append_format(&response->body, ": %s\nretry: 1000\n\n",
+                                 problem_code_text(exchange->problem.code));
+    }
     response->retry_after_s = problem_retry_after_s(&exchange->problem);
     return problem_encode(&exchange->problem, varve_slice_of(exchange->id.text, exchange->id.size),
                           &response->body);

@@ -8,6 +8,7 @@ time. FAULTS_KINDS selects the kinds of faults, separated by commas.
 """
 
 import collections
+import contextlib
 import os
 import random
 import time
@@ -16,7 +17,7 @@ import unittest
 from harness import Daemon, budget_choose, varved_path
 from history import record
 from linear import TooManyOrders, check
-from nemesis import KINDS, Switches
+from nemesis import ALWAYS, KINDS, Switches
 from order import Order
 from stream import check_stream
 
@@ -51,6 +52,25 @@ class Faults(unittest.TestCase):
                 self.live(seed)
             seed += 1
         print(", ".join("%d %s" % (n, what) for what, n in self.counts.items()), flush=True)
+
+    def test_event_source_is_not_refused_during_recovery(self):
+        """A browser would never ask again after a 503."""
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        switches = Switches(daemon.dir)
+        daemon.env = switches.env()
+        switches.set("sync_hangs", ALWAYS)
+        daemon.start(wait=False)
+
+        def status():
+            with contextlib.suppress(ConnectionRefusedError):
+                return daemon.request("HEAD", "/changes").status
+            return None
+
+        self.assertEqual(daemon.until(status), 503)
+        answer = daemon.request("GET", "/changes", None, [("Accept", "text/event-stream")])
+        self.assertEqual((answer.status, answer.header("Content-Type"), answer.body),
+                         (200, "text/event-stream", b": recovering\nretry: 1000\n\n"))
 
     def live(self, seed):
         source, order = random.Random(seed), Order()
