@@ -96,6 +96,8 @@ tags:
     description: What runs, how it is, and what it has counted.
   - name: admin
     description: Maintenance.
+  - name: cluster
+    description: What only the nodes of a cluster serve.
 paths:
   /kv/{key}:
     parameters:
@@ -117,6 +119,7 @@ paths:
         or `?raw`. `Range` is ignored.
       parameters: &getParameters
         - $ref: '#/components/parameters/raw'
+        - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/encoding'
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
@@ -450,6 +453,7 @@ paths:
           description: Items have the size of the value instead of value and encoding.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/encoding'
+        - $ref: '#/components/parameters/consistency'
         - name: cursor
           in: query
           description: |
@@ -572,6 +576,7 @@ paths:
         GET, HEAD, PUT and DELETE of this path act on the key `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
+        - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
       requestBody:
         required: true
@@ -668,6 +673,7 @@ paths:
               schema: {$ref: '#/components/schemas/Health'}
               examples:
                 recovering: {value: {status: recovering, reason: the store is being opened}}
+                cut_off: {value: {status: cut_off, reason: this node cannot write to the log}}
                 draining: {value: {status: draining, reason: the server is shutting down}}
                 read_only: {value: {status: read_only, reason: a sync of the log failed}}
                 no_space: {value: {status: no_space, reason: no space for the log}}
@@ -914,7 +920,8 @@ paths:
         a damaged part is absent; its older value, which may have been overwritten or deleted there,
         never takes its place. The folder `lost/` in the store's directory gets the damaged files and
         lists of the deleted keys. A 500 (`corruption`) means that more damage was found: try again.
-        A request body is ignored.
+        A request body is ignored. A node of a cluster refuses with a 400: it fetches a peer's store
+        once its directory has been emptied.
       parameters:
         - name: accept_data_loss
           in: query
@@ -982,6 +989,140 @@ paths:
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/BackupUnavailable'}
         '507': {$ref: '#/components/responses/NoSpace'}
+  /cluster:
+    get:
+      tags: [cluster]
+      operationId: getCluster
+      summary: The state of this node, and of the others
+      description: |
+        From this node's memory, so it works in every state. What it says of the others is about a
+        second old, unless the node is cut off.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The cluster as this node sees it.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Cluster'}
+              example:
+                cluster: shop
+                node: a
+                state: ready
+                history: 5f0c3a90b7d1e246
+                revision: 4711
+                nodes:
+                  - {name: a, url: 'https://a.example:7070', state: ready, version: 912,
+                     synced_version: 909, seen_ms: 310}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/TooManyConnections'}
+  /admin/cluster/nodes/{name}:
+    delete:
+      tags: [cluster]
+      operationId: forgetNode
+      summary: Forget a node that is gone
+      description: |
+        No log is kept for it any more. If its process still runs somewhere, that ends. After a 503
+        (`no_quorum`) the node may be forgotten or not; the request can be repeated.
+      parameters:
+        - name: name
+          in: path
+          required: true
+          description: Its node_name.
+          schema: {type: string}
+          example: c
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '204':
+          description: It is forgotten.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '409': {$ref: '#/components/responses/NodeIsAlive'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/cluster/checkpoint:
+    post:
+      tags: [cluster]
+      operationId: createCheckpoint
+      summary: Make a checkpoint for a peer
+      description: |
+        Nodes use this to fetch a store. The checkpoint has every write that was acknowledged
+        before, and is removed after 60 s without use. A request body is ignored.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: Its files.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Checkpoint'}
+              example:
+                id: 9b1d04c7e2a65f38
+                files: [{name: 000012.sst, bytes: 83886080, crc32c: 3808858755}]
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+  /admin/cluster/checkpoint/{id}/{file}:
+    get:
+      tags: [cluster]
+      operationId: getCheckpointFile
+      summary: Read a file of a checkpoint
+      description: If reading fails midway, the connection is closed without the last chunk.
+      parameters:
+        - name: id
+          in: path
+          required: true
+          description: Of the checkpoint.
+          schema: {type: string}
+          example: 9b1d04c7e2a65f38
+        - name: file
+          in: path
+          required: true
+          description: A name from its list.
+          schema: {type: string}
+          example: 000012.sst
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: Its bytes.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/octet-stream:
+              schema: {type: string, contentMediaType: application/octet-stream}
+              example: bytes
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
 components:
   securitySchemes:
     token:
@@ -989,6 +1130,14 @@ components:
       scheme: bearer
       description: A token of the server's token file.
   parameters:
+    consistency:
+      name: consistency
+      in: query
+      description: |
+        In a cluster a read sees every write that any node has acknowledged before. With `stale` it
+        gets this node's own state at once, also if the node is cut off or still catches up. Not for
+        a batch that writes. On a single node both are the same.
+      schema: {type: string, enum: [linearizable, stale], default: linearizable}
     raw:
       name: raw
       in: query
@@ -1359,8 +1508,49 @@ components:
       type: object
       required: [status]
       properties:
-        status: {enum: [ok, damaged, recovering, draining, read_only, no_space, stalled]}
+        status: {enum: [ok, damaged, recovering, cut_off, draining, read_only, no_space, stalled]}
         reason: {type: string, minLength: 1, description: Not with ok.}
+      additionalProperties: false
+    NodeState:
+      enum: [joining, fetching, catching_up, ready, cut_off]
+    Cluster:
+      type: object
+      required: [cluster, node, state, nodes]
+      properties:
+        cluster: {type: string}
+        node: {type: string}
+        state: {$ref: '#/components/schemas/NodeState'}
+        history: {type: string, description: As in /stats. Left out until the store is open.}
+        revision: {type: integer, description: Left out until the store is open.}
+        nodes:
+          type: array
+          items:
+            type: object
+            required: [name, url, state, version, synced_version, seen_ms]
+            properties:
+              name: {type: string}
+              url: {type: string}
+              state: {$ref: '#/components/schemas/NodeState'}
+              version: {type: integer, description: The last entry of the log that it has applied.}
+              synced_version: {type: integer, description: The last one that is on its disk.}
+              seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
+            additionalProperties: false
+      additionalProperties: false
+    Checkpoint:
+      type: object
+      required: [id, files]
+      properties:
+        id: {type: string}
+        files:
+          type: array
+          items:
+            type: object
+            required: [name, bytes, crc32c]
+            properties:
+              name: {type: string}
+              bytes: {type: integer}
+              crc32c: {type: integer}
+            additionalProperties: false
       additionalProperties: false
     Job:
       type: object
@@ -1492,6 +1682,10 @@ components:
           description: The memory budget, and what counts against it by kind.
           required: [budget_bytes, used_bytes]
           additionalProperties: {type: number}
+        cluster:
+          type: object
+          description: Only in a cluster. This node's work on the log.
+          additionalProperties: {type: number}
         memtable:
           type: object
           description: What is in memory only, beside the log.
@@ -1616,6 +1810,7 @@ components:
             - out_of_files
             - too_many_connections
             - recovering
+            - no_quorum
             - draining
             - read_only
             - outcome_unknown
@@ -1839,6 +2034,39 @@ components:
                 detail: no folder for backups is configured (backup_dir)
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_backup_dir
+    NotInCluster:
+      description: The server is a single node, or there is no such node, checkpoint or file.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            no_such_path:
+              value:
+                type: /errors/no-such-path
+                title: There is no such path
+                status: 404
+                detail: this server is a single node, and belongs to no cluster
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: no_such_path
+            not_found: *notFound
+    NodeIsAlive:
+      description: The node was seen within the last 10 s.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            conflict:
+              value:
+                type: /errors/conflict
+                title: The resource already exists
+                status: 409
+                detail: the node was seen within the last 10 s; stop it first
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: conflict
     LengthRequired:
       description: Neither Content-Length nor chunks.
       headers:
@@ -2116,6 +2344,14 @@ components:
                 detail: the store is being opened; see /health
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: recovering
+            no_quorum: &noQuorum
+              value:
+                type: /errors/no-quorum
+                title: The node cannot reach its cluster
+                status: 503
+                detail: no quorum
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: no_quorum
             draining: &draining
               value:
                 type: /errors/draining
@@ -2126,9 +2362,9 @@ components:
                 code: draining
     WriteUnavailable:
       description: |
-        busy, out_of_memory, out_of_files, too_many_connections, recovering and draining: it did not
-        happen, try again after Retry-After. read_only: it did not happen. outcome_unknown: it may or
-        may not have happened.
+        busy, out_of_memory, out_of_files, too_many_connections, recovering, no_quorum and draining:
+        it did not happen, try again after Retry-After. read_only: it did not happen.
+        outcome_unknown: it may or may not have happened.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -2141,6 +2377,7 @@ components:
             out_of_files: *outOfFiles
             too_many_connections: *tooManyConnections
             recovering: *recovering
+            no_quorum: *noQuorum
             draining: *draining
             read_only: &readOnly
               value:
@@ -2173,6 +2410,7 @@ components:
             out_of_files: *outOfFiles
             too_many_connections: *tooManyConnections
             recovering: *recovering
+            no_quorum: *noQuorum
             draining: *draining
             read_only: *readOnly
             outcome_unknown: *outcomeUnknown

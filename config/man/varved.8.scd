@@ -25,13 +25,15 @@ is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which
 	another failure; the last line of the log has the reason
 
 *2*
-	a mistake in the settings
+	a mistake in the settings; in a cluster also a name that is used twice, or a
+	node that was forgotten
 
 *3*
 	the directory or the address is in use
 
 *4*
-	the data is damaged or has a newer format
+	the data is damaged or has a newer format; in a cluster also data that may
+	differ from that of the other nodes
 
 # EXAMPLE
 

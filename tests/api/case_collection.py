@@ -70,6 +70,8 @@ class Collection(unittest.TestCase):
         def operation_of(method, path):
             if path.startswith("/kv/") and (method, path) not in documented:
                 path = "/kv/{key}"
+            path = re.sub(r"/nodes/.+", "/nodes/{name}", path)
+            path = re.sub(r"/checkpoint/.+", "/checkpoint/{id}/{file}", path)
             return method, path
         documented = {(operation.method, operation.path) for operation in OpenApi().operations()}
         asked = {operation_of(item["request"]["method"], path_asked(item))

@@ -100,8 +100,9 @@ class Document(unittest.TestCase):
             self.assertFalse({"description", "summary"} & set(item), path)
 
     def test_paths_are_those_of_the_router(self):
-        routed = set(re.findall(r'\{"(/[^"]*)", (?:true|false),',
-                                read_text("src/service/routes/router.c")))
+        routed = set(re.findall(r'\{"(/[^"]*)", METHOD_', read_text("src/service/routes/router.c")))
+        routed |= set(re.findall(r'_PATH "(/.*)"', read_text("src/service/routes/routes.h")))
         self.assertTrue(routed)
-        documented = {path for path in self.api.document["paths"] if not path.startswith("/kv")}
+        documented = {path.partition("{")[0] for path in self.api.document["paths"]
+                      if not path.startswith("/kv")}
         self.assertEqual(documented, routed)

@@ -79,6 +79,8 @@ class Checker:
 
 
 class RequestCase(Case):
+    of_cluster = False  # which operations the case tries
+
     @classmethod
     def setUpClass(cls):
         if not hasattr(Case.daemon, "backup_dir"):
@@ -89,7 +91,8 @@ class RequestCase(Case):
         super().setUpClass()
         cls.api = OpenApi()
         cls.generator = Generator(cls.api)
-        cls.operations = list(cls.api.operations())
+        cls.operations = [operation for operation in cls.api.operations()
+                          if ("cluster" in operation.path) == cls.of_cluster]
 
     def each_operation(self):
         for operation in self.operations:
@@ -353,6 +356,38 @@ class Documented(RequestCase):
         documented = {(operation.id, status) for operation in self.operations
                       for status in operation.responses}
         self.assertEqual(set(NOT_PROVOKED) - documented, set())
+
+
+class OfCluster(RequestCase):
+    of_cluster = True
+
+    def test_a_single_node_has_none(self):
+        for operation, checker in self.each_operation():
+            answer = checker.check(self.send(operation, self.generator.plain(operation)))
+            self.assert_problem(answer, 404, "no_such_path")
+
+    def test_responses_of_a_node(self):
+        node = worlds.Node()
+        self.addCleanup(node.remove)
+        node.start()
+        operations = {operation.id: operation for operation in self.operations}
+
+        def ask(name, status, **path):
+            operation = operations[name]
+            answer = self.send(operation, self.generator.plain(operation)._replace(path=path), node)
+            Checker(self, self.api, operation).check(answer)
+            self.assertEqual(answer.status, status, answer)
+            return answer
+
+        self.assertEqual(ask("getCluster", 200).json()["state"], "ready")
+        ask("forgetNode", 404, name="absent")
+        ask("forgetNode", 409, name="a")
+        checkpoint = ask("createCheckpoint", 200).json()
+        for file in checkpoint["files"]:
+            answer = ask("getCheckpointFile", 200, id=checkpoint["id"], file=file["name"])
+            self.assertEqual(len(answer.body), file["bytes"])
+        ask("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
+        ask("getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"])
 
 
 def names_of(operation):

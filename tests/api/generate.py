@@ -99,6 +99,8 @@ class Generator:
         companions = COMPANIONS.get(parameter["name"], {})
         if companions.get("body") in operation.bodies:
             request = self.with_body(operation, request, companions["body"])
+        if parameter["name"] == "consistency" and operation.bodies:  # for a batch without writes
+            request = request._replace(body=encode(JSON, {"ops": [{"op": "get", "key": "a"}]}))
         if "accept" in companions:
             request = request._replace(headers=request.headers + [("Accept", companions["accept"])])
         request = request._replace(what="%s=%r" % (parameter["name"], text))
