@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/random.h>
+#include <unistd.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
@@ -58,6 +59,12 @@ enum varve_status cluster_check(const struct cluster_options *options,
     if (!log_url_is_valid(options->peer_url))
         return REFUSE(ret_error, "a cluster needs a peer_url like https://HOST:PORT, at which "
                                  "other nodes reach this one");
+    const char *const peer_files[] = {options->peer_ca_file, options->peer_token_file};
+    for (size_t i = 0; i < ARRAY_COUNT(peer_files); i++) {
+        if (peer_files[i][0] != '\0' && access(peer_files[i], R_OK) != 0)
+            return error_set(ret_error, VARVE_INVALID, peer_files[i], STATUS_NO_OFFSET,
+                             "cannot read it: %s", strerror(errno));
+    }
     return parse_members(options, members, &count, ret_error);
 }
 

@@ -10,6 +10,7 @@ import unittest
 import jsonschema
 
 import worlds
+from cluster import Etcd, Node
 from documents import OpenApi
 from generate import JSON, Generator, encode
 from harness import Case, make_request
@@ -367,13 +368,15 @@ class OfCluster(RequestCase):
             self.assert_problem(answer, 404, "no_such_path")
 
     def test_responses_of_a_node(self):
-        node = worlds.Node()
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        node = Node(etcd, "a")
         self.addCleanup(node.remove)
         node.start()
         operations = {operation.id: operation for operation in self.operations}
 
-        def ask(name, status, **path):
-            operation = operations[name]
+        def ask(operation_id, status, **path):
+            operation = operations[operation_id]
             answer = self.send(operation, self.generator.plain(operation)._replace(path=path), node)
             Checker(self, self.api, operation).check(answer)
             self.assertEqual(answer.status, status, answer)
@@ -381,6 +384,7 @@ class OfCluster(RequestCase):
 
         self.assertEqual(ask("getCluster", 200).json()["state"], "ready")
         ask("forgetNode", 404, name="absent")
+        node.until(lambda: node.figures()["nodes"] == 1)
         ask("forgetNode", 409, name="a")
         checkpoint = ask("createCheckpoint", 200).json()
         for file in checkpoint["files"]:

@@ -1,15 +1,13 @@
 """Daemons in the states that documented responses need: with tokens, without free connections,
-with damage, on a full disk, in a cluster."""
+with damage, on a full disk."""
 
 import glob
 import hashlib
 import os
-import shutil
 import subprocess
 import time
-import unittest
 
-from harness import START_TIMEOUT_S, Daemon, free_port
+from harness import START_TIMEOUT_S, Daemon
 
 RAW = [("Content-Type", "application/octet-stream")]
 # The keys in the examples of the document.
@@ -69,30 +67,6 @@ class Crowded(Daemon):
 
     def remove(self):
         self.held.close()
-        super().remove()
-
-
-class Node(Daemon):
-    """The only node of a cluster, with an etcd of its own."""
-
-    def __init__(self):
-        program = shutil.which(os.environ.get("ETCD", "etcd"))
-        if program is None:
-            raise unittest.SkipTest("etcd is not installed")
-        self.etcd = None
-        super().__init__()
-        clients, peers = ("http://127.0.0.1:%d" % free_port() for _ in range(2))
-        self.etcd = subprocess.Popen(
-            [program, "--data-dir", self.dir + "/etcd", "--listen-client-urls", clients,
-             "--advertise-client-urls", clients, "--listen-peer-urls", peers],
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.args += ["--cluster=api", "--node-name=a", "--cluster-create",
-                      "--etcd-endpoints", clients, "--peer-url=http://127.0.0.1:%d" % self.port]
-
-    def remove(self):
-        if self.etcd is not None:
-            self.etcd.kill()
-            self.etcd.wait()
         super().remove()
 
 

@@ -42,7 +42,9 @@ class Service(Case):
         self.assertGreater(len(rows), 50)
         stats = self.request("GET", "/stats").json()
         text = self.request("GET", "/metrics").body.decode()
-        for group, member, name in rows:
+        self.assertNotIn("cluster", stats)
+        self.assertNotIn("varve_cluster", text)
+        for group, member, name in [row for row in rows if row[0] != "cluster"]:
             self.assertIn(member, stats[group])
             self.assertIn("\n%s " % name, text)
 

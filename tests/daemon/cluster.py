@@ -1,0 +1,63 @@
+"""Nodes of a cluster over one etcd. The environment variable ETCD names its program, by default
+`etcd`; tests are skipped if there is none."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+import unittest
+
+from harness import Daemon, ProtocolError, free_port, make_certificate
+from resp import Resp
+
+
+class Etcd:
+    """A single member, which speaks TLS and wants a client certificate."""
+
+    def __init__(self):
+        program = shutil.which(os.environ.get("ETCD", "etcd"))
+        if program is None:
+            raise unittest.SkipTest("etcd is not installed")
+        self.dir = tempfile.mkdtemp(prefix="varve-etcd-")
+        self.url = "https://127.0.0.1:%d" % free_port()
+        certificate, key = make_certificate(self.dir)
+        self.node_args = ["--etcd-endpoints", self.url, "--etcd-ca-file", certificate,
+                          "--etcd-cert-file", certificate, "--etcd-key-file", key]
+        self.process = subprocess.Popen(
+            [program, "--data-dir", self.dir + "/data", "--listen-client-urls", self.url,
+             "--advertise-client-urls", self.url, "--client-cert-auth",
+             "--listen-peer-urls", "http://127.0.0.1:%d" % free_port(),
+             "--cert-file", certificate, "--key-file", key, "--trusted-ca-file", certificate],
+            env={name: value for name, value in os.environ.items() if not name.startswith("ETCD")},
+            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def remove(self):
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self.dir, ignore_errors=True)
+
+
+class Node(Daemon):
+    """The node "a" creates the cluster. By default no request times out, even on a slow machine."""
+
+    def __init__(self, etcd, name, **settings):
+        self.resp_port = free_port()
+        settings = {"cluster_timeout_ms": "50s", **settings}
+        super().__init__(env={"VARVE_" + key.upper(): text for key, text in settings.items()})
+        self.args += ["--cluster=test", "--node-name", name, *etcd.node_args,
+                      "--peer-url=http://127.0.0.1:%d" % self.port,
+                      "--resp-listen=127.0.0.1:%d" % self.resp_port,
+                      "--cluster-create=" + ("true" if name == "a" else "false")]
+
+    def resp(self):
+        return Resp(self.resp_port)
+
+    def state(self):
+        """None while it does not listen."""
+        try:
+            return self.request("GET", "/cluster").json()["state"]
+        except (OSError, ProtocolError):
+            return None
+
+    def figures(self):
+        return self.request("GET", "/stats").json()["cluster"]

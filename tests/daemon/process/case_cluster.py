@@ -1,0 +1,188 @@
+"""varved as a node: the same data everywhere, no read without a barrier, and how a node ends."""
+
+import concurrent.futures
+import os
+import signal
+import unittest
+
+from cluster import Etcd, Node
+from harness import budget_choose, run_varved
+from resp import ReplyError
+
+RAW = [("Content-Type", "application/octet-stream")]
+NDJSON = [("Accept", "application/x-ndjson")]
+GET, PUT = {"op": "get", "key": "k"}, {"op": "put", "key": "other", "value": ""}
+CHECK = {"op": "check", "key": "absent", "revision": 0}
+
+# Each way to learn something of the keys, with the key "k" present.
+STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
+               ("GET", "/kv/k", None, [("If-None-Match", "*")]), ("GET", "/kv/range", None, []),
+               ("GET", "/kv/range", None, NDJSON), ("POST", "/kv/batch", {"ops": [GET]}, []),
+               ("POST", "/kv/batch", {"ops": [CHECK]}, []),
+               ("POST", "/kv/batch", {"ops": [GET] * 9000}, [])]
+READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
+                       ("POST", "/admin/cluster/checkpoint", None, [])]
+READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
+                    "randomkey", "watch k"]
+# These write nothing, or fail, because of what they read.
+WRITING_COMMANDS = ["set k 1 nx", "set absent 1 xx", "setnx k 1", "del absent", "incr k",
+                    "persist k", "expire absent 1", "getdel absent", "msetnx k 1 other 1"]
+
+
+class ClusterCase(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.etcd = Etcd()
+        cls.addClassCleanup(cls.etcd.remove)
+
+    @classmethod
+    def node(cls, name, **settings):
+        node = Node(cls.etcd, name, **settings)
+        cls.addClassCleanup(node.remove)
+        return node
+
+    def resp(self, node):
+        conn = node.resp()
+        self.addCleanup(conn.close)
+        return conn
+
+    def put(self, node, key, value=b"text"):
+        answer = node.request("PUT", "/kv/" + key, value, RAW)
+        self.assertEqual(answer.status, 200, answer)
+        return answer
+
+    def assert_refused(self, answer, code):
+        self.assertEqual(answer.status, 503, answer)
+        self.assertEqual(answer.json()["code"] if answer.body else code, code)
+
+
+class Three(ClusterCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name).start(wait=False) for name in "abc"]
+        for node in cls.nodes:
+            node.wait_ready()
+
+    @classmethod
+    def tearDownClass(cls):
+        for node in cls.nodes:
+            node.stop()
+
+    def test_a_write_is_seen_on_all_nodes(self):
+        conn = self.resp(self.c)
+        for value in [b"%d" % i for i in range(20)] + [os.urandom(1 << 20)]:
+            tag = self.put(self.a, "seen", value).header("ETag")
+            answer = self.b.request("GET", "/kv/seen?raw")
+            self.assertEqual((answer.body, answer.header("ETag")), (value, tag))
+            self.assertEqual(conn.call("get", "seen"), value)
+        self.assertEqual(self.b.request("DELETE", "/kv?prefix=see").status, 204)
+        self.assertIsNone(conn.call("get", "seen"))
+
+    def test_conditions_hold_across_nodes(self):
+        tag = [("If-Match", self.put(self.a, "guarded").header("ETag"))]
+        conn = self.resp(self.c)
+        conn.call("watch", "guarded")
+        self.assertEqual([node.request("PUT", "/kv/guarded", b"", RAW + tag).status
+                          for node in (self.b, self.a)], [200, 412])
+        self.assertIsNone(conn.pipeline([["multi"], ["del", "guarded"], ["exec"]])[-1])
+
+    def test_a_counter_is_exact(self):
+        count = budget_choose(10, 30, 1000)
+
+        def increment(conn):
+            return [conn.call("incr", "counter") for _ in range(count)]
+
+        with concurrent.futures.ThreadPoolExecutor(6) as pool:
+            seen = sum(pool.map(increment, [self.resp(node) for node in 2 * self.nodes]), [])
+        self.assertEqual(sorted(seen), list(range(1, 6 * count + 1)))
+
+    def test_each_read_passes_a_barrier_and_plain_writes_do_not(self):
+        def barriers_of(call, *arguments):
+            before = self.b.figures()["barriers"]
+            call(*arguments)
+            return self.b.figures()["barriers"] - before
+
+        self.put(self.a, "k")
+        conn = self.resp(self.b)
+        for read in READS:
+            self.assertEqual(barriers_of(self.b.request, *read), 1, read[:2])
+        for command in READING_COMMANDS + WRITING_COMMANDS:
+            self.assertEqual(barriers_of(conn.pipeline, [command.split()]), 1, command)
+        self.assertEqual(barriers_of(conn.pipeline, [["multi"], ["get", "k"], ["exec"]]), 1)
+        self.assertEqual(barriers_of(conn.pipeline, [["get", "k"]] * 50), 1)
+        self.assertEqual(barriers_of(conn.pipeline, [["set", "x", 1], ["mset", "x", 1]]), 0)
+        self.assertEqual(barriers_of(self.put, self.b, "k"), 0)
+
+    def test_a_name_that_is_used_twice_ends_the_older_process(self):
+        first = self.node("d").start()
+        second = self.node("d").start()
+        self.assertEqual(first.wait_end(), 2)
+        self.assertIn("another process has claimed", first.log())
+        second.stop()
+
+
+class CutOff(ClusterCase):
+    def assert_only_stale_reads(self, node, code, word):
+        for method, target, body, headers in READS + [("PUT", "/kv/k", b"", RAW)]:
+            self.assert_refused(node.request(method, target, body, headers), code)
+        for method, target, body, headers in STALE_READS:
+            answer = node.request(method, target + "?consistency=stale", body, headers)
+            self.assertIn(answer.status, (200, 304, 404), answer)
+        conn = self.resp(node)
+        for mode in ("readonly", "readwrite"):
+            conn.call(mode)
+            for command in READING_COMMANDS + WRITING_COMMANDS + ["set k 1"]:
+                reply, = conn.pipeline([command.split()])
+                if mode == "readonly" and command in READING_COMMANDS:
+                    self.assertNotIsInstance(reply, ReplyError, command)
+                else:
+                    self.assertRegex(str(reply), "^" + word, command)
+
+    def test_without_etcd(self):
+        node = self.node("a", cluster_timeout_ms="1s").start()
+        node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
+        self.etcd.process.send_signal(signal.SIGSTOP)
+        node.until(lambda: node.state() == "cut_off")
+        self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
+        self.assert_only_stale_reads(node, "no_quorum", "TRYAGAIN")
+        node.stop()
+
+        node.start(wait=False)
+        node.until(lambda: node.state() and "revision" in node.request("GET", "/cluster").json())
+        self.assert_only_stale_reads(node, "recovering", "LOADING")
+        empty = self.node("b").start(wait=False)
+        empty.until(lambda: empty.state() == "joining")
+        empty.stop()
+
+        self.etcd.process.send_signal(signal.SIGCONT)
+        node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
+        node.stop()
+
+
+class Trimmed(ClusterCase):
+    def test_a_node_that_is_too_far_behind_fetches_again(self):
+        a, b, c = (self.node(name, etcd_keep_bytes="64KiB").start(wait=False) for name in "abc")
+        for node in (a, b, c):
+            node.wait_ready()
+        c.stop()
+        trims = a.figures()["trims"]
+        value = os.urandom(100 << 10)
+        self.put(a, "late", value)
+        a.until(lambda: a.figures()["trims"] >= trims + 3)
+        c.start()
+        self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
+        self.assertIn("discards its store", c.log())
+        for node in (a, b, c):
+            node.stop()
+
+
+class Settings(unittest.TestCase):
+    def test_mistakes_are_refused(self):
+        good = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1"}
+        for change in ({}, {"cluster": "none"}, {"node-name": "A"}, {"peer-url": "none"},
+                       {"etcd-endpoints": "http://192.0.2.1:2379"}, {"recovery-mode": "salvage"},
+                       {"etcd-endpoints": "https://192.0.2.1:2379", "etcd-ca-file": "absent"},
+                       {"peer-token-file": "absent"}):
+            result = run_varved("--check-config", *("--%s=%s" % p for p in (good | change).items()))
+            self.assertEqual(result.returncode, 2 if change else 0, (change, result.stderr))
