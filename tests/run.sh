@@ -88,6 +88,18 @@ install_prometheus() {
     ) && rm -r build-tools/package
 }
 
+# Like prometheus. Without etcd the tests of clusters are skipped.
+install_etcd() {
+    command -v etcd >/dev/null && return 0
+    echo "Fetching etcd"
+    mkdir -p build-tools/etcd-package && (
+        cd build-tools/etcd-package &&
+            apt-get -qq -o APT::Sandbox::User=root download etcd-server </dev/null &&
+            dpkg-deb --extract ./etcd-server_*.deb . &&
+            mv usr/bin/etcd ..
+    ) && rm -r build-tools/etcd-package
+}
+
 has_node() {
     command -v npm >/dev/null &&
         node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
@@ -457,6 +469,9 @@ install_packages $build_packages \
     $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
 if is_chosen api; then
     install_prometheus
+fi
+if is_chosen gcc || is_chosen clang || is_chosen asan || is_chosen tsan || is_chosen api; then
+    install_etcd
 fi
 
 mkdir -p build-log

@@ -454,6 +454,8 @@ enum varve_status transaction_follow(struct transaction *transaction,
                                      struct varve_changes **ret_changes)
 {
     enum varve_status status = admit_interest(transaction->work, &options.interest);
+    if (status == VARVE_OK)
+        status = transaction_check_barrier(transaction->db, transaction->work);
     options.must_not_wait = transaction->work->place == WORK_ON_LOOP;
     return status == VARVE_OK ? varve_changes_open(transaction->db, &options, ret_changes) : status;
 }

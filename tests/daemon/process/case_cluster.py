@@ -6,7 +6,7 @@ import signal
 import unittest
 
 from cluster import Etcd, Node
-from harness import budget_choose, run_varved
+from harness import budget_choose, make_request, run_varved
 from resp import ReplyError
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -21,6 +21,7 @@ STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
                ("POST", "/kv/batch", {"ops": [CHECK]}, []),
                ("POST", "/kv/batch", {"ops": [GET] * 9000}, [])]
 READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
+                       ("GET", "/changes?wait=0", None, []),
                        ("POST", "/admin/cluster/checkpoint", None, [])]
 READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
                     "randomkey", "watch k"]
@@ -78,6 +79,19 @@ class Three(ClusterCase):
             self.assertEqual(conn.call("get", "seen"), value)
         self.assertEqual(self.b.request("DELETE", "/kv?prefix=see").status, 204)
         self.assertIsNone(conn.call("get", "seen"))
+
+    def test_changes_and_waiting_reads_follow_other_nodes(self):
+        history = self.a.request("GET", "/cluster").json()["history"]
+        first = self.put(self.a, "followed", b"old")
+        since = "%s.%s" % (history, first.header("X-Varve-Revision"))
+        with self.b.connect() as waiting:
+            waiting.send(make_request("GET", "/kv/followed?raw&wait=50", None,
+                                      [("If-None-Match", first.header("ETag"))]))
+            self.b.until(lambda: self.b.request("GET", "/stats").json()["changes"]["watches"])
+            self.put(self.a, "followed", b"new")
+            self.assertEqual(waiting.response().body, b"new")
+        answer = self.c.request("GET", "/changes?key=followed&encoding=utf8&wait=0&since=" + since)
+        self.assertEqual([change["value"] for change in answer.json()["changes"]], ["new"])
 
     def test_conditions_hold_across_nodes(self):
         tag = [("If-Match", self.put(self.a, "guarded").header("ETag"))]
@@ -140,10 +154,15 @@ class CutOff(ClusterCase):
                     self.assertRegex(str(reply), "^" + word, command)
 
     def test_without_etcd(self):
-        node = self.node("a", cluster_timeout_ms="1s").start()
+        node = self.node("a", cluster_timeout_ms="3s").start()
         node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
-        self.etcd.process.send_signal(signal.SIGSTOP)
-        node.until(lambda: node.state() == "cut_off")
+        with node.connect() as stream, node.connect() as poll:
+            stream.send(make_request("GET", "/changes"))
+            poll.send(make_request("GET", "/changes?wait=50"))
+            node.until(lambda: node.request("GET", "/stats").json()["changes"]["followers"] == 2)
+            self.etcd.process.send_signal(signal.SIGSTOP)
+            self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
+            self.assert_refused(poll.response(), "no_quorum")
         self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
         self.assert_only_stale_reads(node, "no_quorum", "TRYAGAIN")
         node.stop()
