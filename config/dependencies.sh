@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# Read by quickstart.sh and tests/run.sh: the packages of Debian 12 and 13 that varve needs, and how
-# to get those that are missing.
+# Read by quickstart.sh, cluster.sh and tests/run.sh: the packages of Debian 12 and 13 that varve
+# needs, and how to get those that are missing.
 
 # shellcheck disable=SC2034 # for those who read this file
 build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-dev libgnutls28-dev
@@ -53,4 +53,20 @@ install_packages() {
     # shellcheck disable=SC2086 # a list of names
     as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends \
         -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 install $missing </dev/null >/dev/null
+}
+
+# Puts etcd into ./build-tools, unless it is in the path. The package would start the server when it
+# is installed, so only the program is extracted.
+install_etcd() {
+    command -v etcd >/dev/null && return 0
+    echo "Fetching etcd"
+    if [ -z "$(apt-cache pkgnames etcd-server)" ] && can_be_root; then
+        as_root apt-get -qq -o DPkg::Lock::Timeout=120 update </dev/null || return 1
+    fi
+    mkdir -p build-tools/etcd-package && (
+        cd build-tools/etcd-package &&
+            apt-get -qq -o APT::Sandbox::User=root download etcd-server </dev/null &&
+            dpkg-deb --extract ./etcd-server_*.deb . &&
+            mv usr/bin/etcd ..
+    ) && rm -r build-tools/etcd-package
 }

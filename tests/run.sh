@@ -88,18 +88,6 @@ install_prometheus() {
     ) && rm -r build-tools/package
 }
 
-# Like prometheus. Without etcd the tests of clusters are skipped.
-install_etcd() {
-    command -v etcd >/dev/null && return 0
-    echo "Fetching etcd"
-    mkdir -p build-tools/etcd-package && (
-        cd build-tools/etcd-package &&
-            apt-get -qq -o APT::Sandbox::User=root download etcd-server </dev/null &&
-            dpkg-deb --extract ./etcd-server_*.deb . &&
-            mv usr/bin/etcd ..
-    ) && rm -r build-tools/etcd-package
-}
-
 has_node() {
     command -v npm >/dev/null &&
         node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
