@@ -92,6 +92,8 @@ tags:
     description: Keys in their order.
   - name: batches
     description: Several operations in one commit.
+  - name: changes
+    description: Commits, as they happen.
   - name: service
     description: What runs, how it is, and what it has counted.
   - name: admin
@@ -121,6 +123,7 @@ paths:
         - $ref: '#/components/parameters/raw'
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/encoding'
+        - $ref: '#/components/parameters/waitOfRead'
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
         - $ref: '#/components/parameters/requestId'
@@ -461,6 +464,7 @@ paths:
             if they are given again; limit, keys_only and encoding may change. It survives a
             restart.
           schema: {type: string}
+        - $ref: '#/components/parameters/waitOfRead'
         - name: If-None-Match
           in: header
           description: The ETag of the same page; the response is 304 as long as the page is the same.
@@ -637,6 +641,153 @@ paths:
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
         '507': {$ref: '#/components/responses/NoSpace'}
+  /changes:
+    get:
+      tags: [changes]
+      operationId: followChanges
+      summary: Follow the commits to a key, a range or all keys
+      description: |
+        Every commit after a position, once and in order, from the moment a GET can see it. The lines
+        of a commit, applied in order, give its result; all but the last have `more`. **A line with
+        `revision` and without `more` is a position to resume from; no other is.** A position that
+        cannot be served is a 410, never a later start. Positions survive restarts and crashes, for
+        as long as their log is kept (`changes_keep_ms`). Expiry is no commit and sends no line.
+
+        | `op` | meaning |
+        |---|---|
+        | `start` | the first line: the position that the stream begins after |
+        | `put`, `delete` | a put is an item of a range; a delete comes also if the key was absent |
+        | `delete_range` | clipped to what is followed; an open bound is left out. A follower of one key gets a `delete` |
+        | `synced` | with `initial`: the keys before it are all of its revision |
+        | `progress` | all up to its revision has been sent |
+        | `end` | the last line. Its `code` is that of a problem, such as `draining`, `history_gone` or `invalid_token` |
+        | `reset` | only as an event: the position was refused, so drop the copy. The stream goes on as without one |
+
+        The stream is NDJSON, or with `Accept: text/event-stream` Server-Sent Events: each line is
+        `data`, and positions have an `id`. Browsers give up on a 410, so there it becomes `reset`,
+        and a 503 `recovering`, `draining` or `no_quorum` an empty stream that asks for a retry. A
+        client that reads nothing for `stream_idle_ms` is cut off.
+
+        With `wait` it is a long poll, which responds as soon as there is a change, or without one
+        after `wait` or at a shutdown. It has all up to the store's revision, or ends with the commit
+        that reaches `limit` or 4 MiB. Ask again with `since=HISTORY.REVISION`.
+
+        Followers and waiting reads together get three quarters of `max_connections`, then a 503.
+      parameters:
+        - name: key
+          in: query
+          description: Only this key; not with prefix, start or end.
+          schema: {type: string, minLength: 1}
+          example: user/1
+        - name: key64
+          in: query
+          description: As key, in base64url.
+          schema: {$ref: '#/components/schemas/Base64Url'}
+        - name: prefix
+          in: query
+          description: Not with start or end.
+          schema: {type: string}
+          example: user/
+        - name: prefix64
+          in: query
+          description: As prefix, in base64url.
+          schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+        - name: start
+          in: query
+          description: Inclusive; empty is no bound. Not behind end.
+          schema: {type: string}
+          example: user/
+        - name: start64
+          in: query
+          description: As start, in base64url.
+          schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+        - name: end
+          in: query
+          description: Exclusive; empty is no bound.
+          schema: {type: string}
+          example: user0
+        - name: end64
+          in: query
+          description: As end, in base64url.
+          schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+        - name: since
+          in: query
+          description: |
+            Every change after this position; by default, from now on. It is `HISTORY.REVISION`, or only
+            the revision. Only the first form detects a store that was made anew.
+          schema: {$ref: '#/components/schemas/Position'}
+        - name: initial
+          in: query
+          description: |
+            The present keys first, for a client that begins empty. Not with since or wait. Until the
+            line `synced` the request counts against `max_streams`.
+          schema: {type: boolean, default: false}
+        - name: keys_only
+          in: query
+          description: Puts have the size of the value instead of value and encoding.
+          schema: {type: boolean, default: false}
+        - $ref: '#/components/parameters/encoding'
+        - name: heartbeat
+          in: query
+          description: Seconds without a line before a `progress` line comes. Not with wait.
+          schema: {type: integer, minimum: 1, maximum: 60, default: 15}
+        - name: wait
+          in: query
+          description: Makes the request a long poll, which waits for a change for so many seconds.
+          schema: {type: integer, minimum: 0, maximum: 300}
+        - name: limit
+          in: query
+          description: Only with wait; the response ends with the commit that reaches so many lines.
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
+        - name: Last-Event-ID
+          in: header
+          description: For Server-Sent Events; a position that overrides since and initial.
+          schema: {type: string}
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: A stream of changes, or those of a long poll.
+          headers:
+            Cache-Control: {schema: {type: string, const: no-store}}
+            X-Accel-Buffering:
+              description: Tells nginx to pass each line on at once.
+              schema: {type: string, const: 'no'}
+            Vary: {$ref: '#/components/headers/Vary'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/x-ndjson:
+              schema:
+                type: string
+                description: A line is a Change.
+                contentMediaType: application/x-ndjson
+                contentSchema: {$ref: '#/components/schemas/Change'}
+              example: |
+                {"op":"start","history":"9f3c2a51d0b7e846","revision":1200}
+                {"op":"delete_range","start":"a/","end":"a0","revision":1202,"more":true}
+                {"op":"put","key":"a/1","value":"QQ==","encoding":"base64","revision":1202}
+                {"op":"progress","revision":1260}
+                {"op":"end","code":"draining"}
+            text/event-stream:
+              schema: {type: string, description: The data of an event is a Change.}
+              example: |
+                id: 9f3c2a51d0b7e846.1207
+                data: {"op":"delete","key":"b","revision":1207}
+            application/json:
+              schema: {$ref: '#/components/schemas/Changes'}
+              example:
+                changes: [{op: delete, key: b, revision: 1207}]
+                history: 9f3c2a51d0b7e846
+                revision: 1260
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '406': {$ref: '#/components/responses/NotAcceptable'}
+        '410': {$ref: '#/components/responses/Gone'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /health:
     get:
       tags: [service]
@@ -1152,6 +1303,15 @@ components:
         JSON documents as they are, and others as utf8 does; so it does, in streams, those with a
         line break of any kind or with blanks around them.
       schema: {$ref: '#/components/schemas/Encoding'}
+    waitOfRead:
+      name: wait
+      in: query
+      description: |
+        Seconds for which the request is held while its response would be a 304, or, without
+        If-None-Match, a 404 or an empty page. A commit or an expiry that changes this ends the wait.
+        After that time, or at a shutdown, it gets that response. So `If-None-Match: *` waits until
+        a key is gone. Not for streams and counts.
+      schema: {type: integer, minimum: 0, maximum: 300}
     sync:
       name: sync
       in: query
@@ -1324,6 +1484,42 @@ components:
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
+    History:
+      type: string
+      pattern: '^[0-9a-f]{16}$'
+      description: Revisions of different histories cannot be compared.
+    Position:
+      type: string
+      pattern: '^([0-9a-fA-F]{16}\.)?[0-9]{1,19}$'
+    Change:
+      type: object
+      required: [op]
+      properties:
+        op: {enum: [start, put, delete, delete_range, synced, progress, reset, end]}
+        key: {type: string, minLength: 1}
+        key64: {$ref: '#/components/schemas/Base64Url'}
+        start: {type: string, minLength: 1}
+        start64: {$ref: '#/components/schemas/Base64Url'}
+        end: {type: string, minLength: 1}
+        end64: {$ref: '#/components/schemas/Base64Url'}
+        value: {$ref: '#/components/schemas/Value'}
+        encoding: {$ref: '#/components/schemas/Encoding'}
+        size: {type: integer, minimum: 0, description: With keys_only; bytes of the value.}
+        expires_at: {$ref: '#/components/schemas/ExpiresAt'}
+        expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
+        history: {$ref: '#/components/schemas/History'}
+        revision: {$ref: '#/components/schemas/Revision'}
+        more: {type: boolean, const: true, description: The line is no position.}
+        code: {type: string, description: Of end and reset; that of a problem.}
+      additionalProperties: false
+    Changes:
+      type: object
+      required: [changes, history, revision]
+      properties:
+        changes: {type: array, items: {$ref: '#/components/schemas/Change'}}
+        history: {$ref: '#/components/schemas/History'}
+        revision: {$ref: '#/components/schemas/Revision'}
+      additionalProperties: false
     PrefixItem:
       description: All keys that begin with it.
       type: object
@@ -1641,6 +1837,10 @@ components:
               type: object
               description: Requests that were not let in, by reason.
               additionalProperties: {type: integer}
+            waiting:
+              type: object
+              description: Followers and waiting reads, now and those refused or lost.
+              additionalProperties: {type: integer}
             scans:
               type: object
               description: Scans of a whole range, now and those given up, by reason.
@@ -1789,6 +1989,8 @@ components:
             - not_acceptable
             - conflict
             - no_backup_dir
+            - history_gone
+            - history_changed
             - length_required
             - precondition_failed
             - body_too_large
@@ -1822,6 +2024,8 @@ components:
         current_revision:
           type: integer
           description: With a 412 of a single key; 0 is an absent one.
+        history: {$ref: '#/components/schemas/History'}
+        oldest_revision: {type: integer, description: With a 410; the earliest position.}
         failed_ops:
           type: array
           description: With a 412 of a batch, the checks that do not hold.
@@ -2067,6 +2271,36 @@ components:
                 detail: the node was seen within the last 10 s; stop it first
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
+    Gone:
+      description: |
+        The position cannot be followed from. `history_gone`: its log is no longer kept.
+        `history_changed`: the client has seen commits that this store does not have.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            history_gone:
+              value:
+                type: /errors/history-gone
+                title: These changes are no longer kept
+                status: 410
+                detail: the changes after this position cannot be sent; begin again with initial=true
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: history_gone
+                history: 9f3c2a51d0b7e846
+                oldest_revision: 1100
+            history_changed:
+              value:
+                type: /errors/history-changed
+                title: The position is not of this store
+                status: 410
+                detail: the changes after this position cannot be sent; begin again with initial=true
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: history_changed
+                history: 9f3c2a51d0b7e846
+                oldest_revision: 1100
     LengthRequired:
       description: Neither Content-Length nor chunks.
       headers:

@@ -85,6 +85,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections'
+      - alert: VarveFollowersNearLimit
+        expr: varve_waiting_requests / varve_waiting_requests_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} will soon refuse followers; raise max_connections'
+      - alert: VarveFollowersLost
+        expr: increase(varve_changes_followers_lost_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Followers of {{ $labels.instance }} fell behind the log that is kept
+          description: They have to copy all keys again. Raise changes_keep_bytes.
       - alert: VarveFilesNearLimit
         expr: process_open_fds{job="varve"} / process_max_fds{job="varve"} > 0.9
         for: 5m

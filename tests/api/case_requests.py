@@ -4,6 +4,7 @@ documented response must occur."""
 import json
 import os
 import re
+import select
 import shutil
 import unittest
 
@@ -13,7 +14,7 @@ import worlds
 from cluster import Etcd, Node
 from documents import OpenApi
 from generate import JSON, Generator, encode
-from harness import Case, make_request
+from harness import Case, Response, make_request, parse_head
 
 PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line
@@ -25,6 +26,7 @@ GOOD = {200, 202, 204, 304, 412}  # statuses of valid requests, whose conditions
 # Documented responses that no request here causes, with the reason.
 NOT_PROVOKED = {
     ("flush", 500): "takes a disk that fails; tests/engine has such disks",
+    ("followChanges", 500): "takes a log that cannot be read; tests/engine has such logs",
     ("discardDamaged", 500): "takes damage that is found meanwhile; tests/engine has such damage",
 }
 
@@ -108,7 +110,21 @@ class RequestCase(Case):
             answer = self.request("PUT", "/kv/" + key + "?ttl=3600", b"Ada", worlds.RAW)
             self.assertEqual(answer.status, 200, answer)
 
+    def follow(self, daemon, target, headers):
+        """Returns the beginning of a stream. A long poll gets a change to end it."""
+        with daemon.connect() as conn:
+            conn.send(make_request("GET", target, None, headers))
+            while "wait=300" in target and not select.select([conn.socket], [], [], 0.05)[0]:
+                self.ready()
+            answer = Response(*parse_head(conn.read_until(b"\r\n\r\n")), b"")
+            answer.body = conn.read_exactly(int(answer.header("Content-Length") or
+                                                int(conn.read_until(b"\r\n"), 16)))
+            return answer
+
     def send(self, operation, request, daemon=None, headers=()):
+        if operation.id == "followChanges":
+            return self.follow(daemon or self.daemon, request.target(operation.path),
+                               [*request.all_headers(), *headers])
         return (daemon or self.daemon).request(
             operation.method, request.target(operation.path), request.body,
             [*request.all_headers(), *headers])
@@ -157,7 +173,7 @@ class Generated(RequestCase):
                 continue
             self.ready()
             target = self.generator.plain(operation).target(operation.path)
-            got = self.request("GET", target)
+            got = self.send(operation, self.generator.plain(operation))
             answer = checker.check(self.request("HEAD", target), method="HEAD")
             self.assertEqual((answer.status, answer.header("Content-Type"), answer.header("ETag")),
                              (got.status, got.header("Content-Type"), got.header("ETag")))
@@ -277,6 +293,10 @@ class Documented(RequestCase):
         self.success(operation)
         return self.send(operation, self.plain(operation))
 
+    def gone(self, operation):
+        plain = self.plain(operation)
+        return self.send(operation, plain._replace(query=plain.query + [("since", "9" * 18)]))
+
     def length_required(self, operation):
         plain = self.plain(operation)
         return self.send(operation, plain._replace(body=None))
@@ -313,7 +333,7 @@ class Documented(RequestCase):
         if operation.method in ("PUT", "DELETE"):  # a condition must read the key
             request = self.plain(operation, headers=[("If-Match", '"1"')])
             return self.send(operation, request, daemon)
-        query = [("wait", "true")] if "wait" in names_of(operation) else []
+        query = [("wait", "true")] if operation.id in ("flush", "compact") else []
         plain = self.plain(operation)
         return self.send(operation, plain._replace(query=plain.query + query), daemon)
 
@@ -331,7 +351,7 @@ class Documented(RequestCase):
         304: not_modified, 400: bad_request, 401: unauthorized, 403: forbidden, 404: not_found,
         406: not_acceptable, 409: conflict, 411: length_required, 412: precondition_failed,
         413: too_large, 414: target_too_long, 415: unsupported_media_type, 431: header_too_large,
-        500: failed, 503: unavailable, 507: no_space,
+        410: gone, 500: failed, 503: unavailable, 507: no_space,
     }
     by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch}
 
@@ -392,7 +412,3 @@ class OfCluster(RequestCase):
             self.assertEqual(len(answer.body), file["bytes"])
         ask("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
         ask("getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"])
-
-
-def names_of(operation):
-    return {parameter["name"] for parameter in operation.parameters}

@@ -111,6 +111,8 @@ class Generator:
         query = [] if parameter["name"] in ("key", "key64") else list(request.query)
         if operation.path == "/kv":
             query = RANGES.get(parameter["name"].removesuffix("64"), query)
+        if operation.path == "/changes" and parameter["name"] == "limit":
+            query = [("wait", "0")]
         flag = parameter.get("allowEmptyValue") and text == ""
         return request._replace(query=query + [(parameter["name"], None if flag else text)])
 

@@ -45,6 +45,8 @@ tests:
       - {eval_time: 30m, alertname: VarveSlowSyncs}
       - {eval_time: 30m, alertname: VarveConnectionsNearLimit}
       - {eval_time: 30m, alertname: VarveFilesNearLimit}
+      - {eval_time: 30m, alertname: VarveFollowersNearLimit}
+      - {eval_time: 30m, alertname: VarveFollowersLost}
       - {eval_time: 30m, alertname: VarveTokensRefused}
       - {eval_time: 30m, alertname: VarveCertificateEnds}
       - {eval_time: 30m, alertname: VarveTailCut}
@@ -60,6 +62,9 @@ tests:
       - {series: 'varve_state{instance="a", state="stalled"}', values: '1x30'}
       - {series: 'varve_state{instance="a", state="damaged"}', values: '0x30'}
       - {series: 'varve_tables_damaged{instance="a"}', values: '1x30'}
+      - {series: 'varve_waiting_requests{instance="a"}', values: '95x30'}
+      - {series: 'varve_waiting_requests_limit{instance="a"}', values: '100x30'}
+      - {series: 'varve_changes_followers_lost_total{instance="a"}', values: '0+1x30'}
       - {series: 'varve_disk_free_bytes{instance="a"}', values: '50x30'}
       - {series: 'varve_disk_size_bytes{instance="a"}', values: '1000x30'}
       - series: 'varve_http_requests_total{instance="a", method="GET", route="/kv/:key", code="200"}'
@@ -92,6 +97,8 @@ tests:
           - {labels: '{alertname="VarveDiskFillsUp"}', value: 1}
           - {labels: '{alertname="VarveDown"}', value: 1}
           - {labels: '{alertname="VarveFilesNearLimit"}', value: 1}
+          - {labels: '{alertname="VarveFollowersLost"}', value: 1}
+          - {labels: '{alertname="VarveFollowersNearLimit"}', value: 1}
           - {labels: '{alertname="VarveCompactionBehind"}', value: 1}
           - {labels: '{alertname="VarveNoSpace"}', value: 1}
           - {labels: '{alertname="VarveNotReady"}', value: 1}

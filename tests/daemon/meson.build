@@ -28,7 +28,7 @@ if is_variable('varved_exe')
   http_tls_env.set('VARVED_TLS', '1')
   # Tests with many clients or concurrent work also run under ThreadSanitizer.
   http_concurrent = ['linear', 'faults', 'load', 'scan', 'batch', 'admin', 'process', 'reload',
-    'log', 'commands', 'entrances', 'cluster']
+    'log', 'commands', 'entrances', 'cluster', 'changes']
   # The tests with the largest values take long and use only one client, so they run on their own.
   http_parts = {
     'batch': ['batch.Batch'],
@@ -64,7 +64,8 @@ wrapped_calls = {
   'loop': ['malloc', 'calloc', 'realloc'],
   'work': ['command_input_next', 'MHD_queue_response', 'transport_send',
     'mailbox_take', 'memcmp', 'varve_get', 'varve_get_cached', 'varve_iterator_next',
-    'varve_iterator_prev', 'varve_write_async_list'],
+    'varve_iterator_prev', 'varve_changes_next', 'varve_changes_next_cached',
+    'varve_write_async_list'],
 }
 foreach name : ['loop', 'commit_wait', 'leave', 'work']
   wrap_args = []

@@ -30,6 +30,7 @@ static void write_server(struct json_writer *w, const struct metrics *metrics)
     json_member_text(w, "version", varve_version());
     json_member_uint(w, "format_version", varve_format_version());
     write_group(w, "server.scans", metrics);
+    write_group(w, "server.waiting", metrics);
     write_group(w, "server.auth_failures", metrics);
 }
 
