@@ -672,7 +672,8 @@ paths:
         after `wait` or at a shutdown. It has all up to the store's revision, or ends with the commit
         that reaches `limit` or 4 MiB. Ask again with `since=HISTORY.REVISION`.
 
-        Followers and waiting reads together get three quarters of `max_connections`, then a 503.
+        Followers and waiting reads together get three quarters of `max_connections`, then a 503. One
+        of several tokens gets half of that.
       parameters:
         - name: key
           in: query
@@ -1310,7 +1311,7 @@ components:
         Seconds for which the request is held while its response would be a 304, or, without
         If-None-Match, a 404 or an empty page. A commit or an expiry that changes this ends the wait.
         After that time, or at a shutdown, it gets that response. So `If-None-Match: *` waits until
-        a key is gone. Not for streams and counts.
+        a key is gone. A tag must be that of a GET in the same form. Not for streams and counts.
       schema: {type: integer, minimum: 0, maximum: 300}
     sync:
       name: sync

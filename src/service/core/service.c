@@ -81,20 +81,23 @@ static bool add_within(_Atomic size_t *counter, size_t own, size_t size, size_t 
     return false;
 }
 
-static bool share_grow(struct service *service, bool is_response, const struct access *access,
+/* What the tokens share. */
+struct pool {
+    _Atomic size_t *total, *accounts;
+    size_t limit;
+    bool allows_one; /* a share of any size while there is no other */
+};
+
+static bool share_grow(struct service *service, struct pool pool, const struct access *access,
                        struct share *share, size_t size)
 {
-    const size_t limit =
-        atomic_load(is_response ? &service->response_bytes_max : &service->body_bytes_max);
     if (share->bytes == 0)
         share->account = access->account;
-    _Atomic size_t *total = is_response ? &service->response_bytes : &service->body_bytes;
-    _Atomic size_t *account = is_response ? &service->account_response_bytes[share->account]
-                                          : &service->account_body_bytes[share->account];
+    _Atomic size_t *account = &pool.accounts[share->account];
     if (!add_within(account, share->bytes, size,
-                    atomic_load(&service->has_several_tokens) ? limit / 2 : SIZE_MAX, true))
+                    atomic_load(&service->has_several_tokens) ? pool.limit / 2 : SIZE_MAX, true))
         return false;
-    if (!add_within(total, share->bytes, size, limit, is_response)) {
+    if (!add_within(pool.total, share->bytes, size, pool.limit, pool.allows_one)) {
         atomic_fetch_sub_explicit(account, size, memory_order_relaxed);
         return false;
     }
@@ -114,7 +117,9 @@ static void share_empty(_Atomic size_t *total, _Atomic size_t *accounts, struct 
 bool service_reserve_body(struct service *service, const struct access *access, struct share *share,
                           size_t size)
 {
-    return share_grow(service, false, access, share, size);
+    const struct pool pool = {&service->body_bytes, service->account_body_bytes,
+                              atomic_load(&service->body_bytes_max), false};
+    return share_grow(service, pool, access, share, size);
 }
 
 void service_release_body(struct service *service, struct share *share)
@@ -125,7 +130,9 @@ void service_release_body(struct service *service, struct share *share)
 bool service_reserve_response(struct service *service, const struct access *access,
                               struct share *share, size_t size)
 {
-    if (share_grow(service, true, access, share, size))
+    const struct pool pool = {&service->response_bytes, service->account_response_bytes,
+                              atomic_load(&service->response_bytes_max), true};
+    if (share_grow(service, pool, access, share, size))
         return true;
     atomic_fetch_add_explicit(&service->responses_refused, 1, memory_order_relaxed);
     return false;
@@ -152,14 +159,16 @@ void service_end_scan(struct service *service, bool is_stream)
                               memory_order_relaxed);
 }
 
-bool service_begin_waiting(struct service *service, size_t limit)
+bool service_begin_waiting(struct service *service, const struct access *access,
+                           struct share *share, size_t limit)
 {
-    return add_within(&service->waiting, 0, 1, limit, false);
+    const struct pool pool = {&service->waiting, service->account_waiting, limit, false};
+    return share_grow(service, pool, access, share, 1);
 }
 
-void service_end_waiting(struct service *service)
+void service_end_waiting(struct service *service, struct share *share)
 {
-    atomic_fetch_sub_explicit(&service->waiting, 1, memory_order_relaxed);
+    share_empty(&service->waiting, service->account_waiting, share);
 }
 
 uint64_t service_clock_us(void)

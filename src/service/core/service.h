@@ -88,6 +88,7 @@ struct service {
     _Atomic bool has_several_tokens;
     /* The parts of body_bytes and response_bytes that each token's account holds. */
     _Atomic size_t account_body_bytes[TOKEN_ACCOUNTS], account_response_bytes[TOKEN_ACCOUNTS];
+    _Atomic size_t account_waiting[TOKEN_ACCOUNTS]; /* the same for `waiting` */
 };
 
 /* Replaces the current settings. Takes ownership of the reference. */
@@ -150,10 +151,12 @@ void service_release_response(struct service *service, struct share *share);
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit);
 void service_end_scan(struct service *service, bool is_stream);
 
-/* The same for requests that wait for a change. They leave a quarter of the connections to others,
- * such as the writers for whom they wait. */
-bool service_begin_waiting(struct service *service, size_t limit);
-void service_end_waiting(struct service *service);
+/* Gives a request that waits for a change one of `limit` places, which `share` then holds. As
+ * with the memory budgets, one of several tokens gets half. Ending accepts an empty share. */
+bool service_begin_waiting(struct service *service, const struct access *access,
+                           struct share *share, size_t limit);
+void service_end_waiting(struct service *service, struct share *share);
+/* A quarter of the connections is left to others, such as the writers for whom these wait. */
 static inline size_t service_waiting_max(size_t connections_max)
 {
     return connections_max * 3 / 4;

@@ -378,8 +378,7 @@ struct exchange *exchange_take(struct event_loop *loop)
 static void end_request(struct exchange *exchange)
 {
     varve_watch_close(exchange->sleeper.watch);
-    if (exchange->sleeper.is_admitted)
-        service_end_waiting(exchange->loop->service);
+    service_end_waiting(exchange->loop->service, &exchange->sleeper.place);
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
     json_results_deinit(&exchange->results);

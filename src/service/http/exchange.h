@@ -91,8 +91,8 @@ struct stream {
 /* The state of a request that may sleep (service/http/sleep.h). */
 struct sleeper {
     _Atomic int state;
-    bool is_admitted; /* counts towards service->waiting */
-    bool is_ended;    /* by http_end_waits */
+    struct share place; /* among the requests that may wait */
+    bool is_ended;      /* by http_end_waits */
     enum problem_code end_code;
     uint64_t until_ms;         /* the end of `wait`, by service_clock_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */

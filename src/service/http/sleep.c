@@ -57,16 +57,15 @@ enum varve_status sleep_admit(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
     const size_t limit = service_waiting_max(event_loop_connections_max(loop));
-    if (exchange->sleeper.is_admitted)
+    if (exchange->sleeper.place.bytes > 0)
         return VARVE_OK;
-    if (!service_begin_waiting(loop->service, limit)) {
+    if (!service_begin_waiting(loop->service, &exchange->access, &exchange->sleeper.place, limit)) {
         meter_add(&loop->meter.waits_refused, 1);
         return problem_set(&exchange->problem, PROBLEM_BUSY,
                            "the limit of %zu followers and waiting reads is reached (three "
-                           "quarters of max_connections)",
+                           "quarters of max_connections; one of several tokens gets half)",
                            limit);
     }
-    exchange->sleeper.is_admitted = true;
     if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
         return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
     return VARVE_OK;

@@ -264,13 +264,28 @@ class Ends(FeedCase):
         self.assertEqual([line["op"] for line in self.follow("", EVENTS)], ["start", "end"])
         self.assertEqual(self.request("GET", "/kv/k?wait=300").status, 404)
 
-    def test_revoked_token(self):
+    def start_with_tokens(self, *args):
+        """Returns the token file, its line for root, and the header of the token for "a"."""
         folder = Daemon()
         self.addCleanup(folder.remove)
         path, root = folder.dir + "/tokens", "root read,write,admin %s\n" % digest("root")
         write_private(path, root + "app read %s prefix=a\n" % digest("app"))
         self.token, app = [("Authorization", "Bearer root")], [("Authorization", "Bearer app")]
-        self.start("--token-file", path)
+        self.start("--token-file", path, *args)
+        return path, root, app
+
+    def test_one_token_gets_half_of_the_places(self):
+        _, _, app = self.start_with_tokens("--max-connections=16")
+        streams = [self.follow("prefix=a", app) for _ in range(6)]
+        for target in ("/changes?key=a", "/kv/a?wait=1"):
+            self.assert_problem(self.daemon.request("GET", target, None, app), 503, "busy")
+        self.hold("/kv/k?wait=300", self.token)
+        streams[0].conn.close()
+        self.until_waiting(6)
+        self.follow("prefix=a", app)
+
+    def test_revoked_token(self):
+        path, root, app = self.start_with_tokens()
         stream, other = self.follow("prefix=a", app), self.follow("", self.token)
         held = [self.hold(target + "wait=300", app)
                 for target in ("/changes?key=a&", "/kv/a?", "/kv/range?prefix=a&")]
