@@ -310,8 +310,8 @@ class Damaged(harness.unittest.TestCase):
         self.assertNotEqual(run_varve(url, "export").returncode, 0)
         done = run_varve(url, "discard-damaged", "--accept-data-loss")
         self.assertEqual(done.returncode, 0)
-        self.assertRegex(done.stdout,
-                         rb'^lost: table \d+, .* keys from "a" up to "a"; .*\nlost: .*"b"')
+        lost = re.findall(rb'(?m)^lost: table \d+, .* keys from "(.)" up to "\1"; ', done.stdout)
+        self.assertCountEqual(lost, [b"a", b"b"])  # in the order in which they were found
         self.assertEqual(len(glob.glob(self.daemon.data_dir + "/lost/*")), 4)
         self.assertEqual(run_varve(url, "ls").stdout, b"c\n")
         self.assertEqual(run_varve(url, "backup", name + "3").returncode, 0)

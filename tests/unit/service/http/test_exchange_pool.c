@@ -1,6 +1,7 @@
 /* Tests the pool of request objects (struct exchange) that an event loop keeps for reuse. */
 #include "service/http/exchange.h"
 
+#include "service/core/service.h"
 #include "support.h"
 
 #define EXCHANGES 1000 /* more than a loop keeps */
@@ -19,7 +20,8 @@ void __wrap_free(void *memory)
 
 TEST(chunks_are_freed_even_if_the_pool_is_full)
 {
-    static struct http_loop http;
+    static struct service service;
+    static struct http_loop http = {.loop.service = &service};
     struct exchange *exchanges[EXCHANGES];
     for (size_t i = 0; i < EXCHANGES; i++)
         ck_assert_ptr_nonnull(exchanges[i] = exchange_take(&http.loop));
