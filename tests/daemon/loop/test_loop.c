@@ -312,25 +312,26 @@ TEST(response_is_correct_without_memory)
 {
     char key[LONG_KEY_BYTES + 1];
     unsigned refused = 0, unsure = 0;
-    bool failed = true;
     memset(key, '"', LONG_KEY_BYTES);
     key[LONG_KEY_BYTES] = '\0';
     is_spared = true;
-    for (unsigned at = 1; failed; at++) {
+    /* A request allocates less if the loop has already taken back the previous exchange. So a pass
+     * over all allocations can miss one, and is repeated until both outcomes have been seen. */
+    for (unsigned at = 1, count = 0; at > 1 || refused == 0 || unsure == 0; count++) {
         char value[LONG_VALUE_BYTES + 1];
         bool is_unsure = false;
-        snprintf(value, sizeof value, "%0*u", LONG_VALUE_BYTES, at);
+        ck_assert_uint_lt(count, 2000);
+        snprintf(value, sizeof value, "%0*u", LONG_VALUE_BYTES, count);
         int status = ask_with_failure(at, key, value, &is_unsure);
-        failed = atomic_exchange(&allocations_left, 0) == 0;
+        bool failed = atomic_exchange(&allocations_left, 0) == 0;
         if (!is_unsure)
             ck_assert_msg(is_stored(key, value) == (status == 200), "allocation %u: %d", at,
                           status);
         refused += !is_unsure && status != 200;
         unsure += is_unsure && status != 0;
+        at = failed ? at + 1 : 1;
     }
     is_spared = false;
-    ck_assert_uint_ge(refused, 1);
-    ck_assert_uint_ge(unsure, 1);
 }
 
 static void expect_work(int status, const char *part)
