@@ -1,8 +1,11 @@
 """Nodes of a cluster over one etcd. The environment variable ETCD names its program, by default
 `etcd`; tests are skipped if there is none."""
 
+import http.client
+import json
 import os
 import shutil
+import ssl
 import subprocess
 import tempfile
 import unittest
@@ -23,6 +26,8 @@ class Etcd:
         certificate, key = make_certificate(self.dir)
         self.node_args = ["--etcd-endpoints", self.url, "--etcd-ca-file", certificate,
                           "--etcd-cert-file", certificate, "--etcd-key-file", key]
+        self.tls = ssl.create_default_context(cafile=certificate)
+        self.tls.load_cert_chain(certificate, key)
         self.process = subprocess.Popen(
             [program, "--data-dir", self.dir + "/data", "--listen-client-urls", self.url,
              "--advertise-client-urls", self.url, "--client-cert-auth",
@@ -30,6 +35,15 @@ class Etcd:
              "--cert-file", certificate, "--key-file", key, "--trusted-ca-file", certificate],
             env={name: value for name, value in os.environ.items() if not name.startswith("ETCD")},
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def read(self, revision=0):
+        """The response to a read as of this revision, by default the newest."""
+        conn = http.client.HTTPSConnection(self.url.removeprefix("https://"), context=self.tls)
+        try:
+            conn.request("POST", "/v3/kv/range", json.dumps({"key": "AA==", "revision": revision}))
+            return json.load(conn.getresponse())
+        finally:
+            conn.close()
 
     def remove(self):
         self.process.kill()

@@ -185,10 +185,11 @@ class Trimmed(ClusterCase):
         for node in (a, b, c):
             node.wait_ready()
         c.stop()
-        trims = a.figures()["trims"]
-        value = os.urandom(100 << 10)
+        stopped_at = self.etcd.read()["header"]["revision"]
+        value = os.urandom(100 << 10)  # keeps the log too large until it is trimmed away
         self.put(a, "late", value)
-        a.until(lambda: a.figures()["trims"] >= trims + 3)
+        a.until(lambda: "compacted" in self.etcd.read(stopped_at).get("message", ""))
+        a.until(lambda: a.figures()["trims"] + b.figures()["trims"] > 0)
         c.start()
         self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
         self.assertIn("discards its store", c.log())
