@@ -191,6 +191,9 @@ static enum varve_status job_run(struct repair_job *job)
         max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
     if (status == VARVE_OK)
         status = repair_tables(job);
+    /* New runs must not join a kept one, whatever the manifest says the next id is. */
+    for (size_t i = 0; i < job->tables.added_count; i++)
+        job->state.next_run_id = max_u64(job->state.next_run_id, job->tables.added[i].run_id + 1);
     if (status == VARVE_OK)
         status = ranges_keep(job);
     if (status == VARVE_OK)
