@@ -60,7 +60,12 @@ class MetricsCase(Case):
     def send_some_of_all(cls):
         generator = Generator(cls.api)
         for operation in cls.api.operations():
+            if operation.id == "followChanges":  # its streams have no end
+                cls.daemon.request("GET", "/changes?wait=0")
+                continue
             for request in [*generator.valid(operation), *generator.bent_parameters(operation)]:
+                if ("wait", "300") in request.query:  # nothing would end the wait
+                    continue
                 cls.daemon.request(operation.method, request.target(operation.path), request.body,
                                    request.all_headers())
         for target in ("/admin/flush?wait=true", "/admin/compact?wait=true"):

@@ -397,7 +397,7 @@ class OfCluster(RequestCase):
 
         def ask(operation_id, status, **path):
             operation = operations[operation_id]
-            answer = self.send(operation, self.generator.plain(operation)._replace(path=path), node)
+            answer = node.request(operation.method, operation.path.format(**path))
             Checker(self, self.api, operation).check(answer)
             self.assertEqual(answer.status, status, answer)
             return answer
