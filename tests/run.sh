@@ -5,7 +5,7 @@
 #
 #   quick  The default: checks that varve works on this machine, with one build and small variants
 #          of the tests. Takes less than five minutes on two cores, including the installation.
-#   all    Every part, like continuous integration. Takes about eleven minutes on two cores once
+#   all    Every part, like continuous integration. Takes about fifteen minutes on two cores once
 #          the packages are installed.
 #   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
 #
