@@ -64,7 +64,7 @@ SYSTEM_HEADERS = [
     (r'gnutls/.*', {'cluster', 'service'}),
     (r'nghttp2/.*|protobuf-c/.*', {'cluster'}),
     (r'b64/.*', {'json'}),
-    (r'jansson\.h', {'client', 'cluster', 'service', 'programs'}),
+    (r'jansson\.h', {'json', 'client', 'cluster', 'service', 'programs'}),
     (r'curl/.*', {'client'}),
     (r'histedit\.h', {'programs'}),
     (r'xxhash\.h|sys/auxv\.h', {'base'}),

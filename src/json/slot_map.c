@@ -1,0 +1,269 @@
+/* Maps come from clients, peers and the disk, so all of their content is checked. */
+#include "json/slot_map.h"
+
+#include <jansson.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/slice.h"
+#include "json/json_writer.h"
+
+#define NO_OWNER 0xffu
+/* Revisions stay below 2^53, and the target of a move needs room for its own. */
+#define ABOVE_END ((json_int_t)1 << 52)
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-"
+#define HOST_CHARACTERS NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZ._:[]%"
+
+#define REFUSE(...) error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+
+static const char *const phase_names[] = {"none", "copying", "importing", "frozen", "given"};
+
+const char *slot_phase_name(enum slot_phase phase)
+{
+    return phase_names[phase];
+}
+
+int slot_map_find(const struct slot_map *map, struct varve_slice name)
+{
+    for (unsigned i = 0; i < map->group_count; i++) {
+        if (slice_is(name, map->groups[i].name))
+            return (int)i;
+    }
+    return -1;
+}
+
+unsigned slot_map_run_end(const struct slot_map *map, unsigned first)
+{
+    unsigned last = first;
+    while (last + 1 < SLOT_COUNT && map->owners[last + 1] == map->owners[first])
+        last++;
+    return last;
+}
+
+void slot_map_slots_of(const struct slot_map *map, unsigned group, struct slot_set *ret_set)
+{
+    *ret_set = (struct slot_set){0};
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        if (map->owners[slot] == group)
+            slot_set_add(ret_set, slot, slot);
+    }
+}
+
+/* Copies a text that is not empty, fits into `size` bytes, and has only these characters. */
+static bool copy_text(char *to, size_t size, const char *text, const char *characters)
+{
+    size_t length = strlen(text);
+    if (length == 0 || length >= size || strspn(text, characters) != length)
+        return false;
+    memcpy(to, text, length + 1);
+    return true;
+}
+
+static bool has_port(const char *address)
+{
+    const char *colon = strrchr(address, ':');
+    if (colon == NULL || colon == address || colon[1 + strspn(colon + 1, "0123456789")] != 0)
+        return false;
+    unsigned long port = strtoul(colon + 1, NULL, 10);
+    return port > 0 && port <= UINT16_MAX;
+}
+
+static bool read_node(json_t *object, struct slot_node *ret_node)
+{
+    const char *url;
+    json_t *resp = json_null();
+    if (json_unpack(object, "{s:s, s?o !}", "url", &url, "resp", &resp) != 0 ||
+        (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0) ||
+        !copy_text(ret_node->url, sizeof ret_node->url, url, HOST_CHARACTERS "/~"))
+        return false;
+    return json_is_null(resp) || (json_is_string(resp) && has_port(json_string_value(resp)) &&
+                                  copy_text(ret_node->resp, sizeof ret_node->resp,
+                                            json_string_value(resp), HOST_CHARACTERS));
+}
+
+static enum varve_status read_groups(json_t *groups, struct slot_map *map,
+                                     struct varve_error *ret_error)
+{
+    if (json_object_size(groups) == 0 || json_object_size(groups) > SLOT_GROUPS_MAX)
+        return REFUSE("\"groups\" must be an object with 1 to %u members", SLOT_GROUPS_MAX);
+    for (void *at = json_object_iter(groups); at != NULL; at = json_object_iter_next(groups, at)) {
+        struct slot_group *group = &map->groups[map->group_count++];
+        *group = (struct slot_group){0};
+        json_t *nodes = json_object_iter_value(at);
+        if (!copy_text(group->name, sizeof group->name, json_object_iter_key(at), NAME_CHARACTERS))
+            return REFUSE("a group's name must be 1 to %u of a-z0-9-", SLOT_NAME_BYTES - 1);
+        if (json_array_size(nodes) == 0 || json_array_size(nodes) > SLOT_NODES_MAX)
+            return REFUSE("group %s must be an array of 1 to %u nodes", group->name,
+                          SLOT_NODES_MAX);
+        for (; group->node_count < json_array_size(nodes); group->node_count++) {
+            if (!read_node(json_array_get(nodes, group->node_count),
+                           &group->nodes[group->node_count]))
+                return REFUSE("a node of group %s must have \"url\" (http or https) and may have "
+                              "\"resp\" (host:port), each of at most %u bytes",
+                              group->name, SLOT_ADDRESS_BYTES - 1);
+        }
+    }
+    return VARVE_OK;
+}
+
+static bool is_run(json_int_t first, json_int_t last)
+{
+    return first >= 0 && first <= last && last < SLOT_COUNT;
+}
+
+static enum varve_status read_slots(json_t *runs, struct slot_map *map,
+                                    struct varve_error *ret_error)
+{
+    if (!json_is_array(runs) || json_array_size(runs) > SLOT_RUNS_MAX)
+        return REFUSE("\"slots\" must be an array of at most %u runs", SLOT_RUNS_MAX);
+    memset(map->owners, NO_OWNER, sizeof map->owners);
+    for (size_t i = 0; i < json_array_size(runs); i++) {
+        json_int_t first, last;
+        const char *name;
+        if (json_unpack(json_array_get(runs, i), "[I, I, s !]", &first, &last, &name) != 0 ||
+            !is_run(first, last))
+            return REFUSE("a run of slots must be [first, last, group], from 0 to %u",
+                          SLOT_COUNT - 1);
+        int group = slot_map_find(map, varve_slice_str(name));
+        if (group < 0)
+            return REFUSE("the owner of slot %u is not in \"groups\"", (unsigned)first);
+        for (unsigned slot = (unsigned)first; slot <= last; slot++) {
+            if (map->owners[slot] != NO_OWNER)
+                return REFUSE("slot %u is listed twice", slot);
+            map->owners[slot] = (uint8_t)group;
+        }
+    }
+    const uint8_t *gap = memchr(map->owners, NO_OWNER, sizeof map->owners);
+    return gap != NULL ? REFUSE("slot %u has no owner", (unsigned)(gap - map->owners)) : VARVE_OK;
+}
+
+static enum varve_status read_move(json_t *object, struct slot_map *map,
+                                   struct varve_error *ret_error)
+{
+    struct slot_move *move = &map->move;
+    const char *id, *from_name, *to_name, *phase;
+    json_int_t first, last, above = 0;
+    if (json_unpack(object, "{s:s, s:[I, I !], s:s, s:s, s:s, s?I !}", "id", &id, "slots", &first,
+                    &last, "from", &from_name, "to", &to_name, "phase", &phase, "above",
+                    &above) != 0 ||
+        !is_run(first, last))
+        return REFUSE("\"move\" must have \"id\", \"slots\" as [first, last], \"from\", \"to\" and "
+                      "\"phase\", and may have \"above\"");
+    if (!copy_text(move->id, sizeof move->id, id, NAME_CHARACTERS))
+        return REFUSE("a move's id must be 1 to %u of a-z0-9-", SLOT_ID_BYTES - 1);
+    int from = slot_map_find(map, varve_slice_str(from_name));
+    int to = slot_map_find(map, varve_slice_str(to_name));
+    if (from < 0 || to < 0 || from == to)
+        return REFUSE("\"from\" and \"to\" must be two different members of \"groups\"");
+    for (enum slot_phase p = SLOT_COPYING; p <= SLOT_GIVEN; p++)
+        move->phase = strcmp(phase, phase_names[p]) == 0 ? p : move->phase;
+    if (move->phase == SLOT_NO_MOVE)
+        return REFUSE("\"phase\" must be copying, importing, frozen or given");
+    if (above < 0 || above >= ABOVE_END)
+        return REFUSE("\"above\" must be a revision below 2^52");
+    move->first = (unsigned)first;
+    move->last = (unsigned)last;
+    move->from = (unsigned)from;
+    move->to = (unsigned)to;
+    move->above = (uint64_t)above;
+    for (unsigned slot = move->first; slot <= move->last; slot++) {
+        unsigned owner = map->owners[slot];
+        /* What the target's map says about other groups is only a hint. */
+        if (move->phase == SLOT_IMPORTING
+                ? owner == move->to
+                : owner != (move->phase == SLOT_GIVEN ? move->to : move->from))
+            return REFUSE("in phase %s, slot %u cannot belong to group %s", phase, slot,
+                          map->groups[owner].name);
+    }
+    return VARVE_OK;
+}
+
+enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_map,
+                                 struct varve_error *ret_error)
+{
+    /* Leave room for white space, but bound the tree that jansson builds. */
+    if (json.size == 0 || json.size > 4 * SLOT_MAP_BYTES_MAX)
+        return REFUSE("a map must have 1 to %u bytes", 4 * SLOT_MAP_BYTES_MAX);
+    json_error_t failure;
+    json_t *root = json_loadb((const char *)json.data, json.size, JSON_REJECT_DUPLICATES, &failure);
+    if (root == NULL &&
+        (failure.text[0] == 0 || json_error_code(&failure) == json_error_out_of_memory))
+        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    if (root == NULL)
+        return REFUSE("the map is not valid JSON at byte %d", failure.position);
+
+    ret_map->group_count = 0;
+    ret_map->move = (struct slot_move){0};
+    json_t *groups, *runs, *move = json_null();
+    enum varve_status status =
+        json_unpack(root, "{s:o, s:o, s?o !}", "groups", &groups, "slots", &runs, "move", &move) ==
+                0
+            ? read_groups(groups, ret_map, ret_error)
+            : REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\"");
+    if (status == VARVE_OK)
+        status = read_slots(runs, ret_map, ret_error);
+    if (status == VARVE_OK && !json_is_null(move))
+        status = read_move(move, ret_map, ret_error);
+    json_decref(root);
+    return status;
+}
+
+static void write_group(struct json_writer *w, const struct slot_group *group)
+{
+    json_write_name(w, group->name);
+    json_write_array_begin(w);
+    for (unsigned i = 0; i < group->node_count; i++) {
+        json_write_object_begin(w);
+        json_member_text(w, "url", group->nodes[i].url);
+        if (group->nodes[i].resp[0] != 0)
+            json_member_text(w, "resp", group->nodes[i].resp);
+        json_write_object_end(w);
+    }
+    json_write_array_end(w);
+}
+
+static void write_move(struct json_writer *w, const struct slot_map *map)
+{
+    const struct slot_move *move = &map->move;
+    json_write_name(w, "move");
+    json_write_object_begin(w);
+    json_member_text(w, "id", move->id);
+    json_write_name(w, "slots");
+    json_write_array_begin(w);
+    json_write_uint(w, move->first);
+    json_write_uint(w, move->last);
+    json_write_array_end(w);
+    json_member_text(w, "from", map->groups[move->from].name);
+    json_member_text(w, "to", map->groups[move->to].name);
+    json_member_text(w, "phase", phase_names[move->phase]);
+    if (move->above != 0)
+        json_member_uint(w, "above", move->above);
+    json_write_object_end(w);
+}
+
+enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
+{
+    struct json_writer w;
+    json_writer_init(&w, out);
+    json_write_object_begin(&w);
+    json_write_name(&w, "groups");
+    json_write_object_begin(&w);
+    for (unsigned i = 0; i < map->group_count; i++)
+        write_group(&w, &map->groups[i]);
+    json_write_object_end(&w);
+    json_write_name(&w, "slots");
+    json_write_array_begin(&w);
+    for (unsigned first = 0, last; first < SLOT_COUNT; first = last + 1) {
+        last = slot_map_run_end(map, first);
+        json_write_array_begin(&w);
+        json_write_uint(&w, first);
+        json_write_uint(&w, last);
+        json_write_text(&w, map->groups[map->owners[first]].name);
+        json_write_array_end(&w);
+    }
+    json_write_array_end(&w);
+    if (map->move.phase != SLOT_NO_MOVE)
+        write_move(&w, map);
+    json_write_object_end(&w);
+    return json_writer_status(&w);
+}
