@@ -25,6 +25,10 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	path with a slash, such as *./data*, unless it holds a store. Only *put*, *batch*, *import* and
 	*bench* create one.
 
+	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
+	next one if there is no connection, or if a node is starting, stopping or cut off. It never
+	repeats a write that may have happened.
+
 *--token-file* _FILE_
 	A file with the token for the server. Only its owner may have access to it. *varve* warns
 	before it sends the token to another machine over *http://*.
@@ -77,8 +81,9 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	a line without *more*. *--initial* prints the present keys first, and then *synced*; if the
 	connection breaks before that, they begin again with *start*. Expiry is not a change.
 
-	Once it has reached the server it resumes by itself, also after a restart, and misses and repeats
-	nothing. If the server no longer has the changes that it needs, the exit status is 4.
+	Once it has reached the server it resumes by itself, also after a restart or at another node, and
+	misses and repeats nothing. If the server no longer has the changes that it needs, the exit
+	status is 4.
 
 	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the present keys, and once for
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
@@ -106,6 +111,11 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
 	second.
+
+*cluster status*
+	Print the nodes of a cluster: their state, how many entries of the log they are behind, and when
+	they were last heard of. The exit status is 0 if all are ready, 5 if the cluster serves without
+	some of them, and 4 if none of the given nodes serves.
 
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_], *backup* _NAME_ [*--salvage*]
 	Do so, and end when it is done. _NAME_ is a directory in the server's folder for backups. Without

@@ -43,7 +43,11 @@ extern "C" {
 struct varve_client;
 
 struct varve_client_options {
-    const char *url;        /* default "http://127.0.0.1:7070"; may end in a path prefix */
+    /* Default "http://127.0.0.1:7070"; may end in a path prefix. For a cluster, the URLs of several
+     * nodes with commas between them. The client stays with one node. It tries the next if there is
+     * no connection, if a read gets no response, or if the node is starting, stopping or cut off.
+     * After a write whose outcome is unknown, only the next call goes to the next node. */
+    const char *url;
     const char *token_file; /* holds the token, in its first line; default NULL: no token */
     const char *ca_file;    /* certificates to trust, in PEM; default NULL: the system's */
     /* The time limit for connecting, and for any period in which no data is transferred; default
@@ -225,7 +229,7 @@ struct varve_client_follow {
 typedef enum varve_status (*varve_client_change_fn)(void *context,
                                                     const struct varve_client_change *change);
 /* Calls `each` until it or the feed fails. Once the server has been reached, the client resumes by
- * itself, for as long as it takes, and never passes on a part of a commit twice.
+ * itself, at any node and for as long as it takes, and never passes on a part of a commit twice.
  * VARVE_HISTORY_GONE: the changes after the position are not kept any more. VARVE_HISTORY_CHANGED:
  * the position is not of this store, or a crash has undone it. After both, begin anew with
  * `initial`. */

@@ -9,7 +9,6 @@
 
 #include "client/item.h"
 #include "client/request.h"
-#include "os/loopback.h"
 #include "os/secret_file.h"
 #include "json/base64.h"
 
@@ -55,26 +54,16 @@ static enum varve_status set_up(struct varve_client *client,
                                 const struct varve_client_options *options,
                                 struct varve_error *ret_error)
 {
-    const char *url = options->url != NULL ? options->url : URL_DEFAULT;
-    size_t size = strlen(url);
-    if (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0)
-        return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET,
-                         "a server's address must begin with http:// or https://");
-    if (strchr(":/", *(strstr(url, "//") + 2)) != NULL)
-        return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "the host is missing");
-    if (strpbrk(url, "?#") != NULL || strchr(url, '@') != NULL)
-        return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET,
-                         "a server's address must not contain a query or a password");
-    while (size > 0 && url[size - 1] == '/')
-        size--;
+    enum varve_status status =
+        nodes_add(&client->named, options->url != NULL ? options->url : URL_DEFAULT, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    client->nodes = &client->named;
     client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
     client->retry = options->retry;
-    client->is_local = host_is_loopback(strstr(url, "//") + 2);
-    client->url = strndup(url, size);
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
     client->curl = curl_easy_init();
-    if (client->url == NULL || client->curl == NULL ||
-        (options->ca_file != NULL && client->ca_file == NULL))
+    if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
         return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
     return options->token_file != NULL ? read_token(client, options->token_file, ret_error)
                                        : VARVE_OK;
@@ -109,7 +98,8 @@ void varve_client_close(struct varve_client *client)
     buf_deinit(&client->body);
     buf_deinit(&client->response);
     buf_deinit(&client->bytes);
-    free(client->url);
+    buf_deinit(&client->url);
+    buf_deinit(&client->named.urls);
     free(client->ca_file);
     free(client);
 }

@@ -1,8 +1,8 @@
 /*
  * libcurl itself repeats a request if a reused connection turns out to be closed. The server may
  * have received the first request, so writes must not be repeated: on_begin aborts the repeat, and
- * the write's outcome is unknown. This file repeats requests only if the server has refused them
- * and says when to try again, because then nothing was done.
+ * the write's outcome is unknown. This file repeats a request only if nothing was done: at the next
+ * node at once, and at the same nodes if one of them says when to try again.
  */
 #include "client/request.h"
 
@@ -12,8 +12,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
+#include "base/slice.h"
 #include "base/utf8.h"
 #include "os/env.h"
+#include "os/loopback.h"
 #include "os/pipe_guard.h"
 #include "os/sync.h"
 #include "json/base64.h"
@@ -28,6 +31,45 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
     va_end(args);
     failure->status = status;
     return status_raise(status);
+}
+
+/* Returns what is wrong with a server's address, or NULL. */
+static const char *url_check(const char *url)
+{
+    if (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0)
+        return "a server's address must begin with http:// or https://";
+    return strchr(":/", *(strstr(url, "//") + 2)) != NULL ? "the host is missing" : NULL;
+}
+
+enum varve_status nodes_add(struct nodes *nodes, const char *text, struct varve_error *ret_error)
+{
+    struct buf *urls = &nodes->urls;
+    if (strpbrk(text, "?#@") != NULL) /* the text may hold a secret, so the error leaves it out */
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "a server's address must not contain a query or a password");
+    for (struct varve_slice rest = varve_slice_str(text), part; slice_take_part(&rest, ',', &part);
+         nodes->count++) {
+        const size_t from = urls->size;
+        if (buf_append_slice(urls, part) != VARVE_OK || buf_append_byte(urls, 0) != VARVE_OK)
+            return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        const char *url = (const char *)urls->data + from, *wrong = url_check(url);
+        if (wrong != NULL)
+            return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "%s", wrong);
+        while (urls->data[urls->size - 2] == '/')
+            urls->data[--urls->size - 1] = 0;
+    }
+    return VARVE_OK;
+}
+
+static const char *node_url(const struct varve_client *client)
+{
+    return (const char *)client->nodes->urls.data + client->nodes->at;
+}
+
+void nodes_advance(struct nodes *nodes)
+{
+    nodes->at += strlen((const char *)nodes->urls.data + nodes->at) + 1;
+    nodes->at %= nodes->urls.size;
 }
 
 struct attempt {
@@ -87,7 +129,8 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     long http_status = 0;
     (void)one;
     curl_easy_getinfo(attempt->client->curl, CURLINFO_RESPONSE_CODE, &http_status);
-    if (request->part != NULL && http_status == 200)
+    request->has_part = request->part != NULL && http_status == 200;
+    if (request->has_part)
         request->part_status = request->part(request->context, varve_slice_of(data, size));
     else if (response->size + size > REQUEST_BODY_BYTES_MAX)
         request->part_status = status_raise(VARVE_TOO_LARGE);
@@ -182,7 +225,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "%s: HTTP status %ld did not come from varved, so the write may or may "
                             "not have happened",
-                            client->url, http_status);
+                            node_url(client), http_status);
     const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
     *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
     failure->status = status_of(failure->http_status, failure->code, wait != NULL);
@@ -203,12 +246,12 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
     if (result == CURLE_OUT_OF_MEMORY)
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
-        return request_fail(client, VARVE_INVALID, "%s: %s", client->url, reason);
+        return request_fail(client, VARVE_INVALID, "%s: %s", node_url(client), reason);
     if (request->writes && request->begun)
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
-                            client->url, reason);
+                            node_url(client), reason);
     const char *revision = header_text(client->curl, "X-Varve-Revision");
     client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
@@ -216,9 +259,9 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
             client, VARVE_CLOSED,
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its health and its log",
-            client->url);
-    bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(client->url, "http://", 7) == 0;
-    return request_fail(client, VARVE_CLOSED, "%s: %s%s", client->url, reason,
+            node_url(client));
+    bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(node_url(client), "http://", 7) == 0;
+    return request_fail(client, VARVE_CLOSED, "%s: %s%s", node_url(client), reason,
                         may_be_tls ? " (is this an https:// or Redis port?)" : "");
 }
 
@@ -246,9 +289,9 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     struct request *request = attempt->request;
     CURL *curl = client->curl;
     curl_easy_reset(curl); /* keeps the connection open */
-    curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->target.data);
+    curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
-    if (client->is_local)
+    if (host_is_loopback(strstr(node_url(client), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
@@ -284,9 +327,13 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     client->failure = (struct varve_client_failure){0};
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
-    request->begun = false;
-    if (headers == NULL)
+    request->begun = request->has_part = false;
+    buf_clear(&client->url);
+    if (headers == NULL || buf_append_format(&client->url, "%s%s", node_url(client),
+                                             (const char *)client->target.data) != VARVE_OK) {
+        curl_slist_free_all(headers);
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    }
     set_options(&attempt, headers, left_ms);
     pipe_guard_begin(&guard);
     CURLcode result = curl_easy_perform(client->curl);
@@ -298,15 +345,49 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     return status;
 }
 
+/* Whether the failure lies with this node, so that the next request goes to another. A node that
+ * has fetched its store lacks changes that the others may have. */
+static bool is_of_node(const struct varve_client_failure *failure)
+{
+    static const char *const codes[] = {"recovering", "draining", "no_quorum", "history_gone"};
+    for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
+        if (strcmp(failure->code, codes[i]) == 0)
+            return true;
+    return failure->status == VARVE_CLOSED || failure->status == VARVE_OUTCOME_UNKNOWN;
+}
+
+/* Tries each node at most once. If all fail, a node's refusal says more than another's absence. */
+static enum varve_status try_nodes(struct varve_client *client, struct request *request,
+                                   uint64_t left_ms, uint64_t *ret_wait_ms)
+{
+    struct varve_client_failure refusal = {0};
+    const size_t count = client->nodes->count;
+    for (size_t tried = 1;; tried++) {
+        enum varve_status status =
+            try_once(client, request, max_u64(left_ms / count, 1), ret_wait_ms);
+        if (status == VARVE_OK || request->part_status != VARVE_OK || !is_of_node(&client->failure))
+            return status;
+        nodes_advance(client->nodes);
+        if (status == VARVE_OUTCOME_UNKNOWN || request->has_part)
+            return status;
+        if (client->failure.http_status != 0)
+            refusal = client->failure;
+        if (tried == count && refusal.http_status != 0)
+            client->failure = refusal;
+        if (tried == count)
+            return client->failure.status;
+    }
+}
+
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
     uint64_t end_ms = now_ms() + client->timeout_ms;
     for (;;) {
         uint64_t begun_ms = now_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
-        enum varve_status status = try_once(client, request, left_ms, &wait_ms);
-        if (status == VARVE_OUTCOME_UNKNOWN || wait_ms == 0 || !client->retry ||
-            now_ms() + wait_ms >= end_ms)
+        enum varve_status status = try_nodes(client, request, left_ms, &wait_ms);
+        if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || request->has_part ||
+            wait_ms == 0 || !client->retry || now_ms() + wait_ms >= end_ms)
             return status;
         sleep_us(wait_ms * 1000);
     }
@@ -349,7 +430,7 @@ static enum varve_status checked(struct varve_client *client, enum varve_status 
 enum varve_status target_begin(struct varve_client *client, const char *path)
 {
     buf_clear(&client->target);
-    return checked(client, buf_append_format(&client->target, "%s%s", client->url, path));
+    return checked(client, buf_append_format(&client->target, "%s", path));
 }
 
 enum varve_status target_begin_range(struct varve_client *client, const char *path,

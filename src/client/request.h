@@ -1,6 +1,6 @@
 /*
- * client/request.h: performs one HTTP request on a client's connection, with a timeout. Not thread
- * safe.
+ * client/request.h: performs one HTTP request, with a timeout, at the first node that takes it. Not
+ * thread safe.
  */
 #ifndef CLIENT_REQUEST_H
 #define CLIENT_REQUEST_H
@@ -19,14 +19,29 @@
 #define REQUEST_HEADERS_MAX 4u
 #define REQUEST_BODY_BYTES_MAX ((size_t)256 << 20) /* maximum size of a response in memory */
 
+/* Servers with the same data. A zeroed struct is an empty list. */
+struct nodes {
+    struct buf urls; /* each ends with a NUL */
+    size_t count;
+    size_t at; /* offset of the URL in use */
+};
+
+/* Adds the URLs in `text`, which commas separate. VARVE_INVALID, VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const char *text,
+                                       struct varve_error *ret_error);
+/* Goes on to the next node, and after the last to the first. */
+void nodes_advance(struct nodes *nodes);
+
 struct varve_client {
     CURL *curl;
-    char *url, *ca_file;
-    bool is_local;            /* the URL is a loopback address, so proxies are bypassed */
+    struct nodes named;  /* those of the options */
+    struct nodes *nodes; /* those that get the next request */
+    struct buf url;      /* of the last attempt, with the target */
+    char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry;
-    struct buf target, body; /* URL and body of the request */
+    struct buf target, body; /* path with query, and body of the request */
     struct buf response;     /* body of the response; results borrow from it */
     struct buf bytes;        /* decoded values; results borrow from it */
     struct varve_client_failure failure;
@@ -47,12 +62,13 @@ struct request {
     request_part_fn part;                     /* NULL: the body is stored in client->response */
     void *context;
     /* request_perform sets the remaining members. */
-    bool begun; /* the server may have received the request */
+    bool begun;    /* the server may have received the request */
+    bool has_part; /* `part` has been called */
     uint64_t revision;
     enum varve_status part_status;
 };
 
-/* Sends the request to client->target. VARVE_OK: the HTTP status is 2xx. Failures are stored in
+/* Sends client->target to client->nodes. VARVE_OK: the HTTP status is 2xx. Failures are stored in
  * client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
 
@@ -70,11 +86,11 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
                                const char *format, ...) PRINTF_LIKE(3, 4);
 
 /*
- * Builds the URL of a request in client->target. A failure (VARVE_NO_MEMORY) is
+ * Builds the path and query of a request in client->target. A failure (VARVE_NO_MEMORY) is
  * stored in the client. Not thread safe.
  */
 
-/* Starts a new URL: the server's address followed by `path`, which may contain a query. */
+/* Starts a new target with `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
 
 /* The same, with the range's prefix or bounds. VARVE_INVALID: it has both. */

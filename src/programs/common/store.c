@@ -143,10 +143,15 @@ static enum varve_status open_server(struct varve_client_options options, struct
         status = store_read_variable("VARVE_CACERT", &options.ca_file, ret_error);
     if (status == VARVE_OK)
         status = store_open_server(&options, ret_store, ret_error);
-    if (status == VARVE_OK && options.token_file != NULL &&
-        strncmp(options.url, "http://", 7) == 0 && !host_is_loopback(options.url + 7))
-        print_line(stderr, "warning: the token goes to %s unencrypted; use https://", options.url);
-    return status;
+    if (status != VARVE_OK || options.token_file == NULL)
+        return status;
+    for (const char *url = options.url; (url = strstr(url, "http://")) != NULL; url++) {
+        char one[HINT_BYTES];
+        snprintf(one, sizeof one, "%.*s", (int)strcspn(url, ","), url);
+        if (!host_is_loopback(one + 7))
+            print_line(stderr, "warning: the token goes to %s unencrypted; use https://", one);
+    }
+    return VARVE_OK;
 }
 
 static bool is_store(const char *directory)

@@ -67,6 +67,8 @@ MUST_CHECK enum varve_status store_read_variable(const char *name, const char **
 MUST_CHECK enum varve_status store_open_server(const struct varve_client_options *options,
                                                struct store **ret_store,
                                                struct varve_error *ret_error);
+/* The client behind a handle to a server, borrowed; NULL for a directory. */
+struct varve_client *store_client(const struct store *store);
 /* Opens a store in this process. Its `backup` function takes `name` as the path of a new
  * directory. */
 MUST_CHECK enum varve_status store_open_directory(const char *path,

@@ -126,6 +126,11 @@ static const struct store_ops server_ops = {
     .close = server_close,
 };
 
+struct varve_client *store_client(const struct store *store)
+{
+    return store->ops == &server_ops ? client_of(store) : NULL;
+}
+
 enum varve_status store_open_server(const struct varve_client_options *options,
                                     struct store **ret_store, struct varve_error *ret_error)
 {
