@@ -99,14 +99,19 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	line has their number. *--skip-damaged* leaves out what cannot be read instead of failing, and
 	says how much on standard error and in the last line. If the server ends the stream because the
 	reader paused, the export goes on after its last key, except with *--skip-damaged*. If the store
-	has changed meanwhile, it is complete but not of one moment, and the exit status is 7.
+	has changed meanwhile, it is complete but not of one moment, and the exit status is 7. A
+	_PREFIX_ that no key has and that looks like the name of a file is a usage error.
 
-*import* [_FILE_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
+*import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
 	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
 	number of keys: without it the keys are written, but the exit status is 7. Batches get as small
 	as the server demands. A value that fits into a request only as it is, is sent alone, and its
-	expiry may then be a little later.
+	expiry may then be a little later. Keys that have expired by this machine's clock are left out.
+	Several exports may follow each other; *-* is standard input.
+
+	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a
+	_DIRECTORY_, each regular file becomes a value, and its path within the directory the key.
 
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each

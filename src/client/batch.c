@@ -2,9 +2,11 @@
  * absolute expiry time is sent in the format of an exported item, without "op". */
 #include <string.h>
 
+#include "base/slice.h"
 #include "client/item.h"
 #include "client/request.h"
 #include "json/base64.h"
+#include "json/json_cursor.h"
 
 static void write_put(struct json_writer *writer, const struct varve_client_op *op)
 {
@@ -71,9 +73,33 @@ static enum varve_status read_gets(struct buf *bytes, json_t *results, struct va
     return status;
 }
 
+/* Counts the results without building a tree. Returns SIZE_MAX if the response has none. */
+static size_t count_results(struct varve_slice response)
+{
+    struct json_cursor cursor = json_cursor_of(response);
+    struct varve_slice name, value;
+    size_t count = 0;
+    bool has_more = json_take(&cursor, '{');
+    while (has_more && json_take_value(&cursor, &name) && json_take(&cursor, ':')) {
+        if (slice_is(name, "\"results\"") && json_take(&cursor, '[')) {
+            while ((count == 0 || json_take(&cursor, ',')) && json_take_value(&cursor, &value))
+                count++;
+            return json_take(&cursor, ']') ? count : SIZE_MAX;
+        }
+        has_more = json_take_value(&cursor, &value) && json_take(&cursor, ',');
+    }
+    return SIZE_MAX;
+}
+
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
+    bool has_gets = false;
+    for (size_t i = 0; i < count; i++)
+        has_gets |= ops[i].kind == VARVE_CLIENT_GET;
+    if (!has_gets && client->response.size > 0 &&
+        count_results(buf_slice(&client->response)) == count)
+        return VARVE_OK;
     json_t *response =
         json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
     json_t *results = json_object_get(response, "results");

@@ -49,22 +49,21 @@ static struct varve_slice document_of(struct varve_slice object)
     return (struct varve_slice){0};
 }
 
-enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
-                            struct varve_client_item *ret_item)
+/* The members of an item, before key and value are decoded. */
+struct members {
+    struct varve_client_item item;
+    struct varve_slice key64, encoding;
+};
+
+static enum varve_status decode(const struct members *members, struct buf *bytes,
+                                struct varve_client_item *ret_item)
 {
-    struct varve_slice key = text_of(object, "key"), key64 = text_of(object, "key64");
-    struct varve_slice value = text_of(object, "value"), encoding = text_of(object, "encoding");
-    bool is_document = slice_is(encoding, "json");
-    bool is_text = slice_is(encoding, "utf8");
-    if (is_document)
-        value = document_of(line);
-    struct varve_client_item item = {.key = key, .value = value};
-    if ((key.size == 0) == (key64.size == 0) ||
+    struct varve_client_item item = members->item;
+    const struct varve_slice key64 = members->key64, value = item.value;
+    const struct varve_slice encoding = members->encoding;
+    const bool is_document = slice_is(encoding, "json"), is_text = slice_is(encoding, "utf8");
+    if ((item.key.size == 0) == (key64.size == 0) ||
         (is_document && value.size > 0 && memchr(value.data, 0, value.size) != NULL) ||
-        !item_read_number(object, "revision", &item.revision) ||
-        !item_read_number(object, "expires_at", &item.expires_at) ||
-        !item_read_number(object, "expires_at_ms", &item.expires_at_ms) ||
-        (json_object_get(object, "value") != NULL) != (value.data != NULL) ||
         (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64")))
         return status_raise(VARVE_INVALID);
     item.expires_at = item_expiry_s(item.expires_at, item.expires_at_ms);
@@ -89,6 +88,99 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
     if (status == VARVE_OK)
         *ret_item = item;
     return status;
+}
+
+enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
+                            struct varve_client_item *ret_item)
+{
+    struct members members = {.item.key = text_of(object, "key"),
+                              .key64 = text_of(object, "key64"),
+                              .encoding = text_of(object, "encoding")};
+    struct varve_client_item *item = &members.item;
+    item->value = slice_is(members.encoding, "json") ? document_of(line) : text_of(object, "value");
+    if (!item_read_number(object, "revision", &item->revision) ||
+        !item_read_number(object, "expires_at", &item->expires_at) ||
+        !item_read_number(object, "expires_at_ms", &item->expires_at_ms) ||
+        (json_object_get(object, "value") != NULL) != (item->value.data != NULL))
+        return status_raise(VARVE_INVALID);
+    return decode(&members, bytes, ret_item);
+}
+
+/* Skips `name`, which has its quotes, and the colon, if they come next. */
+static inline bool take_name(struct json_cursor *cursor, const char *name)
+{
+    struct json_cursor rest = *cursor;
+    const size_t size = strlen(name);
+    json_skip_blanks(&rest);
+    if ((size_t)(rest.end - rest.at) < size || memcmp(rest.at, name, size) != 0)
+        return false;
+    rest.at += size;
+    if (!json_take(&rest, ':'))
+        return false;
+    *cursor = rest;
+    return true;
+}
+
+static inline bool take_member(struct json_cursor *cursor, const char *name)
+{
+    struct json_cursor rest = *cursor;
+    if (!json_take(&rest, ',') || !take_name(&rest, name))
+        return false;
+    *cursor = rest;
+    return true;
+}
+
+/* Takes the bytes up to the next quote, whatever they are. */
+static bool take_string(struct json_cursor *cursor, struct varve_slice *ret_text)
+{
+    const uint8_t *quote =
+        json_take(cursor, '"') ? memchr(cursor->at, '"', (size_t)(cursor->end - cursor->at)) : NULL;
+    if (quote == NULL)
+        return false;
+    *ret_text = varve_slice_of(cursor->at, (size_t)(quote - cursor->at));
+    cursor->at = quote + 1;
+    return true;
+}
+
+/* Takes up to 15 digits without a leading zero, which stay below NUMBER_END. */
+static bool take_number(struct json_cursor *cursor, uint64_t *ret_number)
+{
+    json_skip_blanks(cursor);
+    const uint8_t *first = cursor->at;
+    while (cursor->at < cursor->end && *cursor->at >= '0' && *cursor->at <= '9')
+        *ret_number = *ret_number * 10 + (uint64_t)(*cursor->at++ - '0');
+    return cursor->at > first && cursor->at - first <= 15 && *first != '0';
+}
+
+/* Whether the bytes stand for themselves in a JSON string. */
+static bool is_plain(struct varve_slice text)
+{
+    for (size_t i = 0; i < text.size; i++)
+        if (text.data[i] < ' ' || text.data[i] == '\\')
+            return false;
+    return utf8_is_valid(text);
+}
+
+bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_client_item *ret_item)
+{
+    struct json_cursor at = json_cursor_of(line);
+    struct members members = {0};
+    struct varve_client_item *item = &members.item;
+    const bool is_read =
+        json_take(&at, '{') &&
+        (take_name(&at, "\"key\"")
+             ? take_string(&at, &item->key)
+             : take_name(&at, "\"key64\"") && take_string(&at, &members.key64)) &&
+        take_member(&at, "\"value\"") && take_string(&at, &item->value) &&
+        (!take_member(&at, "\"encoding\"") || take_string(&at, &members.encoding)) &&
+        (!take_member(&at, "\"revision\"") || take_number(&at, &item->revision)) &&
+        (!take_member(&at, "\"expires_at\"") || take_number(&at, &item->expires_at)) &&
+        (!take_member(&at, "\"expires_at_ms\"") || take_number(&at, &item->expires_at_ms)) &&
+        json_take(&at, '}') && json_is_at_end(&at);
+    /* Base64 has no backslash, so its decoder refuses what is not plain. */
+    return is_read && is_plain(item->key) && !slice_is(members.encoding, "json") &&
+           (!slice_is(members.encoding, "utf8") || is_plain(item->value)) &&
+           decode(&members, bytes, ret_item) == VARVE_OK;
 }
 
 /* `bytes` has room for a key already. */

@@ -33,6 +33,12 @@ struct item_end {
 MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
                                        struct varve_client_item *ret_item);
 
+/* Like item_read, many times faster, for a line as item_write writes it: with a value, the members
+ * in their order, and no escapes. The item borrows from `bytes` and `line`. Returns false for any
+ * other line, which may still be an item. */
+bool item_read_plain(struct varve_slice line, struct buf *bytes,
+                     struct varve_client_item *ret_item);
+
 /* Reads the members `start_name` and "end", or their forms in base64url. A bound that is absent is
  * empty. Borrows and fails like item_read. */
 MUST_CHECK enum varve_status item_read_bounds(json_t *object, const char *start_name,

@@ -20,22 +20,30 @@ struct scan {
     struct item_end end;
 };
 
-static enum varve_status take_item(struct scan *scan, struct varve_slice line, json_t *object)
+static enum varve_status pass_on(struct scan *scan, const struct varve_client_item *item)
 {
-    struct varve_client_item item = {0};
     /* Reject items beyond the limit, because callers allocate memory for only `limit` items. */
     if (scan->limit != 0 && scan->count == scan->limit)
         return status_raise(VARVE_CORRUPT);
+    scan->count++;
+    return scan->each(scan->context, item);
+}
+
+static enum varve_status take_item(struct scan *scan, struct varve_slice line, json_t *object)
+{
+    struct varve_client_item item = {0};
     enum varve_status status = item_read(line, object, &scan->client->bytes, &item);
     if (status == VARVE_INVALID)
         return status_raise(VARVE_CORRUPT);
-    scan->count++;
-    return status == VARVE_OK ? scan->each(scan->context, &item) : status;
+    return status == VARVE_OK ? pass_on(scan, &item) : status;
 }
 
 static enum varve_status take_line(void *context, struct varve_slice line)
 {
     struct scan *scan = context;
+    struct varve_client_item item;
+    if (!scan->has_end && item_read_plain(line, &scan->client->bytes, &item))
+        return pass_on(scan, &item);
     json_t *object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
     if (object == NULL || scan->has_end) {
         json_decref(object);

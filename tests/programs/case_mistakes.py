@@ -216,6 +216,86 @@ class Transfer(Case):
         self.well(*at, "del", "--prefix", "k/", "--yes")
         self.assertEqual(self.well(*at, "count"), b"0\n")
 
+    def contents(self, *at):
+        items = map(json.loads, self.well(*at, "export").splitlines()[:-1])
+        return {item["key"]: harness.base64.b64decode(item["value"]) for item in items}
+
+    def test_name_of_a_file_as_prefix(self):
+        at = "varve", "--url", "./data"
+        self.well(*at, "put", "a.json", "v")
+        done = self.call(*at, "export", "dump.json")
+        self.assertEqual((done.returncode, done.stdout), (2, b""))
+        self.assertIn(b"> dump.json", done.stderr)
+        self.assertIn(b'"count":1', self.well(*at, "export", "a.json"))
+        self.assertIn(b'"count":0', self.well(*at, "export", "none/"))
+
+    def test_exports_as_editors_and_cat_leave_them(self):
+        at = "varve", "--url", "./data"
+        first, second = export_of([("a", b"1")]), export_of([("b", b"2")])
+        text = b"\xef\xbb\xbf" + first.replace(b"\n", b"\r\n") + b"\n" + second + b" \n"
+        self.well(*at, "import", "-", given=text)
+        self.assertEqual(self.contents(*at), {"a": b"1", "b": b"2"})
+        for cut in (5, second.index(b"\n") + 1):
+            self.assertEqual(self.call(*at, "import", given=first + second[:cut]).returncode, 7)
+
+    def test_other_formats_are_named(self):
+        for text, word in ((b"\x1f\x8b\x08", b"gzip"), ("{}\n".encode("utf-16"), b"iconv"),
+                           (b'{\n "key": "a"\n}\n', b"jq -c ."), (b"[\n\t{\n", b"Consul"),
+                           (b"a,1\n", b"--csv")):
+            done = self.call("varve", "--url", "./data", "import", given=text)
+            self.assertEqual((done.returncode, word in done.stderr), (2, True), done.stderr)
+
+    def test_lines_that_only_resemble_an_export(self):
+        at = "varve", "--url", "./data"
+        for line in (b'{"key":"a\t","value":""}', b'{"key":"\xff","value":""}',
+                     b'{"key":"a","value":"","revision":01}', b'{"key":"a","value":""}}',
+                     b'{"key":"a","value":"","key":"b"}', b'{"key":"a","value":"",}',
+                     b'{"key":"a","value":"\\","encoding":"utf8"}'):
+            done = self.call(*at, "import", given=line + b'\n{"count":1}\n')
+            self.assertEqual(done.returncode, 2, line)
+        self.well(*at, "import", given=b'{"key":"\\u0041","value":"\\/w=="}\n'
+                  b'{"key":"b","value":"\\n","encoding":"utf8"}\n'
+                  b'{"key":"c","value":"x","encoding":"json"}\n{"count":3}\n')
+        self.assertEqual(self.contents(*at), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
+
+    def test_expired_item_leaves_a_live_key(self):
+        at = "varve", "--url", "./data"
+        self.well(*at, "put", "a", "live")
+        said = self.well(*at, "import", "--json", given=b'{"key":"a","value":"","expires_at":5}\n'
+                         b'{"key":"b","value":""}\n{"count":2}\n')
+        self.assertEqual(json.loads(said), {"written": 1, "kept": 0, "expired": 1,
+                                            "complete": True, "dry_run": False})
+        self.assertEqual(self.contents(*at), {"a": b"live", "b": b""})
+
+    def test_batches_commit_in_order_and_stop_at_a_failure(self):
+        at = "varve", "--url", self.serve("--sync=false", "--max-value-bytes=1K")
+        items = [("k%d" % (i % 7), b"%d" % i) for i in range(16000)]
+        self.well(*at, "import", given=export_of(items))
+        self.assertEqual(self.contents(*at), dict(items))
+        text = export_of([("huge", bytes(2000)), *((key, b"") for key, _ in items)])
+        self.assertEqual(self.call(*at, "import", given=text).returncode, 4)
+        self.assertEqual(self.contents(*at), dict(items))
+
+    def test_csv(self):
+        at = "varve", "--url", "./data"
+        self.well(*at, "import", "--csv",
+                  given=b'key,value\r\na,1\r\n"b,""","x\n\ny"\n\nc,\nd,""')
+        self.assertEqual(self.contents(*at), {"a": b"1", 'b,"': b"x\n\ny", "c": b"", "d": b""})
+        for text in (b"a\n", b"a,1,2\n", b",1\n", b'a,"1\n', b'a,"1"2\n', b'a,1"2"\n'):
+            self.assertEqual(self.call(*at, "import", "--csv", given=text).returncode, 2, text)
+
+    def test_directory(self):
+        at, site = ("varve", "--url", "./data"), pathlib.Path(self.dir, "site")
+        (site / "css").mkdir(parents=True)
+        files = {"index.html": b"", "css/a.css": bytes(range(256)) * 1000}
+        for name, content in files.items():
+            (site / name).write_bytes(content)
+        (site / "link").symlink_to("/etc/passwd")
+        for name in ("site", "site/", "./site//"):
+            done = self.call(*at, "import", name, "--add", "w/")
+            self.assertEqual((done.returncode, b"link: left out" in done.stderr), (0, True))
+            self.assertEqual(self.contents(*at), {"w/" + key: files[key] for key in files})
+
     def test_batch_checks_the_count_of_an_export(self):
         text = export_of([("a", b""), ("b", b"")])
         at = "varve", "--url", "./data", "batch"

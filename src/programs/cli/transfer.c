@@ -1,21 +1,16 @@
 /*
- * varve export, import and batch. The format is the stream of GET /kv/range: one item per line, and
- * a last line with the number of items. Import checks that number, so that it detects a truncated
- * file. The complete items of a truncated file are still written; importing them again does no
- * harm.
+ * varve export and batch. An export is the stream of GET /kv/range: one item per line, and a last
+ * line with the number of items.
  */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 
 #include "client/item.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_range.h"
 
-#define BATCH_OPS 5000u /* keys per batch; with --if-absent each key takes two operations */
-#define BATCH_BYTES ((size_t)4 << 20)
 #define OUTPUT_BYTES ((size_t)1 << 18)
 
 struct export
@@ -64,6 +59,17 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
     }
 }
 
+static bool looks_like_a_file(const char *name)
+{
+    static const char *const endings[] = {".json", ".ndjson", ".jsonl", ".txt", ".csv",
+                                          ".dump", ".bak",    ".out",   ".gz"};
+    const char *ending = strrchr(name, '.');
+    for (size_t i = 0; ending != NULL && i < ARRAY_COUNT(endings); i++)
+        if (strcmp(ending, endings[i]) == 0)
+            return true;
+    return false;
+}
+
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 {
     struct export export = {0};
@@ -82,6 +88,12 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     progress_begin(&export.progress, "keys", true, total);
     status = export_range(cli->store, range, &export, &end.revision);
     progress_end(&export.progress);
+    if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
+        if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
+            return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
+                            operands[0], operands[0]);
+        (void)cli_fail(CLI_OK, "the export is empty: no key begins with this prefix");
+    }
     if (status == VARVE_OK) {
         struct json_writer writer;
         buf_clear(&export.line);
@@ -112,169 +124,6 @@ const struct command command_export = {
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,
-};
-
-struct import {
-    struct cli *cli;
-    const char *path; /* for messages */
-    uint64_t line_number;
-    struct varve_slice strip, add;
-    struct buf decoded; /* decoded bytes of one line */
-    struct buf bytes;   /* keys and values of `ops`, in the same order */
-    struct varve_client_op *ops;
-    size_t count;
-    uint64_t items;
-    struct cli_bulk bulk;
-    bool has_end;
-    struct progress progress;
-};
-
-static enum cli_exit write_ops(struct import *import)
-{
-    struct cli *cli = import->cli;
-    const uint8_t *at = import->bytes.data;
-    for (size_t i = 0; i < import->count; i++) { /* reset the pointers: `bytes` may have moved */
-        struct varve_client_op *op = &import->ops[i];
-        op->key.data = at;
-        op->value.data = at + op->key.size;
-        if (op->kind == VARVE_CLIENT_PUT)
-            at += op->key.size + op->value.size;
-    }
-    enum cli_exit result = CLI_OK;
-    if (GIVEN(cli, dry_run))
-        import->bulk.written = import->items;
-    else
-        result = cli_write_bulk(&import->bulk, import->ops, import->count);
-    import->count = 0;
-    buf_clear(&import->bytes);
-    return result;
-}
-
-static enum cli_exit fail_line(const struct import *import, const char *what)
-{
-    return cli_fail(CLI_USAGE, "%s: line %" PRIu64 ": %s", import->path, import->line_number, what);
-}
-
-static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
-{
-    struct varve_slice key = item->key, strip = import->strip;
-    bool has_check = GIVEN(import->cli, if_absent);
-    if (key.size < strip.size ||
-        varve_slice_compare(varve_slice_of(key.data, strip.size), strip) != 0)
-        return fail_line(import, "the key does not begin with the prefix of --strip");
-    key = varve_slice_of(key.data + strip.size, key.size - strip.size);
-    if (key.size + import->add.size == 0)
-        return fail_line(import, "the key is empty after --strip removes its prefix");
-    if (buf_append_slice(&import->bytes, import->add) != VARVE_OK ||
-        buf_append_slice(&import->bytes, key) != VARVE_OK ||
-        buf_append_slice(&import->bytes, item->value) != VARVE_OK)
-        return fail_line(import, "out of memory");
-    key.size += import->add.size;
-    if (has_check)
-        import->ops[import->count++] =
-            (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
-    import->ops[import->count++] = (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
-                                                            .key = key,
-                                                            .value = item->value,
-                                                            .expires_at_ms = item->expires_at_ms};
-    import->items++;
-    bool is_full =
-        import->count >= (has_check ? 2 : 1) * BATCH_OPS || import->bytes.size >= BATCH_BYTES;
-    return is_full ? write_ops(import) : CLI_OK;
-}
-
-static enum cli_exit take_line(struct import *import, struct varve_slice line)
-{
-    struct varve_client_item item = {0};
-    struct item_end end = {0};
-    if (import->has_end)
-        return fail_line(import, "there is text after the last line of the export");
-    json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
-    if (object == NULL && line.data[line.size - 1] != '\n')
-        return CLI_OK; /* truncated file; read_lines reports it */
-    enum cli_exit result = CLI_OK;
-    if (object != NULL && item_read_end(object, &end)) {
-        import->has_end = true;
-        if (end.truncated)
-            result = fail_line(
-                import, "the export is incomplete: it was cut short by pagination or a limit");
-        else if (end.count != import->items)
-            result = fail_line(
-                import,
-                "the export is incomplete: the count in its last line does not match its keys");
-    } else if (json_object_get(object, "value") == NULL ||
-               item_read(line, object, &import->decoded, &item) != VARVE_OK) {
-        result = fail_line(import, "expected an export item, such as "
-                                   "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
-    } else {
-        result = add_item(import, &item);
-    }
-    json_decref(object);
-    return result;
-}
-
-static enum cli_exit read_lines(struct import *import, FILE *file)
-{
-    char *line = NULL;
-    size_t capacity = 0;
-    ssize_t size = 0;
-    uint64_t bytes = 0;
-    enum cli_exit result = CLI_OK;
-    while (result == CLI_OK && (size = getline(&line, &capacity, file)) > 0) {
-        import->line_number++;
-        bytes += (uint64_t)size;
-        result = take_line(import, varve_slice_of(line, (size_t)size));
-        progress_set(&import->progress, bytes);
-    }
-    if (result == CLI_OK && ferror(file) != 0)
-        result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(errno));
-    free(line);
-    if (result == CLI_OK)
-        result = write_ops(import);
-    if (result == CLI_OK && !import->has_end)
-        result = cli_fail(CLI_OTHER,
-                          "%s: the export is incomplete: its last line, {\"count\":N}, is missing",
-                          import->path);
-    return result;
-}
-
-static enum cli_exit run_import(struct cli *cli, int count, char **operands)
-{
-    struct import import = {
-        .cli = cli, .bulk.cli = cli, .path = count > 0 ? operands[0] : "standard input"};
-    struct stat info = {0};
-    FILE *file = count > 0 ? fopen(operands[0], "re") : stdin;
-    if (file == NULL || fstat(fileno(file), &info) != 0)
-        return cli_fail(CLI_USAGE, "%s: %s", import.path, strerror(errno));
-    import.ops = calloc(2 * BATCH_OPS, sizeof *import.ops);
-    enum cli_exit result = import.ops != NULL ? CLI_OK : cli_fail(CLI_OTHER, "out of memory");
-    if (result == CLI_OK && GIVEN(cli, strip))
-        result = cli_read_key(cli, TEXT_OF(cli, strip), &import.strip);
-    if (result == CLI_OK && GIVEN(cli, add))
-        result = cli_read_key(cli, TEXT_OF(cli, add), &import.add);
-    progress_begin(&import.progress, "bytes", false,
-                   S_ISREG(info.st_mode) ? (uint64_t)info.st_size : 0);
-    if (result == CLI_OK)
-        result = read_lines(&import, file);
-    progress_end(&import.progress);
-    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept\n", import.bulk.written,
-            GIVEN(cli, dry_run) ? "would be written" : "written", import.bulk.kept);
-    if (file != stdin)
-        (void)fclose(file); /* the file was only read */
-    buf_deinit(&import.decoded);
-    buf_deinit(&import.bytes);
-    free(import.ops);
-    return result;
-}
-
-const struct command command_import = {
-    .name = "import",
-    .operands = "[FILE]",
-    .summary = "import exported keys from a file or standard input",
-    .options = WITH(strip) | WITH(add) | WITH(if_absent) | WITH(dry_run) | WITH(no_sync),
-    .operands_max = 1,
-    .needs = NEEDS_WRITER,
-    .run = run_import,
 };
 
 /* varve batch: reads operations in the format of POST /kv/batch, one per line. */

@@ -1,0 +1,412 @@
+/*
+ * varve import: reads exports, CSV or a directory of files, and writes their keys in batches. One
+ * batch is filled while a thread sends the one before, so batches commit in the order of the input.
+ * The last line of an export has the number of its items, which shows whether the file is whole.
+ * The complete items of a truncated file are still written; importing them again does no harm.
+ */
+#include <errno.h>
+#include <fts.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include "base/slice.h"
+#include "client/item.h"
+#include "os/env.h"
+#include "os/sync.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "json/json_cursor.h"
+
+#define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
+#define BATCH_BYTES ((size_t)4 << 20)
+#define READ_BYTES ((size_t)1 << 16)
+#define BYTE_ORDER_MARK "\xef\xbb\xbf"
+
+struct batch {
+    struct buf bytes; /* keys and values of `ops`, in the same order */
+    struct varve_client_op ops[2 * BATCH_KEYS];
+    size_t count;
+};
+
+/* While `is_running`, the thread owns the other members and the store. */
+struct sender {
+    pthread_t thread;
+    bool is_running;
+    struct batch *batch;
+    struct cli_bulk bulk;
+    enum cli_exit result;
+};
+
+struct import {
+    struct cli *cli;
+    const char *path;     /* for messages */
+    uint64_t line_number; /* 0 for the files of a directory */
+    struct varve_slice strip, add;
+    struct buf decoded; /* key and value of one item */
+    struct batch batches[2], *batch;
+    struct sender sender;
+    uint64_t items; /* since the last line with a count */
+    bool has_end;   /* such a line was the last one */
+    uint64_t expired;
+    struct progress progress;
+};
+
+static void *send_batch(void *context)
+{
+    struct sender *sender = context;
+    struct batch *batch = sender->batch;
+    sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
+    return NULL;
+}
+
+static enum cli_exit sender_wait(struct sender *sender)
+{
+    if (sender->is_running)
+        pthread_join(sender->thread, NULL);
+    sender->is_running = false;
+    return sender->result;
+}
+
+/* Hands the batch to the sender, once that has written the one before, and begins the next. */
+static enum cli_exit submit(struct import *import)
+{
+    struct sender *sender = &import->sender;
+    struct batch *batch = import->batch;
+    const uint8_t *at = batch->bytes.data;
+    for (size_t i = 0; i < batch->count; i++) { /* only now: `bytes` may have moved */
+        struct varve_client_op *op = &batch->ops[i];
+        op->key.data = at;
+        op->value.data = at + op->key.size;
+        if (op->kind == VARVE_CLIENT_PUT)
+            at += op->key.size + op->value.size;
+    }
+    if (sender_wait(sender) != CLI_OK)
+        return sender->result;
+    sender->batch = batch;
+    if (GIVEN(import->cli, dry_run))
+        sender->bulk.written += batch->count / (GIVEN(import->cli, if_absent) ? 2 : 1);
+    else if (thread_start(&sender->thread, send_batch, sender) == VARVE_OK)
+        sender->is_running = true;
+    else
+        send_batch(sender);
+    import->batch = &import->batches[batch == &import->batches[0]];
+    import->batch->count = 0;
+    buf_clear(&import->batch->bytes);
+    return CLI_OK;
+}
+
+static enum cli_exit fail_input(const struct import *import, const char *what)
+{
+    if (import->line_number == 0)
+        return cli_fail(CLI_USAGE, "%s: %s", import->path, what);
+    return cli_fail(CLI_USAGE, "%s: line %" PRIu64 ": %s", import->path, import->line_number, what);
+}
+
+static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
+{
+    struct batch *batch = import->batch;
+    struct varve_slice key = item->key;
+    const bool has_check = GIVEN(import->cli, if_absent);
+    if (!slice_begins(key, import->strip))
+        return fail_input(import, "the key does not begin with the prefix of --strip");
+    key = slice_skip(key, import->strip.size);
+    if (key.size + import->add.size == 0)
+        return fail_input(import, "the key is empty after --strip removes its prefix");
+    import->items++;
+    import->has_end = false;
+    /* Writing it would delete a live key of the same name. */
+    if (item->expires_at_ms != 0 && item->expires_at_ms <= env_wall_ms(env_posix())) {
+        import->expired++;
+        return CLI_OK;
+    }
+    if (buf_append_slice(&batch->bytes, import->add) != VARVE_OK ||
+        buf_append_slice(&batch->bytes, key) != VARVE_OK ||
+        buf_append_slice(&batch->bytes, item->value) != VARVE_OK)
+        return fail_input(import, "out of memory");
+    key.size += import->add.size;
+    if (has_check)
+        batch->ops[batch->count++] =
+            (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
+    batch->ops[batch->count++] = (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
+                                                          .key = key,
+                                                          .value = item->value,
+                                                          .expires_at_ms = item->expires_at_ms};
+    const bool is_full =
+        batch->count >= (has_check ? 2 : 1) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES;
+    return is_full ? submit(import) : CLI_OK;
+}
+
+/* Exports */
+
+/* Says what a first line that is no item seems to be; NULL: unknown. */
+static const char *other_format(struct varve_slice line)
+{
+    static const char *const beginnings[][2] = {
+        {"\x1f\x8b", "this is compressed: use gzip -dc FILE | varve import"},
+        {"\x28\xb5\x2f\xfd", "this is compressed: use zstd -dc FILE | varve import"},
+        {"\xff\xfe", "this is UTF-16: use iconv -f utf-16 -t utf-8 FILE | varve import"},
+        {"\xfe\xff", "this is UTF-16: use iconv -f utf-16 -t utf-8 FILE | varve import"},
+        {"{\n", "an item must be on one line: use jq -c . FILE | varve import"},
+        {"{\r\n", "an item must be on one line: use jq -c . FILE | varve import"},
+        {"[", "this is a JSON array; for an export of Consul, use "
+              "jq -c '(.[] | {key, value}), {count: length}' FILE | varve import"},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(beginnings); i++)
+        if (slice_begins(line, varve_slice_str(beginnings[i][0])))
+            return beginnings[i][1];
+    return line.data[0] != '{' && memchr(line.data, ',', line.size) != NULL
+               ? "this is not JSON; for lines of key,value use --csv"
+               : NULL;
+}
+
+static enum cli_exit take_end(struct import *import, const struct item_end *end)
+{
+    if (end->truncated)
+        return fail_input(import,
+                          "the export is incomplete: it was cut short by pagination or a limit");
+    if (end->count != import->items)
+        return fail_input(
+            import, "the export is incomplete: the count in its last line does not match its keys");
+    import->has_end = true;
+    import->items = 0;
+    return CLI_OK;
+}
+
+static enum cli_exit take_line(struct import *import, struct varve_slice line)
+{
+    struct varve_client_item item = {0};
+    struct item_end end = {0};
+    if (slice_begins(line, varve_slice_str(BYTE_ORDER_MARK)))
+        line = slice_skip(line, strlen(BYTE_ORDER_MARK));
+    if (item_read_plain(line, &import->decoded, &item))
+        return add_item(import, &item);
+    if (json_is_blank(line))
+        return CLI_OK;
+    const char *hint = import->items == 0 ? other_format(line) : NULL;
+    json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
+    enum cli_exit result = CLI_OK;
+    if (object == NULL && hint == NULL && line.data[line.size - 1] != '\n')
+        import->has_end = false; /* the file is truncated */
+    else if (object != NULL && item_read_end(object, &end))
+        result = take_end(import, &end);
+    else if (json_object_get(object, "value") != NULL &&
+             item_read(line, object, &import->decoded, &item) == VARVE_OK)
+        result = add_item(import, &item);
+    else
+        result = fail_input(import, hint != NULL
+                                        ? hint
+                                        : "expected an export item, such as "
+                                          "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
+    json_decref(object);
+    return result;
+}
+
+/* CSV, as in RFC 4180 */
+
+/* Appends the field at the front of `*record` to `out`, and leaves what follows it. */
+static bool take_field(struct varve_slice *record, struct buf *out)
+{
+    const bool is_quoted = record->size > 0 && record->data[0] == '"';
+    size_t at = is_quoted;
+    for (; at < record->size; at++) {
+        const uint8_t byte = record->data[at];
+        if (!is_quoted && (byte == ',' || byte == '"'))
+            break;
+        if (byte == '"' && (++at == record->size || record->data[at] != '"'))
+            break;
+        if (buf_append_byte(out, byte) != VARVE_OK)
+            return false;
+    }
+    *record = slice_skip(*record, at);
+    return true;
+}
+
+static enum cli_exit take_record(struct import *import, struct varve_slice record)
+{
+    struct buf *fields = &import->decoded;
+    if (import->line_number == 1 && slice_begins(record, varve_slice_str(BYTE_ORDER_MARK)))
+        record = slice_skip(record, strlen(BYTE_ORDER_MARK));
+    record.size -= record.size > 0 && record.data[record.size - 1] == '\n';
+    record.size -= record.size > 0 && record.data[record.size - 1] == '\r';
+    if (record.size == 0)
+        return CLI_OK;
+    buf_clear(fields);
+    bool is_read = take_field(&record, fields) && slice_begins(record, varve_slice_str(","));
+    const size_t key_size = fields->size;
+    record = slice_skip(record, is_read);
+    if (!is_read || key_size == 0 || !take_field(&record, fields) || record.size > 0)
+        return fail_input(import, "expected two columns, a key and a value");
+    const struct varve_client_item item = {.key = varve_slice_of(fields->data, key_size),
+                                           .value = slice_skip(buf_slice(fields), key_size)};
+    const bool is_heading =
+        import->line_number == 1 && slice_is(item.key, "key") && slice_is(item.value, "value");
+    return is_heading ? CLI_OK : add_item(import, &item);
+}
+
+/* Collects lines in `record` until all their quotes are closed. */
+static enum cli_exit take_csv_line(struct import *import, struct buf *record,
+                                   struct varve_slice line)
+{
+    bool is_open = record->size > 0;
+    for (size_t i = 0; i < line.size; i++)
+        is_open ^= line.data[i] == '"';
+    if (buf_append_slice(record, line) != VARVE_OK)
+        return fail_input(import, "out of memory");
+    if (is_open)
+        return CLI_OK;
+    enum cli_exit result = take_record(import, buf_slice(record));
+    buf_clear(record);
+    return result;
+}
+
+static enum cli_exit read_lines(struct import *import, FILE *file)
+{
+    const bool is_csv = GIVEN(import->cli, csv);
+    struct buf record = {0};
+    char *text = NULL;
+    size_t capacity = 0;
+    ssize_t size = 0;
+    enum cli_exit result = CLI_OK;
+    while (result == CLI_OK && (size = getline(&text, &capacity, file)) > 0) {
+        const struct varve_slice line = varve_slice_of(text, (size_t)size);
+        import->line_number++;
+        result = is_csv ? take_csv_line(import, &record, line) : take_line(import, line);
+        progress_set(&import->progress, import->progress.done + line.size);
+    }
+    if (result == CLI_OK && feof(file) == 0)
+        result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(errno));
+    if (result == CLI_OK && record.size > 0)
+        result = fail_input(import, "a quote is not closed");
+    import->has_end |= is_csv;
+    free(text);
+    buf_deinit(&record);
+    return result;
+}
+
+/* Directories */
+
+static enum cli_exit take_file(struct import *import, const FTSENT *entry, const char *key)
+{
+    struct buf *value = &import->decoded;
+    FILE *file = fopen(entry->fts_accpath, "re");
+    if (file == NULL)
+        return cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(errno));
+    buf_clear(value);
+    while (feof(file) == 0 && ferror(file) == 0 && value->size <= VARVE_VALUE_BYTES_MAX &&
+           buf_reserve(value, READ_BYTES) == VARVE_OK)
+        value->size += fread(value->data + value->size, 1, READ_BYTES, file);
+    const int error = feof(file) != 0 ? 0 : value->size > VARVE_VALUE_BYTES_MAX ? EFBIG : errno;
+    (void)fclose(file); /* the file was only read */
+    if (error != 0)
+        return cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(error));
+    progress_set(&import->progress, import->progress.done + value->size);
+    return add_item(import, &(struct varve_client_item){.key = varve_slice_str(key),
+                                                        .value = buf_slice(value)});
+}
+
+static enum cli_exit read_directory(struct import *import, char *path)
+{
+    FTS *walk = fts_open((char *[]){path, NULL}, FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
+    enum cli_exit result = CLI_OK;
+    for (FTSENT *entry; walk != NULL && result == CLI_OK && (entry = fts_read(walk)) != NULL;) {
+        const char *key = entry->fts_path + strlen(path);
+        import->path = entry->fts_path;
+        if (entry->fts_info == FTS_F)
+            result = take_file(import, entry, key + strspn(key, "/"));
+        else if (entry->fts_errno != 0)
+            result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(entry->fts_errno));
+        else if (entry->fts_info != FTS_D && entry->fts_info != FTS_DP)
+            (void)cli_fail(CLI_OK, "%s: left out: not a regular file", import->path);
+    }
+    if (result == CLI_OK && errno != 0) /* fts_read clears it at the end */
+        result = cli_fail(CLI_OTHER, "%s: %s", path, strerror(errno));
+    if (walk != NULL)
+        (void)fts_close(walk);
+    import->path = path;
+    import->has_end = true;
+    return result;
+}
+
+/* The command */
+
+static enum cli_exit report(const struct import *import, enum cli_exit result)
+{
+    const struct cli_bulk *bulk = &import->sender.bulk;
+    const bool is_dry = GIVEN(import->cli, dry_run);
+    if (GIVEN(import->cli, json)) {
+        enum varve_status status =
+            output_format("{\"written\":%" PRIu64 ",\"kept\":%" PRIu64 ",\"expired\":%" PRIu64
+                          ",\"complete\":%s,\"dry_run\":%s}\n",
+                          bulk->written, bulk->kept, import->expired,
+                          result == CLI_OK ? "true" : "false", is_dry ? "true" : "false");
+        return status == VARVE_OK || result != CLI_OK ? result : CLI_OTHER;
+    }
+    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept", bulk->written,
+            is_dry ? "would be written" : "written", bulk->kept);
+    if (import->expired > 0)
+        fprintf(stderr, ", %" PRIu64 " expired ones left out", import->expired);
+    fputc('\n', stderr);
+    return result;
+}
+
+/* `path` is NULL for standard input. */
+static enum cli_exit import_from(struct import *import, char *path)
+{
+    struct stat info = {0};
+    FILE *file = path != NULL ? fopen(path, "re") : stdin;
+    if (file == NULL)
+        return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
+    (void)fstat(fileno(file), &info); /* if this fails, so does reading */
+    progress_begin(&import->progress, "bytes", false,
+                   S_ISREG(info.st_mode) ? (uint64_t)info.st_size : 0);
+    enum cli_exit result = path != NULL && S_ISDIR(info.st_mode) && !GIVEN(import->cli, csv)
+                               ? read_directory(import, path)
+                               : read_lines(import, file);
+    if (result == CLI_OK)
+        result = submit(import);
+    if (sender_wait(&import->sender) != CLI_OK)
+        result = import->sender.result;
+    progress_end(&import->progress);
+    if (result == CLI_OK && !import->has_end)
+        result = cli_fail(CLI_OTHER,
+                          "%s: the export is incomplete: its last line, {\"count\":N}, is missing",
+                          import->path);
+    if (file != stdin)
+        (void)fclose(file); /* the file was only read */
+    return report(import, result);
+}
+
+static enum cli_exit run_import(struct cli *cli, int count, char **operands)
+{
+    char *path = count > 0 && strcmp(operands[0], "-") != 0 ? operands[0] : NULL;
+    struct import *import = calloc(1, sizeof *import);
+    if (import == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    import->cli = import->sender.bulk.cli = cli;
+    import->path = path != NULL ? path : "standard input";
+    import->batch = &import->batches[0];
+    enum cli_exit result = CLI_OK;
+    if (GIVEN(cli, strip))
+        result = cli_read_key(cli, TEXT_OF(cli, strip), &import->strip);
+    if (result == CLI_OK && GIVEN(cli, add))
+        result = cli_read_key(cli, TEXT_OF(cli, add), &import->add);
+    if (result == CLI_OK)
+        result = import_from(import, path);
+    buf_deinit(&import->decoded);
+    buf_deinit(&import->batches[0].bytes);
+    buf_deinit(&import->batches[1].bytes);
+    free(import);
+    return result;
+}
+
+const struct command command_import = {
+    .name = "import",
+    .operands = "[FILE | DIRECTORY]",
+    .summary = "import exported keys, CSV, or the files of a directory",
+    .options =
+        WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) | WITH(no_sync),
+    .operands_max = 1,
+    .needs = NEEDS_WRITER,
+    .run = run_import,
+};
