@@ -38,6 +38,7 @@ enum kind {
     SPACE_HANGS,  /* statvfs blocks until the switch is cleared */
     OPEN_FAILS,   /* opening any file fails with EMFILE */
     CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
+    CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
     KINDS,
 };
 
@@ -215,5 +216,7 @@ int clock_gettime(clockid_t id, struct timespec *now)
     int result = next(id, now);
     if (result == 0 && id == CLOCK_REALTIME && strikes(CLOCK_JUMPS, -1))
         now->tv_sec += 60 * (time_t)atomic_load(&switches[CLOCK_JUMPS].count);
+    if (result == 0 && id == CLOCK_REALTIME)
+        now->tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);
     return result;
 }

@@ -96,7 +96,8 @@ class Daemon:
         atexit.register(self.remove)  # without contract.main nobody else removes the shared daemon
         self.data_dir = os.path.join(self.dir, "data")
         self.log_path = os.path.join(self.dir, "log")
-        self.port = free_port()
+        self.host, self.port = "127.0.0.1", free_port()
+        self.launcher = []  # a command that executes the daemon's
         self.args = list(args)
         self.env = env
         self.process = None
@@ -113,7 +114,7 @@ class Daemon:
         """Without `streams` the daemon starts with descriptors 0 to 2 closed, as some init
         scripts do."""
         command = [] if streams else ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
-        command += [varved_path(), "--listen", "127.0.0.1:%d" % self.port,
+        command += [*self.launcher, varved_path(), "--listen", "%s:%d" % (self.host, self.port),
                     "--data-dir", self.data_dir, *self.args]
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(command, env=clean_env(ENDS_AT_ONCE | (self.env or {})),
@@ -192,7 +193,7 @@ class Daemon:
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def connect(self):
-        return Connection(self.port, self.tls)
+        return Connection(self.port, self.tls, self.host)
 
     def request(self, method, target, body=None, headers=()):
         """Sends one request on a new connection."""
@@ -239,10 +240,10 @@ class Response:
 
 
 class Connection:
-    def __init__(self, port, tls=None):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=ANSWER_TIMEOUT_S)
+    def __init__(self, port, tls=None, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=ANSWER_TIMEOUT_S)
         if tls is not None:
-            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.pending = b""
 

@@ -48,6 +48,14 @@ if is_variable('varved_exe')
       priority: name in http_long ? 2 : 1,
       timeout: 300)
   endforeach
+  # Three etcds and three daemons, for about a minute.
+  test('daemon-machines', import('python').find_installation('python3'),
+    args: [contract_py, 'machines'],
+    depends: [varved_exe, faults_module],
+    env: http_env,
+    suite: 'api',
+    priority: 2,
+    timeout: 300)
   # Framing depends on the position of a request in memory, which must be the same with TLS.
   test('daemon-over-tls', import('python').find_installation('python3'),
     args: [contract_py, 'protocol.Framing', 'protocol.Chunks', 'protocol.Pipelining'],

@@ -55,6 +55,13 @@ class Planted(unittest.TestCase):
         self.caught(*writes, get(4, 5, "a", read("x", 1)))
         self.passes(*writes, get(4, 5, "a", done(0, ABSENT)))
 
+    def test_a_value_expires_once(self):
+        write, gone = put(0, 1, "a", "brief", done(1)), get(2, 5, "a", done(0, ABSENT))
+        self.passes(write, gone, get(4, 7, "a", read("brief", 1)))
+        self.caught(write, gone, get(6, 7, "a", read("brief", 1)))
+        self.passes(write, put(2, 3, "a", "x", done(2), ("none_any",)))
+        self.caught(write, gone, put(6, 7, "a", "x", done(2), ("match", {1})))
+
     def test_absent_after_a_write(self):
         self.caught(put(0, 1, "a", "x", done(1)), get(2, 3, "a", done(0, ABSENT)))
         self.passes(put(0, 3, "a", "x", done(1)), get(2, 4, "a", done(0, ABSENT)))

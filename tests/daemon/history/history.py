@@ -210,7 +210,7 @@ class Client:
         generation = None
         try:
             # A connection of its own: the other one may belong to another process.
-            with Resp(self.run.resp_port) as conn:
+            with self._connect_resp() as conn:
                 generation = self.run.generation
                 reply = conn.pipeline(calls)[-1]
         except (OSError, ProtocolError):
@@ -220,14 +220,20 @@ class Client:
             return
         op.end = time.monotonic_ns()
         if isinstance(reply, ReplyError):
-            if not str(reply).startswith(RESP_REFUSALS):
-                raise reply
-            self.run.give_back()
-            time.sleep(RETRY_S)
+            self._command_failed(op, reply)
             return
         replies = reply if isinstance(reply, list) else [reply] * len(parts)
         op.outcome = ("done", 0, [read_reply(*pair) for pair in zip(parts, replies, strict=True)])
         self._keep(op)
+
+    def _command_failed(self, op, reply):
+        if not str(reply).startswith(RESP_REFUSALS):
+            raise reply
+        self.run.give_back()
+        time.sleep(RETRY_S)
+
+    def _connect_resp(self):
+        return Resp(self.run.resp_port)
 
     def _connect(self):
         while not self.run.errors:

@@ -18,6 +18,9 @@ value is written only once in a history, so it identifies its write. If the valu
 write was read, the write has taken effect, with the revision in that response. Revisions are
 checked as well: a write must have a higher revision than all before it, and a read must return the
 revision of the write.
+
+A value whose name begins with "brief" has a time to live. It may vanish at any moment, but only
+once, and for all clients.
 """
 
 import collections
@@ -82,6 +85,10 @@ def delete_range(keys, start, end):
     """The parts of a range deletion: it deletes each of the history's keys from `start` to before
     `end`, in one step."""
     return [("delete", key) for key in keys if start <= key < end]
+
+
+def expires(value):
+    return value is not None and value.startswith("brief")
 
 
 class Revisions:
@@ -202,11 +209,12 @@ class Checker:
     def _find_idle(self):
         """Optional operations that the search can ignore: puts whose values nobody read. Only
         responses that match a value with an unknown revision could reveal such a put. If its
-        keys have no such response, the put is not needed to explain the history."""
+        keys have no such response, the put is not needed to explain the history. A put that
+        expires may act as a delete."""
         telling = {part[1] for op in self.history for index, part in enumerate(op.parts)
                    if self._is_telling(op, index)}
         return {number for number in self.optional
-                if all(part[0] != "delete" and part[1] not in telling
+                if all(part[0] != "delete" and part[1] not in telling and not expires(part[-1])
                        for part in self.history[number].parts if part[0] != "check")}
 
     def _is_telling(self, op, index):
@@ -322,6 +330,7 @@ class Checker:
             if target.number in done:
                 found.add(state, done - {target.number})
                 continue
+            queue.extend((after, done) for after in self._expire_one(state, running))
             lowest = self._lowest_open(running, done)
             for number, op in running.items():
                 if number in done or (self.revision[number] or 0) > lowest:
@@ -330,6 +339,14 @@ class Checker:
                 if after is not None:
                     queue.append((after, done | {number}))
         return found.all()
+
+    def _expire_one(self, state, running):
+        """The states in which one more value has expired, if a running operation can notice."""
+        values, highest = state
+        for place, value in enumerate(values):
+            if expires(value) and any(self.place[part[1]] == place
+                                      for op in running.values() for part in op.parts):
+                yield (*values[:place], None, *values[place + 1:]), highest
 
     def _take_reads(self, configuration, running):
         """Running operations whose response matches the state and that do not change it can take

@@ -22,7 +22,7 @@ from harness import ProtocolError, budget_choose
 STALL_S = budget_choose(25, 20, 10)
 SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fails",
             "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails",
-            "clock_jumps")
+            "clock_jumps", "clock_set")
 ALWAYS = 1000000
 SPARE_FILES = 4  # free descriptors during a shortage
 # Relative frequency of each kind.
@@ -48,7 +48,7 @@ class Switches:
                 "ASAN_OPTIONS": ":".join(filter(None, (asan, "verify_asan_link_order=0")))}
 
     def set(self, name, per_million):
-        struct.pack_into("=I", self.memory, 8 * SWITCHES.index(name), per_million)
+        struct.pack_into("=i", self.memory, 8 * SWITCHES.index(name), per_million)
 
     def clear(self):
         for name in SWITCHES:

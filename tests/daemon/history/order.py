@@ -12,7 +12,7 @@ response, the response is accepted.
 
 import bisect
 
-from linear import ABSENT, UNCHANGED, Revisions, Violation, holds
+from linear import ABSENT, UNCHANGED, Revisions, Violation, expires, holds
 
 
 class Key:
@@ -122,7 +122,8 @@ class Order:
         else:
             expected = key.ended_before(op.begin)
         if result == ABSENT:
-            right = expected[1] is None or self._is_hidden(op, key, expected[0], revision)
+            right = expected[1] is None or expires(expected[1]) or \
+                self._is_hidden(op, key, expected[0], revision)
         else:
             found = self.revisions.current(result[1])
             right = found is None or (found == expected[0] if revision else found >= expected[0])
@@ -135,12 +136,14 @@ class Order:
         """Whether a delete may follow this revision: one with an unknown revision, or, for a
         response without a revision, one that ran at the same time."""
         return any(other.begin <= op.end for other in key.unknown) or not limit and any(
-            number > revision and value is None and other.begin <= op.end
+            number > revision and (value is None or expires(value)) and other.begin <= op.end
             for number, value, other in key.commits[bisect.bisect_right(key.revisions, revision):])
 
     def _may_hold(self, op, key, condition, below):
         current = key.before(below)
         if holds(condition, current[0] if current[1] is not None else 0):
+            return True
+        if expires(current[1]) and holds(condition, 0):
             return True
         # A revision in a condition is known, so only later writes can have an unknown revision.
         return condition[0] != "match" and any(other.begin <= op.end for other in key.unknown)

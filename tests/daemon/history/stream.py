@@ -11,7 +11,7 @@ import threading
 import time
 
 from harness import ProtocolError, make_request, parse_head
-from linear import ABSENT, Revisions, Violation, delete_range
+from linear import ABSENT, Revisions, Violation, delete_range, expires
 
 RETRY_S = 0.01
 GONE = ("history_gone", "history_changed")
@@ -47,7 +47,7 @@ class Follower:
                 continue
             answer = self.run.daemon.request("GET", self._next_target() + "&wait=0")
             if answer.status == 410:
-                self.position = None
+                self.lose_position(answer.json()["code"])
                 continue
             if answer.status != 200 or answer.json()["revision"] <= self.position:
                 raise AssertionError("no way from %d to %d: %r" % (self.position, revision, answer))
@@ -55,6 +55,12 @@ class Follower:
             for line in answer.json()["changes"]:
                 self._take(line, parts)
             self.position = answer.json()["revision"]
+
+    def lose_position(self, code):
+        self.position = None
+
+    def wants_to_leave(self):
+        return self.is_stopping
 
     def _next_target(self):
         if self.position is None:
@@ -77,13 +83,13 @@ class Follower:
             conn.send(make_request("GET", self._next_target() + "&heartbeat=1"))
             status = parse_head(conn.read_until(b"\r\n\r\n"))[1]
             if status == 410:
-                self.position = None
+                self.lose_position(None)
             elif status not in (200, 429, 500, 503, 507):
                 raise AssertionError("status %d for %s" % (status, self._next_target()))
             parts = []
             for line in read_lines(conn) if status == 200 else ():
                 self._take(line, parts)
-                if self.is_stopping and self.position is not None:
+                if self.wants_to_leave() and self.position is not None:
                     return
 
     def _take(self, line, parts):
@@ -96,7 +102,7 @@ class Follower:
         elif kind == "delete_range":
             parts += delete_range(self.run.keys, line["start"], line["end"])
         elif kind == "end" and line["code"] in GONE:
-            self.position = None
+            self.lose_position(line["code"])
         if "revision" not in line or line.get("more"):
             return
         if kind not in ("start", "progress"):
@@ -138,6 +144,8 @@ def check_stream(history, commits):
     for commit in commits:
         copy = ({} if commit.is_snapshot else copy) | effect(commit.parts)
     for (_, key), result in zip(history[-1].parts, history[-1].outcome[2], strict=True):
+        if result == ABSENT and expires(copy.get(key)):
+            continue
         if copy.get(key) != (None if result == ABSENT else result[1]):
             raise Violation("the copy has %r for %s, the store %s" % (copy.get(key), key, result))
 

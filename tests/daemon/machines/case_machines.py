@@ -1,0 +1,103 @@
+"""A cluster of three machines keeps its promise, whatever mishaps.py does to them: histories are
+linearizable, no acknowledged write is lost, and all stores end equal.
+
+By default each kind of fault strikes once. MACHINES_FAULTS or VARVE_BUDGET=long asks for a number
+of random ones, and MACHINES_KINDS selects their kinds, separated by commas. With MACHINES_PLAIN=1
+no namespace is used. MACHINES_LOGS names a directory that gets the logs.
+"""
+
+import collections
+import glob
+import os
+import random
+import shutil
+import time
+import unittest
+
+from harness import budget_choose
+from linear import Violation
+from machines import Site
+from mishaps import KINDS, Mishaps
+from order import Order
+from workload import Count, Run, check_counter, check_stores
+
+FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
+FAULTS_PER_HISTORY = 20
+# Flushes, compactions and trimming happen all the time, and short faults outlast a request.
+SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_bytes": "1MiB",
+            "etcd_keep_bytes": "768KiB", "cluster_timeout_ms": "1500ms", "http_threads": 1}
+
+
+class Histories(unittest.TestCase):
+    def setUp(self):
+        if not os.environ.get("FAULTS"):
+            self.skipTest("the environment variable FAULTS names no fault library")
+        self.site = Site(isolates=not os.environ.get("MACHINES_PLAIN"))
+        self.addCleanup(self.site.close)
+        self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+        self.random = random.Random(self.seed)
+        self.group = self.site.group("m", **SETTINGS)
+        self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
+        self.mishaps = Mishaps(self.group, self.random, 3 if FAULTS else 1)
+        self.order, self.kept, self.figures = Order(), {}, collections.Counter()
+
+    def choose_faults(self):
+        kinds = os.environ.get("MACHINES_KINDS", "").split(",")
+        kinds = [kind for kind in kinds if kind] or self.mishaps.kinds()
+        if not FAULTS:
+            return self.random.sample(kinds, len(kinds))
+        return self.random.choices(kinds, [KINDS[kind][0] for kind in kinds], k=FAULTS)
+
+    def live(self, name, faults):
+        run = Run(self.group.nodes, name, self.random.random())
+        self.addCleanup(run.stop)
+        for kind in faults:
+            # Often the cluster gets time for some requests before the next fault.
+            mark, end = len(run.ops) + 50, time.monotonic() + self.random.choice((0.1, 1, 3))
+            while len(run.ops) < mark and time.monotonic() < end:
+                time.sleep(0.05)
+            if run.errors:
+                raise run.errors[0]
+            self.mishaps.strike(kind)
+        self.mishaps.heal()
+        run.finish()
+        self.figures.update(run.check(self.order), histories=1, faults=len(faults))
+        self.kept |= run.kept
+        check_stores(self.group.nodes, self.kept)
+        self.mishaps.check_logs()
+
+    def save_logs(self, folder):
+        os.makedirs(folder, exist_ok=True)
+        for path in glob.glob(self.site.dir + "/*.log"):
+            shutil.copy(path, folder)
+        with open(folder + "/faults.log", "w", encoding="utf-8") as file:
+            print(*self.mishaps.events, sep="\n", file=file)
+
+    def test_histories_under_faults_are_linearizable(self):
+        faults = self.choose_faults()
+        print("seed %d; namespaces: %s; disks: %s; %s" % (
+            self.seed, self.site.has_links, self.site.has_disks,
+            dict(collections.Counter(faults))), flush=True)
+        try:
+            self.group.start()
+            for first in range(0, len(faults), FAULTS_PER_HISTORY):
+                self.live("h%d" % first, faults[first:first + FAULTS_PER_HISTORY])
+                print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
+                      flush=True)
+        except Exception:
+            print(*self.mishaps.events[-50:], self.group.log_tails(), sep="\n", flush=True)
+            raise
+        finally:
+            if os.environ.get("MACHINES_LOGS"):
+                self.save_logs(os.environ["MACHINES_LOGS"])
+
+
+class Counters(unittest.TestCase):
+    def test_wrong_counts_are_caught(self):
+        first, lost = Count(0, 1, True, 1), Count(2, 3, True, None)
+        check_counter([first, lost, Count(4, 5, False, 1), Count(6, 7, True, 3)])
+        for wrong in ([Count(0, 1, True, 1)], [Count(2, 3, False, 0)], [Count(2, 3, True, 3)],
+                      [Count(2, 3, False, 2), Count(4, 5, True, 2)],
+                      [Count(0, 1, False, 2), lost]):
+            with self.assertRaises(Violation, msg=wrong):
+                check_counter([first, *wrong])

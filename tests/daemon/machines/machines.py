@@ -1,0 +1,371 @@
+"""Several machines on this one, each with a varved and perhaps a member of etcd.
+
+    site = Site()
+    group = site.group("shop", nodes=3, members=3, etcd_keep_bytes="1MiB").start()
+    group.machines[0].node.request("GET", "/cluster")
+    site.close()
+
+Where the process may do so, each machine has a network namespace, and each program a file system
+of its own. The process itself moves into a namespace that routes between the machines, so no packet
+leaves them. Nothing of this has a name, and all of it ends with the process. Elsewhere the machines
+share loopback and the temporary directory: no link can be cut, and a power cut only kills.
+
+The environment variable ETCD names etcd's program, and FAULTS the library of faults.c.
+"""
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import http.client
+import json
+import os
+import shutil
+import struct
+import subprocess
+import tempfile
+import time
+import unittest
+
+from harness import LOG_TAIL_BYTES, WAIT_TIMEOUT_S, Daemon, ProtocolError, free_port, varved_path
+from nemesis import ALWAYS, Switches
+from resp import Resp
+
+CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
+FS_IOC_SHUTDOWN, SHUTDOWN_WITHOUT_FLUSH = 0x8004587d, 2
+STORE_DISK_BYTES, ETCD_DISK_BYTES = 256 << 20, 1 << 30
+ETCD_FLAGS = ["--pre-vote", "--heartbeat-interval=50", "--election-timeout=500",
+              "--snapshot-count=1000", "--strict-reconfig-check=false"]
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def call(*command, script=None):
+    done = subprocess.run(command, input=script or "", capture_output=True, text=True, check=False,
+                          env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
+    if done.returncode != 0:
+        raise OSError("%s: %s" % (" ".join(command), done.stderr.strip()))
+
+
+def until(holds, what):
+    """Polls until `holds()` returns a true value, and returns it."""
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
+    while not (result := holds()):
+        if time.monotonic() > deadline:
+            raise AssertionError("not within %d s: %s" % (WAIT_TIMEOUT_S, what))
+        time.sleep(0.05)
+    return result
+
+
+class Host:
+    """A network namespace with a link to the router. It lasts as long as a process that waits."""
+
+    def __init__(self, number):
+        self.address = "10.0.%d.2" % number
+        self.holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
+                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.holder.stdout.readline()
+        self.launcher = ["nsenter", "--net=/proc/%d/ns/net" % self.holder.pid]
+        try:
+            call("ip", "-batch", "-", script=f"""
+                link add name to{number} type veth peer name eth0 netns {self.holder.pid}
+                address add 10.0.{number}.1/24 dev to{number}
+                link set to{number} up""")
+            call(*self.launcher, "ip", "-batch", "-", script=f"""
+                link set lo up
+                address add {self.address}/24 dev eth0
+                link set eth0 up
+                route add default via 10.0.{number}.1""")
+        except OSError:
+            self.close()
+            raise
+
+    def close(self):
+        self.holder.communicate()
+
+
+class Disk:
+    """An ext4 file system in a file, or without `size` a plain directory."""
+
+    def __init__(self, path, size=None):
+        self.path, self.image = path, size and path + ".image"
+        os.mkdir(path)
+        if self.image:
+            with open(self.image, "wb") as file:
+                file.truncate(size)
+            call("mkfs.ext4", "-q", "-m0", "-b4096", "-N4096", "-E", "lazy_journal_init",
+                 self.image)
+            self.mount()
+
+    def mount(self):
+        call("mount", "-o", "loop,noinit_itable,noauto_da_alloc", self.image, self.path)
+
+    def lose_power(self):
+        """Drops all that was not synced, also of the journal. Its programs must have ended."""
+        if self.image:
+            folder = os.open(self.path, os.O_RDONLY)
+            fcntl.ioctl(folder, FS_IOC_SHUTDOWN, struct.pack("I", SHUTDOWN_WITHOUT_FLUSH))
+            os.close(folder)
+            until(self._unmount, "%s is unmounted" % self.path)
+            self.mount()
+
+    def _unmount(self):
+        """A child that is just being started may still have a copy of a descriptor."""
+        return LIBC.umount(self.path.encode()) == 0
+
+    def fill(self):
+        """Takes all space that is free now."""
+        with open(self.path + "/filler", "ab") as file:
+            try:
+                os.posix_fallocate(file.fileno(), 0, os.path.getsize(self.image))
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+
+    def free(self):
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(self.path + "/filler")
+
+
+class Member:
+    """A member of etcd."""
+
+    def __init__(self, machine):
+        self.machine = machine
+        self.disk = machine.site.disk(machine.name + "-etcd", ETCD_DISK_BYTES)
+        self.data_dir = self.disk.path + "/data"
+        self.log_path = "%s/%s-etcd.log" % (machine.site.dir, machine.name)
+        self.url, self.peer_url = (machine.free_url() for _ in range(2))
+        self.process = None
+        self.joins = False  # it replaces a member
+
+    def start(self):
+        members = ",".join("%s=%s" % (machine.name, machine.member.peer_url)
+                           for machine in self.machine.group.machines if machine.member)
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(
+                [*self.machine.launcher, self.machine.site.etcd, *ETCD_FLAGS,
+                 "--name", self.machine.name, "--data-dir", self.data_dir,
+                 "--listen-client-urls", self.url, "--advertise-client-urls", self.url,
+                 "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls",
+                 self.peer_url, "--initial-cluster", members,
+                 "--initial-cluster-state", "existing" if self.joins else "new"],
+                env={"PATH": os.environ["PATH"], "GOMAXPROCS": "1"},
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def join(self):
+        """Starts empty, as a member that has been added. True once that has worked. It ends
+        if it cannot reach the others at once."""
+        if self.process.poll() is not None:
+            shutil.rmtree(self.data_dir, ignore_errors=True)
+            self.joins = True
+            self.start()
+        return "header" in self.ask("kv/range", key="AA==")
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def ask(self, path, **request):
+        """The response of etcd's JSON gateway, or {} if there is none within two seconds."""
+        conn = http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=2)
+        try:
+            conn.request("POST", "/v3/" + path, json.dumps(request))
+            return json.load(conn.getresponse())
+        except (OSError, ValueError, http.client.HTTPException):
+            return {}
+        finally:
+            conn.close()
+
+    def is_leader(self):
+        status = self.ask("maintenance/status")
+        return "leader" in status and status["leader"] == status["header"]["member_id"]
+
+    def log_tail(self):
+        with open(self.log_path, encoding="utf-8", errors="replace") as file:
+            return "--- end of the log of etcd\n%s\n---" % file.read()[-LOG_TAIL_BYTES // 4:]
+
+
+class Node(Daemon):
+    """A machine's varved. `settings` may be changed between its starts."""
+
+    def __init__(self, machine):
+        super().__init__()
+        self.host, self.launcher = machine.address, machine.launcher
+        self.url, self.resp_url = machine.free_url(), machine.free_url()
+        self.port, self.resp_port = (int(url.split(":")[2]) for url in (self.url, self.resp_url))
+        self.disk = machine.site.disk(machine.name + "-varve", STORE_DISK_BYTES)
+        self.data_dir = self.disk.path + "/data"
+        self.log_path = "%s/%s-varve.log" % (machine.site.dir, machine.name)
+        self.switches = Switches(self.dir)
+        self.settings = {"node_name": machine.name, "peer_url": self.url, "insecure": "true",
+                         "resp_listen": self.resp_url.removeprefix("http://")}
+        self.starts = 0
+
+    def start(self, wait=True, streams=True):
+        self.starts += 1
+        self.env = {"VARVE_" + name.upper(): str(value) for name, value in self.settings.items()}
+        self.env |= self.switches.env() if os.environ.get("FAULTS") else {}
+        return super().start(wait, streams)
+
+    def resp(self):
+        return Resp(self.resp_port, host=self.host)
+
+    def state(self):
+        """None while it does not listen."""
+        try:
+            return self.request("GET", "/cluster").json().get("state")
+        except (OSError, ProtocolError):
+            return None
+
+    def empty(self):
+        shutil.rmtree(self.data_dir, ignore_errors=True)
+        if self.disk.image:
+            call("sync", "--file-system", self.disk.path)
+
+    def fill_disk(self):
+        if self.disk.image:
+            self.disk.fill()
+        else:
+            self.switches.set("disk_full", ALWAYS)
+
+    def free_disk(self):
+        self.disk.free()
+        self.switches.set("disk_full", 0)
+
+
+class Machine:
+    def __init__(self, group, name, has_member):
+        self.group, self.site, self.name = group, group.site, name
+        host = self.site.host()
+        self.address, self.launcher = (host.address, host.launcher) if host else ("127.0.0.1", [])
+        self.member = Member(self) if has_member else None
+        self.node = Node(self)
+        self.programs = [program for program in (self.member, self.node) if program]
+
+    def free_url(self):
+        while (port := free_port()) in self.site.ports:
+            pass
+        self.site.ports.add(port)
+        return "http://%s:%d" % (self.address, port)
+
+    def start(self):
+        if self.member:
+            self.member.start()
+        self.node.start(wait=False)
+
+
+class Group:
+    """A cluster. The first `members` of its machines run etcd, and the first node creates it."""
+
+    def __init__(self, site, name, nodes, members, settings):
+        self.site, self.name = site, name
+        self.machines = [Machine(self, "%s%d" % (name, i), i < members) for i in range(nodes)]
+        self.nodes = [machine.node for machine in self.machines]
+        urls = [machine.member.url for machine in self.machines[:members]]
+        for i, node in enumerate(self.nodes):
+            nearest = i % members
+            node.settings |= {"cluster": name, "cluster_create": "true" if i == 0 else "false",
+                              "etcd_endpoints": ",".join(urls[nearest:] + urls[:nearest]),
+                              **settings}
+
+    def start(self):
+        for machine in self.machines:
+            machine.start()
+        for node in self.nodes:
+            node.wait_ready()
+        self.nodes[0].settings["cluster_create"] = "false"
+        return self
+
+    def log_tails(self):
+        return "\n".join("%s: %s" % (machine.name, program.log_tail())
+                         for machine in self.machines for program in machine.programs)
+
+
+def cut_power(machines):
+    """Ends the programs of these machines at once, and drops what they have not synced."""
+    programs = [program for machine in machines for program in machine.programs]
+    for program in programs:
+        program.process.kill()
+    for program in programs:
+        program.process.wait()
+        program.disk.lose_power()
+
+
+class Site:
+    """Create and close it on the main thread, while no other one runs."""
+
+    def __init__(self, isolates=True):
+        varved_path()
+        self.etcd = shutil.which(os.environ.get("ETCD", "etcd"))
+        if self.etcd is None:
+            raise unittest.SkipTest("etcd is not installed")
+        self.groups, self.hosts, self.ports = [], [], set()
+        self.undo = contextlib.ExitStack()
+        self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))
+        self.has_links = isolates and self._attempt(self._become_router)
+        self.has_disks = isolates and self._attempt(self._prepare_disks)
+
+    def _attempt(self, prepare):
+        with contextlib.suppress(OSError), contextlib.ExitStack() as undo:
+            prepare(undo)
+            self.undo.push(undo.pop_all())
+            return True
+        return False
+
+    def _become_router(self, undo):
+        before = undo.enter_context(open("/proc/self/ns/net", "rb"))
+        if LIBC.setns(before.fileno(), CLONE_NEWNET) != 0 or LIBC.unshare(CLONE_NEWNET) != 0:
+            raise OSError("no network namespace")
+        undo.callback(LIBC.setns, before.fileno(), CLONE_NEWNET)
+        with open("/proc/sys/net/ipv4/ip_forward", "w", encoding="ascii") as file:
+            file.write("1")
+        call("ip", "-batch", "-", script="link set lo up\nrule add from 10.0.0.2 blackhole")
+        Host(0).close()
+
+    def _prepare_disks(self, undo):
+        """The images are in memory, where a sync costs nothing."""
+        if LIBC.unshare(CLONE_NEWNS) != 0:
+            raise OSError("no mount namespace")
+        call("mount", "--make-rslave", "/")
+        call("mount", "-t", "tmpfs", "varve", self.dir)
+        undo.callback(call, "umount", "--lazy", self.dir)
+        trial = Disk(self.dir + "/trial", 16 << 20)
+        trial.lose_power()
+        call("umount", trial.path)
+
+    def group(self, name, nodes=3, members=3, **settings):
+        self.groups.append(Group(self, name, nodes, members, settings))
+        return self.groups[-1]
+
+    def host(self):
+        if not self.has_links:
+            return None
+        self.hosts.append(Host(len(self.hosts) + 1))
+        return self.hosts[-1]
+
+    def disk(self, name, size):
+        return Disk("%s/%s" % (self.dir, name), size if self.has_disks else None)
+
+    @contextlib.contextmanager
+    def cut(self, links):
+        """Meanwhile drops all packets from the first to the second machine of each pair."""
+        def change(verb):
+            call("ip", "-batch", "-", script="".join(
+                "rule %s from %s to %s blackhole\n" % (verb, source.address, target.address)
+                for source, target in links))
+
+        change("add")
+        try:
+            yield
+        finally:
+            change("del")
+
+    def close(self):
+        for machine in (machine for group in self.groups for machine in group.machines):
+            machine.node.remove()
+            if machine.member:
+                machine.member.kill()
+        for host in self.hosts:
+            host.close()
+        self.undo.close()

@@ -1,0 +1,332 @@
+"""Faults of the machines of a cluster, several at a time.
+
+Each kind is a method of Mishaps, which runs in a thread of its own. It starts the fault, and ends
+it as an operator would. Meanwhile it holds the things that it disturbs, so two faults never work on
+the same process or disk. Only one at a time may destroy a store or a member.
+
+No program may end unless its fault allows that.
+"""
+
+import contextlib
+import glob
+import math
+import os
+import signal
+import threading
+import time
+
+from harness import SANITIZER_REPORTS
+from history import RAW
+from machines import cut_power, until
+from workload import served
+
+AT_ONCE = 3
+PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
+EXIT_DAMAGED = 4
+SLOW_SYNC_S = 0.1  # as in faults.c
+EVERYTHING = "node etcd disk"
+
+# Kind: (relative frequency, what it holds of its machine; of all, if that begins with "all").
+KINDS = {
+    "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
+    "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
+    "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
+    "set_clock": (4, "clock"), "power_cut": (5, EVERYTHING),
+    "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
+    "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
+    "kill_during_fetch": (2, "node disk copies"),
+    "power_cut_during_fetch": (2, EVERYTHING + " copies"),
+    "replace_machine": (1, EVERYTHING + " copies"),
+}
+
+
+class Mishaps:
+    def __init__(self, group, source, longest_s):
+        """A fault lasts up to `longest_s`, apart from the time that its cure takes."""
+        self.group, self.site, self.machines = group, group.site, group.machines
+        self.random, self.longest_s = source, longest_s
+        self.active = {}   # thread: what it holds
+        self.waiting = {}  # thread: since when it waits for the cluster
+        self.errors = []
+        self.events = []
+        self.victim = self.machines[0]
+
+    def kinds(self):
+        """Those that this site allows."""
+        return [kind for kind in KINDS if self.site.has_links or not kind.startswith("cut")]
+
+    def strike(self, kind):
+        """Starts a fault as soon as it may. Mostly it hits the machine that the previous one has
+        hit, so that the others go on, or else the one of etcd's leader."""
+        if self.random.random() < 0.5:
+            self.victim = self.random.choice(self.machines)
+        elif self.random.random() < 0.3:
+            self.victim = next((m for m in self.machines if m.member.is_leader()), self.victim)
+        things = KINDS[kind][1].split()
+        while True:
+            held = self.look()
+            waited_s = time.monotonic() - min(self.waiting.copy().values(), default=math.inf)
+            for machine in (self.victim, *self.machines):
+                needs = {(other if thing != "copies" else None, thing) for thing in things
+                         for other in (self.machines if "all" in things else [machine])}
+                if len(self.active) < AT_ONCE and waited_s < PATIENCE_S and not needs & held:
+                    thread = threading.Thread(target=self._run, args=(kind, machine), daemon=True)
+                    self.active[thread] = needs
+                    thread.start()
+                    return
+            time.sleep(0.05)
+
+    def heal(self):
+        """Waits until all faults have ended, and all nodes are ready."""
+        while self.look() or self.active:
+            time.sleep(0.05)
+        until(lambda: not self.look() and self._are_ready(self.machines), "all nodes are ready")
+
+    def look(self):
+        """Raises the error of a fault, or of a program that has ended. Returns what is held."""
+        self.active = {thread: held for thread, held in self.active.items() if thread.is_alive()}
+        if self.errors:
+            raise self.errors[0]
+        held = set().union(*self.active.values())
+        for machine in self.machines:
+            for thing, program in (("node", machine.node), ("etcd", machine.member)):
+                if (machine, thing) not in held:
+                    self._expect_running(program)
+        return held
+
+    def _run(self, kind, machine):
+        try:
+            self._note("%s at %s" % (kind, machine.name))
+            getattr(self, kind)(machine)
+            self._note("end of %s at %s" % (kind, machine.name))
+        except Exception as error:  # passes the error to the test
+            self.errors.append(error)
+
+    def _note(self, text):
+        self.events.append("%s.%03d %s" % (time.strftime("%H:%M:%S", time.gmtime()),
+                                           time.time() % 1 * 1000, text))
+
+    def _last(self):
+        time.sleep(self.random.uniform(0.1, 1) * self.longest_s)
+
+    def _until(self, holds, what):
+        self.waiting[threading.current_thread()] = time.monotonic()
+        try:
+            return until(holds, what)
+        finally:
+            del self.waiting[threading.current_thread()]
+
+    def _others(self, machine):
+        return [other for other in self.machines if other is not machine]
+
+    @staticmethod
+    def _are_ready(machines):
+        return all(machine.node.state() == "ready" for machine in machines)
+
+    @staticmethod
+    def _expect_running(*programs):
+        for program in programs:
+            if program.process.poll() is not None:
+                raise AssertionError("%s has ended with %d"
+                                     % (program.log_path, program.process.returncode))
+
+    def _wait_ready(self, machine):
+        self._until(lambda: self._expect_running(machine.node) or self._are_ready([machine]),
+                    machine.name + " is ready")
+
+    # Links.
+
+    def _cut(self, links):
+        with self.site.cut(links):
+            self._last()
+
+    def _links(self, machine):
+        return [pair for other in self._others(machine)
+                for pair in ((machine, other), (other, machine))]
+
+    def cut_both_ways(self, machine):
+        self._cut(self._links(machine))
+
+    def cut_one_way(self, machine):
+        self._cut(self._links(machine)[self.random.randrange(2)::2])
+
+    def cut_one_link(self, machine):
+        self._cut(self.random.sample(self._links(machine), self.random.randint(1, 2)))
+
+    # Processes.
+
+    def kill_node(self, machine):
+        self._expect_running(machine.node)
+        machine.node.kill()
+        self._last()
+        machine.node.start(wait=False)
+
+    def kill_member(self, machine):
+        machine.member.kill()
+        self._last()
+        machine.member.start()
+
+    def _pause(self, *programs):
+        for program in programs:
+            program.process.send_signal(signal.SIGSTOP)
+        self._last()
+        for program in programs:
+            program.process.send_signal(signal.SIGCONT)
+
+    def pause_node(self, machine):
+        self._pause(machine.node)
+
+    def pause_member(self, machine):
+        self._pause(machine.member)
+
+    def pause_machine(self, machine):
+        self._pause(*machine.programs)
+
+    def rolling_restart(self, _):
+        for machine in self.machines:
+            self._wait_ready(machine)
+            machine.node.stop()
+            machine.member.process.terminate()
+            with contextlib.suppress(AssertionError):  # etcd may wait for a peer that is cut off
+                self._until(lambda m=machine: m.member.process.poll() is not None, "etcd ends")
+            machine.member.kill()
+            machine.start()
+
+    def long_absence(self, machine):
+        """The node stays away until the log that it needs has been trimmed, and fetches again."""
+        self._wait_for_copies()
+        machine.node.kill()
+        other = self._others(machine)[0]
+        revision = self._until(lambda: other.member.ask("kv/range", key="AA==").get("header"),
+                               "etcd responds")["revision"]
+
+        def is_trimmed():
+            served(other.node, "PUT", "/kv/ballast/0", bytes(50000), [RAW])
+            time.sleep(0.3)
+            return "compacted" in str(other.member.ask("kv/range", key="AA==", revision=revision))
+
+        self._until(is_trimmed, "the log is trimmed")
+        machine.node.start(wait=False)
+        self._wait_ready(machine)
+
+    # Clocks, disks and power.
+
+    def set_clock(self, machine):
+        """That expires nothing, unless a node starts while no other one knows the time."""
+        node, target = machine.node, "/kv/clock/" + machine.name
+        starts = [other.starts for other in self.group.nodes]
+        is_written = self._are_ready(self.machines) and \
+            served(node, "PUT", target + "?ttl=1800", b"", [RAW])
+        node.switches.set("clock_set", self.random.choice((-1, 1)) *
+                          self.random.choice((2, 60, 3600, 3600, 30 * 86400)))
+        self._last()
+        answer = served(node, "GET", target)
+        node.switches.set("clock_set", 0)
+        if is_written and answer and answer.status == 404 and \
+                starts == [other.starts for other in self.group.nodes]:
+            raise AssertionError("setting a clock has expired a key")
+        self._until(lambda: served(node, "DELETE", target), "the key is deleted")
+
+    def full_disk(self, machine):
+        """What the node frees meanwhile is taken as well."""
+        end = time.monotonic() + self.random.uniform(0.5, 1.5) * self.longest_s
+        while time.monotonic() < end:
+            machine.node.fill_disk()
+            time.sleep(0.1)
+        machine.node.free_disk()
+
+    def _cut_power(self, machines):
+        """A machine without power closes no connection."""
+        self._expect_running(*(program for machine in machines for program in machine.programs))
+        with self.site.cut(self._links(machines[0])) if self.site.has_links \
+                else contextlib.nullcontext():
+            cut_power(machines)
+            self._last()
+        for machine in machines:
+            machine.start()
+
+    def power_cut(self, machine):
+        self._cut_power([machine])
+
+    def power_cut_of_all(self, _):
+        self._cut_power(self.machines)
+
+    # Stores and members that are lost.
+
+    def _wait_for_copies(self):
+        self._until(lambda: self._are_ready(self.machines), "all are ready")
+
+    def _start_empty(self, machine):
+        machine.node.kill()
+        machine.node.empty()
+        machine.node.start(wait=False)
+
+    def damaged_table(self, machine):
+        """The node reports the damage, or ends. It never serves it, to clients or to peers."""
+        node = machine.node
+        self._wait_for_copies()
+        self._until(lambda: served(node, "POST", "/admin/flush?wait=true"), "a flush")
+        node.kill()
+        for path in glob.glob(node.data_dir + "/*.sst"):
+            with open(path, "r+b") as table:
+                at = self.random.randrange(max(1, os.path.getsize(path)))
+                os.pwrite(table.fileno(), bytes(~b & 255 for b in os.pread(table.fileno(), 8, at)),
+                          at)
+        node.start(wait=False)
+        self._last()
+        served(node, "POST", "/admin/compact")
+        self._last()
+        if node.process.poll() not in (None, EXIT_DAMAGED):
+            self._expect_running(node)
+        self._start_empty(machine)
+        self._wait_ready(machine)
+
+    def _interrupt_fetch(self, machine, interrupt):
+        node = machine.node
+        self._wait_for_copies()
+        node.switches.set("sync_slow", 1000000)
+        self._start_empty(machine)
+        self._until(lambda: glob.glob(node.data_dir + "/0*"), "a file is fetched")
+        files = glob.glob(self._others(machine)[0].node.data_dir + "/0*")
+        time.sleep(self.random.uniform(0, SLOW_SYNC_S * len(files)))
+        interrupt(machine)
+        node.switches.set("sync_slow", 0)
+        self._wait_ready(machine)
+
+    def kill_during_fetch(self, machine):
+        self._interrupt_fetch(machine, self.kill_node)
+
+    def power_cut_during_fetch(self, machine):
+        self._interrupt_fetch(machine, self.power_cut)
+
+    def replace_machine(self, machine):
+        """Both disks are lost. The new node has the old name, or the old one is forgotten."""
+        member, node, others = machine.member, machine.node, self._others(machine)
+        self._wait_for_copies()
+        members = self._until(lambda: others[0].member.ask("cluster/member/list").get("members"),
+                              "etcd lists its members")
+        old, = (listed["ID"] for listed in members if listed["peerURLs"] == [member.peer_url])
+        cut_power([machine])
+        node.empty()
+
+        def change(verb, is_done, **request):
+            answer = self.random.choice(others).member.ask("cluster/member/" + verb, **request)
+            return "header" in answer or is_done in answer.get("message", "")
+
+        self._until(lambda: change("remove", "not found", ID=old), "the member is removed")
+        self._until(lambda: change("add", "already exists", peerURLs=[member.peer_url]),
+                    "a member is added")
+        self._until(member.join, "the new member has joined")
+        if self.longest_s > 2 and self.random.random() < 0.5:
+            target = "/admin/cluster/nodes/" + node.settings["node_name"]
+            until(lambda: (answer := served(self.random.choice(others).node, "DELETE", target))
+                  and answer.status in (204, 404), "the node is forgotten")
+            node.settings["node_name"] = "%s-%d" % (machine.name, node.starts)
+        node.start(wait=False)
+        self._wait_ready(machine)
+
+    def check_logs(self):
+        for node in self.group.nodes:
+            for line in node.log().splitlines():
+                if "differs from" in line or any(report in line for report in SANITIZER_REPORTS):
+                    raise AssertionError("%s: %s" % (node.log_path, line))

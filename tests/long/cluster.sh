@@ -1,0 +1,21 @@
+#!/bin/sh
+# Three machines keep their promise under faults that overlap: links are cut one way and both,
+# programs are killed and paused, disks fill up, tables are damaged, the power of one or of all
+# fails, clocks are set, fetches are interrupted, machines are replaced and restarted in turn.
+#
+#   tests/long/cluster.sh [FAULTS [SEED]]
+#
+# The default is 500 faults, which take about a quarter of an hour. It needs etcd, and root for its
+# own network namespaces and loop devices. MACHINES_KINDS=power_cut,full_disk,… selects kinds of
+# faults, which tests/daemon/machines/mishaps.py lists.
+title="a cluster under faults"
+. "$(dirname "$0")/../lib/script.sh"
+
+prepare
+log=$build/cluster.log
+FAULTS=$build/tests/daemon/faults.so MACHINES_FAULTS=${1:-500} VARVE_SEED=${2:-} \
+    MACHINES_LOGS=$build/cluster-logs \
+    python3 -B "$root/tests/daemon/contract.py" machines.Histories >"$log" 2>&1 ||
+    fail "the details are in $log and $build/cluster-logs"
+grep -q 'namespaces: True; disks: True' "$log" || fail "it needs root, to cut links and power"
+shown "$(grep -o 'seed [0-9]*' "$log"): $(grep ' histories' "$log" | tail -1)"
