@@ -11,9 +11,13 @@
  * if the fetcher allows it. These blocks do not enter the block cache, where a long scan would
  * evict others. After each buffer the iterator fetches one block normally, to find out whether the
  * following blocks are cached.
+ *
+ * With bounds, the index says which blocks lie outside, so that a short range does not read a large
+ * value behind its end. It is asked only when a move leaves a block.
  */
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "format/block_readahead.h"
 #include "format/index_cursor.h"
 #include "os/heap.h"
@@ -25,6 +29,10 @@ struct sstable_iterator {
     struct entry_iterator base;
     uint64_t *skipped; /* counts skipped damaged blocks; if NULL, damage is an error */
     struct index_cursor index;
+    struct bound {
+        struct varve_slice key; /* an internal key; empty once `at` is known */
+        size_t at;              /* the outermost block that may have entries within the bound */
+    } start, end;
     size_t pinned_at; /* number of the pinned block; index.count if there is none */
     /* The current block. If pin.pin is NULL, the block's bytes are in `readahead`. */
     struct block_ref pin;
@@ -179,10 +187,22 @@ static inline bool is_to_skip(struct sstable_iterator *it)
     return true;
 }
 
+/* If the index cannot be read, the bound is ignored: a move that needs that part reports it. */
+static size_t bound_block(struct sstable_iterator *it, struct bound *bound)
+{
+    size_t at = 0;
+    if (bound->key.size > 0 && index_cursor_find(&it->index, bound->key, &at) == VARVE_OK)
+        bound->at = min_u64(at, it->index.count - 1);
+    bound->key.size = 0;
+    return bound->at;
+}
+
 static void go_first_of_block(struct sstable_iterator *it, size_t at)
 {
     do {
-        if (block_enter(it, at)) {
+        if (at > bound_block(it, &it->end)) {
+            stop(it, VARVE_OK);
+        } else if (block_enter(it, at)) {
             block_iterator_seek_first(&it->data);
             (void)entry_show(it); /* every block has an entry, or is reported as damaged */
         }
@@ -193,7 +213,9 @@ static void go_first_of_block(struct sstable_iterator *it, size_t at)
 static void go_last_of_block(struct sstable_iterator *it, size_t at)
 {
     do {
-        if (block_enter(it, at)) {
+        if (at < bound_block(it, &it->start)) {
+            stop(it, VARVE_OK);
+        } else if (block_enter(it, at)) {
             block_iterator_seek_last(&it->data);
             (void)entry_show(it);
         }
@@ -208,7 +230,7 @@ static void seek_first(struct entry_iterator *base)
 static void seek_last(struct entry_iterator *base)
 {
     struct sstable_iterator *it = of(base);
-    go_last_of_block(it, it->index.count - 1);
+    go_last_of_block(it, bound_block(it, &it->end));
 }
 
 static void seek(struct entry_iterator *base, struct varve_slice internal_key)
@@ -282,6 +304,7 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     *it = (struct sstable_iterator){.base.ops = &sstable_iterator_ops};
     index_cursor_init(&it->index, reader, fetcher, fill);
     it->pinned_at = it->index.count;
+    it->end.at = it->index.count - 1;
     *ret_iterator = &it->base;
     return VARVE_OK;
 }
@@ -289,4 +312,11 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
     of(it)->skipped = skipped;
+}
+
+void sstable_iterator_bound(struct entry_iterator *it, struct varve_slice start,
+                            struct varve_slice end)
+{
+    of(it)->start.key = start;
+    of(it)->end.key = end;
 }

@@ -18,6 +18,10 @@
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */
 
+/* A value as large as this many blocks gets a block of its own. Otherwise a read of the small
+ * values before it would load it too. */
+#define LARGE_VALUE_BLOCKS 4u
+
 struct sstable_writer {
     struct env_file *file;
     struct sstable_writer_options options;
@@ -26,6 +30,7 @@ struct sstable_writer {
     uint64_t out_offset; /* file offset at which `out` begins */
     struct compressor compressor;
     struct block_builder data, index;
+    bool last_is_large; /* the last entry has a block of its own */
     bool block_pending; /* the last finished block has no index entry yet */
     struct block_handle pending;
     struct buf pending_key; /* the last key of that block */
@@ -178,17 +183,25 @@ static size_t separator_size(struct varve_slice last, struct varve_slice next, b
     return 0;
 }
 
-/* Builds an internal key s with last <= s < next. `next` is empty after the last block. */
-static enum varve_status separator_make(struct varve_slice last, struct varve_slice next,
+/* Builds an internal key s with last <= s < next. `next` is empty after the last block. Beside one
+ * large value, s has that value's user key, so that no search for another key leads to its block.
+ */
+static enum varve_status separator_make(struct varve_slice last, bool last_is_large,
+                                        struct varve_slice next, bool next_is_large,
                                         struct buf *out)
 {
     bool raise = false;
     size_t size = 0;
     struct varve_slice last_user = entry_user_key(last), next_user = {0};
-    if (next.size != 0) {
+    if (next.size != 0)
         next_user = entry_user_key(next);
-        if (varve_slice_compare(last_user, next_user) != 0)
+    if (next.size != 0 && varve_slice_compare(last_user, next_user) != 0) {
+        if (last_is_large == next_is_large)
             size = separator_size(last_user, next_user, &raise);
+        if (size == 0 && next_is_large) {
+            size = next_user.size;
+            raise = false;
+        }
     }
     if (size == 0)
         return buf_assign(out, last);
@@ -202,13 +215,15 @@ static enum varve_status separator_make(struct varve_slice last, struct varve_sl
     return buf_append_fixed64(out, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
 }
 
-static enum varve_status index_add_pending(struct sstable_writer *writer, struct varve_slice next)
+static enum varve_status index_add_pending(struct sstable_writer *writer, struct varve_slice next,
+                                           bool next_is_large)
 {
     if (!writer->block_pending)
         return VARVE_OK;
     struct varve_slice last = buf_slice(&writer->pending_key);
     assert(next.size == 0 || entry_key_compare(last, next) < 0);
-    enum varve_status status = separator_make(last, next, &writer->separator);
+    enum varve_status status =
+        separator_make(last, writer->last_is_large, next, next_is_large, &writer->separator);
     if (status != VARVE_OK)
         return status;
     uint8_t handle[BLOCK_HANDLE_BYTES_MAX];
@@ -265,9 +280,14 @@ enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve
     assert(entry_key_is_valid(internal_key));
     assert(!entry_kind_expires(entry_tag_kind(entry_key_tag(internal_key))) ||
            value.size >= ENTRY_EXPIRY_BYTES);
-    enum varve_status status = index_add_pending(writer, internal_key);
+    const bool is_large = value.size >= LARGE_VALUE_BLOCKS * writer->options.block_bytes;
+    enum varve_status status =
+        is_large && writer->data.entries != 0 ? data_block_end(writer) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = index_add_pending(writer, internal_key, is_large);
     if (status != VARVE_OK)
         return status;
+    writer->last_is_large = is_large;
     if (writer->properties.entry_count == 0) {
         status = buf_assign(&writer->properties.smallest, internal_key);
         if (status != VARVE_OK)
@@ -369,7 +389,7 @@ enum varve_status sstable_writer_finish(struct sstable_writer *writer,
     status = buf_assign(&writer->properties.largest, buf_slice(&writer->pending_key));
     if (status != VARVE_OK)
         return status;
-    status = index_add_pending(writer, (struct varve_slice){0});
+    status = index_add_pending(writer, (struct varve_slice){0}, false);
     if (status != VARVE_OK)
         return status;
     status = meta_store(writer);

@@ -6,15 +6,17 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 
+static uint8_t *map(size_t bytes)
+{
+    void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    return memory != MAP_FAILED ? memory : NULL;
+}
+
 /* Aligns to a huge page by mapping extra memory and unmapping the excess at both ends. */
 static void *huge_alloc(size_t bytes)
 {
-    if (bytes > SIZE_MAX - PAGES_HUGE_BYTES)
-        return NULL;
-    const size_t mapped_bytes = bytes + PAGES_HUGE_BYTES;
-    uint8_t *mapped =
-        mmap(NULL, mapped_bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    if (mapped == MAP_FAILED)
+    uint8_t *mapped = bytes <= SIZE_MAX - PAGES_HUGE_BYTES ? map(bytes + PAGES_HUGE_BYTES) : NULL;
+    if (mapped == NULL)
         return NULL;
     const size_t before = -(uintptr_t)mapped % PAGES_HUGE_BYTES;
     if (before > 0)
@@ -25,10 +27,7 @@ static void *huge_alloc(size_t bytes)
 
 void *pages_alloc(size_t bytes)
 {
-    if (bytes % PAGES_HUGE_BYTES == 0)
-        return huge_alloc(bytes);
-    void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    return memory != MAP_FAILED ? memory : NULL;
+    return bytes % PAGES_HUGE_BYTES == 0 ? huge_alloc(bytes) : map(bytes);
 }
 
 void pages_free(void *memory, size_t bytes)
@@ -41,37 +40,88 @@ struct buffer {
     _Alignas(16) uint8_t data[];
 };
 
-/* Page faults can take longer than reading a block into its buffer. So a few freed buffers of each
- * size up to SPARE_BYTES_MAX are kept for reuse, 8 MB at most. */
-#define SPARE_STEP_BYTES ((size_t)16 << 10)
-#define SPARE_BYTES_MAX ((size_t)256 << 10)
+/* Page faults can take longer than reading a block into its buffer. So freed buffers are kept for
+ * reuse, a few of each size and BUFFER_SPARE_BYTES in all. There are four sizes for each power of
+ * two. Larger buffers than SPARE_BYTES_MAX are mapped anew, in huge pages. */
+#define SPARE_BYTES_MAX ((size_t)4 << 20)
+#define SPARE_SIZES 25u /* from PAGES_BYTES_MIN to SPARE_BYTES_MAX */
 #define SPARE_EACH 4u
 
-static _Atomic(struct buffer *) spares[SPARE_BYTES_MAX / SPARE_STEP_BYTES + 1][SPARE_EACH];
+static _Atomic(struct buffer *) spares[SPARE_SIZES][SPARE_EACH];
+static _Atomic size_t spare_bytes;
+
+static size_t spare_size(size_t number)
+{
+    return PAGES_BYTES_MIN / 4 * (4 + number % 4) << number / 4;
+}
+
+/* The number of the smallest size that holds `bytes`; SPARE_SIZES if there is none. */
+static size_t spare_number(size_t bytes)
+{
+    size_t number = 0;
+    while (number < SPARE_SIZES && spare_size(number) < bytes)
+        number++;
+    return number;
+}
+
+static size_t mapped_size(size_t bytes)
+{
+    return bytes <= SPARE_BYTES_MAX
+               ? spare_size(spare_number(bytes))
+               : (bytes + PAGES_BYTES_MIN - 1) / PAGES_BYTES_MIN * PAGES_BYTES_MIN;
+}
+
+static struct buffer *spare_take(size_t number)
+{
+    struct buffer *buffer = NULL;
+    for (size_t i = 0; buffer == NULL && number < SPARE_SIZES && i < SPARE_EACH; i++)
+        buffer = atomic_exchange(&spares[number][i], NULL);
+    if (buffer != NULL)
+        atomic_fetch_sub(&spare_bytes, buffer->mapped_bytes);
+    return buffer;
+}
+
+void buffer_spares_free(void)
+{
+    for (size_t number = 0; number < SPARE_SIZES; number++)
+        for (struct buffer *buffer = NULL; (buffer = spare_take(number)) != NULL;)
+            pages_free(buffer, buffer->mapped_bytes);
+}
 
 static struct buffer *mapped_alloc(size_t bytes)
 {
-    const size_t steps = (bytes + SPARE_STEP_BYTES - 1) / SPARE_STEP_BYTES;
-    struct buffer *buffer = NULL;
-    if (bytes <= SPARE_BYTES_MAX)
-        for (size_t i = 0; buffer == NULL && i < SPARE_EACH; i++)
-            buffer = atomic_exchange(&spares[steps][i], NULL);
-    if (buffer == NULL)
-        buffer = pages_alloc(steps * SPARE_STEP_BYTES);
+    struct buffer *buffer = spare_take(spare_number(bytes));
     if (buffer != NULL)
-        buffer->mapped_bytes = steps * SPARE_STEP_BYTES;
+        return buffer;
+    bytes = mapped_size(bytes);
+    buffer = bytes >= PAGES_HUGE_BYTES ? huge_alloc(bytes) : (void *)map(bytes);
+    if (buffer == NULL)
+        return NULL;
+    if (bytes >= PAGES_HUGE_BYTES)
+        (void)madvise(buffer, bytes, MADV_HUGEPAGE); /* only advice */
+    buffer->mapped_bytes = bytes;
     return buffer;
 }
 
 static void mapped_free(struct buffer *buffer)
 {
-    const size_t steps = buffer->mapped_bytes / SPARE_STEP_BYTES;
-    struct buffer *none = NULL;
-    if (buffer->mapped_bytes <= SPARE_BYTES_MAX)
+    const size_t bytes = buffer->mapped_bytes, number = spare_number(bytes);
+    if (number < SPARE_SIZES) {
+        struct buffer *none = NULL;
+        if (atomic_fetch_add(&spare_bytes, bytes) + bytes > BUFFER_SPARE_BYTES)
+            buffer_spares_free(); /* the sizes that are still in use come back */
         for (size_t i = 0; i < SPARE_EACH; i++, none = NULL)
-            if (atomic_compare_exchange_strong(&spares[steps][i], &none, buffer))
+            if (atomic_compare_exchange_strong(&spares[number][i], &none, buffer))
                 return;
-    pages_free(buffer, buffer->mapped_bytes);
+        atomic_fetch_sub(&spare_bytes, bytes);
+    }
+    pages_free(buffer, bytes);
+}
+
+size_t buffer_bytes(size_t bytes)
+{
+    const size_t whole = sizeof(struct buffer) + bytes;
+    return whole >= PAGES_BYTES_MIN ? mapped_size(whole) : whole;
 }
 
 void *buffer_alloc(size_t bytes)

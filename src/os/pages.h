@@ -19,6 +19,11 @@ void pages_free(void *memory, size_t bytes);
 /* Allocates a buffer of any size, aligned to 16; NULL when out of memory. Large buffers are mapped
  * separately and unmapped when any thread frees them, except for a few kept for reuse. */
 void *buffer_alloc(size_t bytes);
-void buffer_free(void *buffer); /* accepts NULL */
+void buffer_free(void *buffer);    /* accepts NULL */
+size_t buffer_bytes(size_t bytes); /* the memory that a buffer of this size may take */
+
+/* The most that the buffers kept for reuse take, in the whole process. */
+#define BUFFER_SPARE_BYTES ((size_t)8 << 20)
+void buffer_spares_free(void);
 
 #endif

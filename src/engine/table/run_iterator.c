@@ -69,6 +69,8 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
                     run_is_behind(it, table_largest(it->run->tables[at]));
     status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
                                   it->fill, &it->child);
+    if (status == VARVE_OK && it->may_leave)
+        sstable_iterator_bound(it->child, it->start, it->end);
     if (status == VARVE_OK && it->skipped != NULL)
         sstable_iterator_skip_damage(it->child, it->skipped);
     if (status == VARVE_OK)
@@ -204,7 +206,7 @@ static void run_seek_last(struct entry_iterator *base)
     struct entry_iterator *child = it->child;
     if (child != NULL && is_within)
         child->ops->seek(child, it->end);
-    /* The seek passes the end of the table only if it skips damage. */
+    /* The seek finds nothing if it skips damage, or if the bound lies between two blocks. */
     if (child != NULL && (!is_within || run_table_is_over(it)))
         child->ops->seek_last(child);
     while (child != NULL && child->valid && run_is_behind(it, child->key))

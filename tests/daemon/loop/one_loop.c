@@ -25,6 +25,7 @@ struct http_client asker, other;
 char loop_address[32];
 unsigned others_answered;
 bool loop_runs;
+size_t block_bytes;
 atomic_bool disk_is_blocked, disk_was_accessed;
 
 static struct service_config config;
@@ -89,6 +90,8 @@ void service_start(void)
     use_memory_as_disk();
     tmpdir_make(&dir);
     config_init(&config);
+    if (block_bytes != 0)
+        config.engine.block_bytes = block_bytes;
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
     service = (struct service){.config = &config, .logger = &logger};
     service.loop_count = 1;

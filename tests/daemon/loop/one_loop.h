@@ -32,6 +32,7 @@ extern struct http_client asker, other;
 extern char loop_address[32];
 extern unsigned others_answered;
 extern bool loop_runs;
+extern size_t block_bytes; /* for the next service_start; 0: the default */
 extern atomic_bool disk_is_blocked, disk_was_accessed;
 
 /* Starts the service with the keys "cold" and "cool" in a table, and "hot" in the memtable. */
