@@ -7,7 +7,7 @@ varve-tool - back up, restore, verify and repair closed stores of varve
 # DESCRIPTION
 
 *varve-tool* works on directories that no process has open. A running *varved*(8) makes backups
-itself, by POST /admin/backup.
+itself: see *backup* in *varve*(1).
 
 In a directory of another user, root reads and creates files as that user, and follows no symbolic
 link. A link of another user on the way to it must lead to a directory of the same user. This holds
@@ -23,7 +23,14 @@ the most advanced node. It gets a new history and skips revisions, and cannot re
 *restore* gives such a store too, and so does *repair* if it changes anything. *backup*, *verify*,
 *check* and *dump* leave a node's store as it is.
 
+# THE DRILL
+
+Without _STORE_, *drill* restores to a new directory in *TMPDIR*, or else in _/var/tmp_. That needs
+as much free space as the backup takes.
+
 # OPTIONS OF DUMP
+
+The kind of the file is needed only if its name does not tell it.
 
 *--json*
 	Print a line of JSON for each entry, with the whole value.

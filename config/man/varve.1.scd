@@ -175,6 +175,11 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 _~/.varve_history_
 	What was typed in *varve shell*.
 
+_/usr/libexec/varve/_, _/usr/local/libexec/varve/_
+	The commands of small stores from textbooks and tutorials: *db*, *lsm*, *lsm-cli*, *olive-cli*,
+	*lsm-stress*, *lsm-dump* and *lsm-wal-dump*. Put the folder into *PATH* to use them. Each takes
+	*--help*.
+
 # EXAMPLES
 
 Copy all settings to another server:

@@ -19,7 +19,7 @@ struct unit {
     uint64_t factor;
 };
 
-/* Of the units with the same factor, the first is used for output. */
+/* The first unit that divides a number is used for output. */
 static const struct {
     const char *description;
     struct unit units[8];
@@ -29,30 +29,48 @@ static const struct {
     [FLAG_SIZE] = {"size (digits, directly followed by K, M or G)",
                    {{"GiB", 1u << 30}, {"G", 1u << 30}, {"MiB", 1u << 20}, {"M", 1u << 20},
                     {"KiB", 1u << 10}, {"K", 1u << 10}, {"", 1}}},
-    [FLAG_DURATION] = {"duration (digits, directly followed by ms, s, m, h or d)",
-                       {{"d", 86400000}, {"h", 3600000}, {"m", 60000}, {"s", 1000}, {"ms", 1}}},
+    [FLAG_DURATION] = {"duration (digits, directly followed by ms, s, m, h, d or w)",
+                       {{"d", 86400000}, {"h", 3600000}, {"m", 60000}, {"s", 1000}, {"ms", 1},
+                        {"w", 604800000}}},
     /* clang-format on */
 };
 
-static bool read_number(const struct flag *flag, const char *text, uint64_t *ret_number)
+/* Takes digits and their unit from the front of `*text`. */
+static bool take_amount(const struct flag *flag, const char **text, bool is_first,
+                        uint64_t *ret_number, uint64_t *ret_factor)
 {
-    uint64_t number = 0;
-    const char *rest = text, *ending = strrchr(flag->name, '_');
-    for (; *rest >= '0' && *rest <= '9'; rest++) {
-        if (__builtin_mul_overflow(number, 10, &number) ||
-            __builtin_add_overflow(number, (uint64_t)(*rest - '0'), &number))
+    const char *rest = *text, *ending = strrchr(flag->name, '_');
+    for (*ret_number = 0; *rest >= '0' && *rest <= '9'; rest++) {
+        if (__builtin_mul_overflow(*ret_number, 10, ret_number) ||
+            __builtin_add_overflow(*ret_number, (uint64_t)(*rest - '0'), ret_number))
             return false;
     }
-    if (rest == text)
+    if (rest == *text)
         return false;
-    if (flag->kind == FLAG_DURATION && *rest == '\0' &&
-        (number == 0 || (ending != NULL && strcmp(ending, "_ms") == 0)))
-        rest = "ms";
+    const size_t size = flag->kind == FLAG_DURATION ? strcspn(rest, "0123456789") : strlen(rest);
     const struct unit *unit = numbers[flag->kind].units;
-    while (unit->text != NULL && strcmp(rest, unit->text) != 0)
+    while (unit->text != NULL &&
+           (strlen(unit->text) != size || memcmp(rest, unit->text, size) != 0))
         unit++;
-    return unit->text != NULL && !__builtin_mul_overflow(number, unit->factor, ret_number) &&
-           *ret_number >= flag->least && (flag->most == 0 || *ret_number <= flag->most);
+    *text = rest + size;
+    *ret_factor = unit->text != NULL ? unit->factor : 1;
+    return unit->text != NULL ||
+           (size == 0 && is_first &&
+            (*ret_number == 0 || (ending != NULL && strcmp(ending, "_ms") == 0)));
+}
+
+static bool read_number(const struct flag *flag, const char *text, uint64_t *ret_number)
+{
+    uint64_t sum = 0, number = 0, factor = UINT64_MAX;
+    do {
+        const uint64_t before = factor;
+        if (!take_amount(flag, &text, before == UINT64_MAX, &number, &factor) || factor >= before ||
+            __builtin_mul_overflow(number, factor, &number) ||
+            __builtin_add_overflow(sum, number, &sum))
+            return false;
+    } while (*text != '\0');
+    *ret_number = sum;
+    return sum >= flag->least && (flag->most == 0 || sum <= flag->most);
 }
 
 static const char *choices_of(const struct flag *flag)
@@ -164,17 +182,23 @@ static uint64_t count_edits(const char *from, const char *to)
     return height < width && row[height] == 0 && to[height] == '_' ? 1 : row[width];
 }
 
+bool similar_offer(struct similar *similar, const char *name)
+{
+    const uint64_t edits = count_edits(similar->typed, name);
+    if (strlen(similar->typed) <= EDITS_MAX ||
+        edits >= (similar->nearest != NULL ? similar->edits : EDITS_MAX + 1))
+        return false;
+    similar->nearest = name;
+    similar->edits = edits;
+    return true;
+}
+
 const struct flag *flags_find_similar(const struct flag *flags, size_t count, const char *name)
 {
+    struct similar similar = {.typed = name};
     const struct flag *nearest = NULL;
-    uint64_t least = EDITS_MAX + 1;
-    for (size_t i = 0; i < count && strlen(name) > EDITS_MAX; i++) {
-        const uint64_t edits = count_edits(name, flags[i].name);
-        if (edits < least) {
-            least = edits;
-            nearest = &flags[i];
-        }
-    }
+    for (size_t i = 0; i < count; i++)
+        nearest = similar_offer(&similar, flags[i].name) ? &flags[i] : nearest;
     return nearest;
 }
 
@@ -208,6 +232,7 @@ static enum varve_status set_flag(struct parser *parser, const struct flag *flag
     return VARVE_OK;
 }
 
+/* The message leaves out a value, which may be a secret. */
 static enum varve_status refuse_unknown(struct parser *parser, const char *word, const char *name)
 {
     const struct command_line *line = parser->line;
@@ -245,7 +270,7 @@ static enum varve_status parse_letters(struct parser *parser, const char *word)
         while (flag < end && flag->letter != *at)
             flag++;
         if (flag == end)
-            return refuse_unknown(parser, word, word + 1);
+            return refuse_unknown(parser, (char[]){'-', *at, '\0'}, word + 1);
         if (flag->kind != FLAG_SWITCH)
             return set_flag(parser, flag, at[1] != '\0' ? at + 1 : NULL);
         status = set_flag(parser, flag, NULL);
@@ -283,4 +308,13 @@ enum varve_status flags_parse(struct command_line *line, int count, char *const 
     if (line->operands != NULL)
         line->operands[line->operand_count] = NULL;
     return status;
+}
+
+bool flags_ask_for_help(int count, char *const *arguments)
+{
+    for (int i = 1; i < count && strcmp(arguments[i], "--") != 0; i++) {
+        if (strcmp(arguments[i], "--help") == 0 || strcmp(arguments[i], "-h") == 0)
+            return true;
+    }
+    return false;
 }

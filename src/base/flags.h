@@ -27,8 +27,8 @@ enum flag_kind {
     FLAG_ANY_TEXT, /* the caller checks it */
     FLAG_COUNT,    /* digits */
     FLAG_SIZE,     /* bytes: digits, and optionally K, KiB, M, MiB, G or GiB */
-    /* Milliseconds: digits and ms, s, m, h or d. Only 0, and the value of a flag whose name ends in
-     * _ms, need no unit. */
+    /* Milliseconds: digits and ms, s, m, h, d or w, or several of these with falling units: 1h30m.
+     * Only 0, and the value of a flag whose name ends in _ms, need no unit. */
     FLAG_DURATION,
     FLAG_CHOICE, /* the index of a word in `form` */
 };
@@ -59,6 +59,14 @@ const char *flag_spell(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES]);
 /* Writes the flag's line of the help, without a line feed. Returns `ret_text`. */
 const char *flag_describe(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES]);
 
+/* Finds the name that a typed word most likely misspells. Set `typed`, and offer each name. */
+struct similar {
+    const char *typed;
+    const char *nearest; /* NULL: no name was similar */
+    uint64_t edits;
+};
+/* Returns whether `name` is the nearest so far. It is borrowed. */
+bool similar_offer(struct similar *similar, const char *name);
 /* Returns the flag that `name` most likely misspells, or NULL if none is similar. */
 const struct flag *flags_find_similar(const struct flag *flags, size_t count, const char *name);
 
@@ -75,5 +83,8 @@ struct command_line {
 /* Parses `arguments[1]` to `arguments[count - 1]`. VARVE_INVALID: the text names the argument. */
 MUST_CHECK enum varve_status flags_parse(struct command_line *line, int count,
                                          char *const *arguments, struct varve_error *ret_error);
+
+/* Whether --help or -h stands among these arguments, before any --. */
+bool flags_ask_for_help(int count, char *const *arguments);
 
 #endif

@@ -138,6 +138,16 @@ programs_have_pages() {
     done
 }
 
+small_stores_work() {
+    (
+        cd "$work" && PATH=/usr/local/libexec/varve:$PATH || exit
+        for name in db lsm lsm-cli olive-cli lsm-stress lsm-dump lsm-wal-dump; do
+            "$name" --help | grep -q "^usage: $name" && [ ! -e "/usr/local/bin/$name" ] || exit
+        done
+        db set k v && [ "$(db get k)" = v ]
+    )
+}
+
 # A second installation keeps files that were changed, and restores missing ones.
 settings_are_kept() {
     settings=/usr/local/etc/varve/varved.conf
@@ -156,6 +166,7 @@ sed -n '/^```c$/,/^```$/p' README.md | sed '/^```/d' >"$work/example.c"
 ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees
 ok "each program has a manual page" programs_have_pages
+ok "the commands of small stores work from their folder" small_stores_work
 for shell in bash zsh fish; do
     ok "$shell completes each program" python3 tests/install/complete.py $shell
 done

@@ -1,6 +1,7 @@
 """Commands of small educational databases, as their tutorials show them. Each session runs in a
-shell with links to varve and varve-tool, and the output must mean what the tutorial says."""
+shell with their folder in PATH, and the output must mean what the tutorial says."""
 
+import glob
 import json
 import os
 import pathlib
@@ -13,8 +14,7 @@ import time
 import harness
 from case_cli import fault_switches, run_varve, varve_path
 
-TOOLS = {"varve-tool": ("lsm-stress", "lsm-dump", "lsm-wal-dump"),
-         "varve": ("db", "lsm", "lsm-cli", "olive-cli"), "varve-bench": ("varve-bench",)}
+NAMES = "db", "lsm", "lsm-cli", "olive-cli", "lsm-stress", "lsm-dump", "lsm-wal-dump"
 
 
 class Names(harness.unittest.TestCase):
@@ -22,13 +22,9 @@ class Names(harness.unittest.TestCase):
         self.dir = tempfile.mkdtemp(prefix="varve-names-")
         self.addCleanup(shutil.rmtree, self.dir)
         folder = os.path.dirname(varve_path())
-        os.mkdir(self.dir + "/bin")
-        for program, names in TOOLS.items():
-            for name in names:
-                os.symlink(os.path.join(folder, program), self.dir + "/bin/" + name)
         self.port = harness.free_port()
         self.env = harness.clean_env({"VARVE_LISTEN": "127.0.0.1:%d" % self.port,
-                                      "PATH": self.dir + "/bin:/usr/bin:/bin"})
+                                      "PATH": "%s/aliases:%s:/usr/bin:/bin" % (folder, folder)})
 
     def run_line(self, line, code=0, url=None, typed=""):
         """Runs a line of a tutorial, and returns its output."""
@@ -53,6 +49,24 @@ class Names(harness.unittest.TestCase):
             time.sleep(0.05)
         with open(self.dir + "/log", encoding="utf-8") as log:
             raise AssertionError(log.read())
+
+    def test_help(self):
+        for name in NAMES:
+            self.assertRegex(self.run_line(name + " --help"), r"\Ausage: %s\b.*\n." % name)
+            self.run_line(name + " much too many words", code=2)
+        self.assertIn("--max-memtable-size", self.run_line("lsm serve --help"))
+        self.assertEqual(os.listdir(self.dir), [])
+        self.assertEqual(self.run_line("db set k --help && db get k"), "--help\n")
+
+    def test_small_memtable(self):
+        _, url = self.serve("lsm serve --max-memtable-size=10 --sstable-prefix=data")
+        self.run_line("for i in $(seq 11); do lsm set k$i v || exit; done", url=url)
+        end = time.monotonic() + 60
+        while json.loads(run_varve(url, "stats", "--json").stdout)["memtable"]["entries"] > 1:
+            self.assertLess(time.monotonic(), end)
+            time.sleep(0.05)
+        [table] = glob.glob(self.dir + "/data/*.sst")
+        self.assertEqual(self.run_line("lsm-dump " + table).count("\nk"), 10)
 
     def test_log_of_lines(self):
         """Designing Data-Intensive Applications: db_set and db_get."""

@@ -1,11 +1,6 @@
 /*
  * Translates the commands of other small key-value stores to those of varve. (src/README.md lists
  * where varve implements their ideas.)
- *
- *     db set K V, db get K          one file of lines that is read from end to end
- *     lsm serve, lsm set, lsm get   a server with POST /set and GET /get?key=, on port 8080
- *     lsm-cli                       the shell on ./stress_storage
- *     olive-cli put, get, delete    the client
  */
 #include "programs/cli/command.h"
 
@@ -13,15 +8,42 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "base/minmax.h"
 #include "programs/cli/output.h"
 #include "programs/common/line_log.h"
 
 #define LOG_PATH "database"
 #define LSM_URL "http://127.0.0.1:8080"
 #define CLI_DIRECTORY "./stress_storage"
-#define MEMTABLE_ENTRIES_MIN 1000ul
 #define TEXT_BYTES 4096u
+
+static const char db_help[] =
+    "usage: db set KEY VALUE, db get KEY\n"
+    "Appends a line to the file ./" LOG_PATH ", or reads all lines to find the newest value.\n";
+static const char lsm_help[] =
+    "usage: lsm serve [OPTION...], lsm set KEY VALUE, lsm get KEY\n"
+    "Runs a server with POST /set and GET /get?key=, or asks that at " LSM_URL "\n"
+    "or VARVE_URL. The options of serve:\n";
+static const char lsm_cli_help[] =
+    "usage: lsm-cli\n"
+    "Reads commands for the store " CLI_DIRECTORY ", or for VARVE_URL: PUT KEY VALUE, GET KEY,\n"
+    "DELETE KEY, STATS, FLUSH, COMPACT, QUIT, and all that varve help lists.\n";
+static const char olive_help[] =
+    "usage: olive-cli put KEY VALUE, olive-cli get KEY, olive-cli delete KEY\n"
+    "Asks the server at http://127.0.0.1:7070, or at VARVE_URL.\n";
+
+enum { ENTRIES, DIRECTORY, PORT };
+static const struct flag serve_flags[] = {
+    [ENTRIES] = {"max_memtable_size", FLAG_COUNT, "N",
+                 "entries of a memtable; the next write flushes it", 1, 0, "1000"},
+    [DIRECTORY] = {"sstable_prefix", FLAG_TEXT, "PATH", "directory of the store (default sstable)"},
+    [PORT] = {"port", FLAG_COUNT, "N", "port on 127.0.0.1", 0, UINT16_MAX, "8080"},
+};
+
+/* Prints the first line of the help. */
+static enum cli_exit fail_usage(const char *help)
+{
+    return cli_fail(CLI_USAGE, "%.*s", (int)strcspn(help, "\n"), help);
+}
 
 /* Runs the varve command `name` on `url`. VARVE_URL overrides `url`, and a NULL `url` selects the
  * default server. Values are printed with a line feed at the end. */
@@ -47,7 +69,7 @@ static enum cli_exit run_db(int count, char **arguments)
     struct buf value = {0};
     int fd = -1;
     if (!is_set && (count != 3 || strcmp(arguments[1], "get") != 0))
-        return cli_fail(CLI_USAGE, "usage: db set KEY VALUE, db get KEY");
+        return fail_usage(db_help);
     struct varve_slice key = varve_slice_str(arguments[2]);
     enum varve_status status = line_log_open(LOG_PATH, is_set, &fd);
     if (status != VARVE_OK)
@@ -73,23 +95,15 @@ static enum cli_exit run_db(int count, char **arguments)
  * becomes --data-dir, and --port becomes --listen. */
 static enum cli_exit run_lsm_serve(int count, char **arguments)
 {
-    enum { ENTRIES, DIRECTORY, PORT };
-    static const struct flag flags[] = {
-        {"max_memtable_size", FLAG_COUNT}, {"sstable_prefix", FLAG_TEXT}, {"port", FLAG_TEXT}};
-    struct flag_value values[] = {
-        {.number = MEMTABLE_ENTRIES_MIN}, {.text = "sstable"}, {.text = "8080"}};
-    struct command_line line = {flags, ARRAY_COUNT(flags), values};
+    struct flag_value values[ARRAY_COUNT(serve_flags)] = {[DIRECTORY] = {.text = "sstable"}};
+    struct command_line line = {serve_flags, ARRAY_COUNT(serve_flags), values};
+    struct varve_error error = {0};
     char directory[TEXT_BYTES], entries[TEXT_BYTES], listen[TEXT_BYTES];
-    if (flags_parse(&line, count - 1, arguments + 1, NULL) != VARVE_OK)
-        return cli_fail(CLI_USAGE, "usage: lsm serve [--max-memtable-size=ENTRIES] "
-                                   "[--sstable-prefix=DIRECTORY] [--port=PORT]");
-    if (values[ENTRIES].number < MEMTABLE_ENTRIES_MIN)
-        fprintf(stderr, "lsm: using the minimum memtable size of %lu entries\n",
-                MEMTABLE_ENTRIES_MIN);
-    snprintf(entries, sizeof entries, "--memtable-entries=%" PRIu64,
-             max_u64(values[ENTRIES].number, MEMTABLE_ENTRIES_MIN));
+    if (flags_parse(&line, count - 1, arguments + 1, &error) != VARVE_OK)
+        return cli_fail(CLI_USAGE, "%s", error.text);
+    snprintf(entries, sizeof entries, "--memtable-entries=%" PRIu64, values[ENTRIES].number);
     snprintf(directory, sizeof directory, "--data-dir=%s", values[DIRECTORY].text);
-    snprintf(listen, sizeof listen, "--listen=127.0.0.1:%s", values[PORT].text);
+    snprintf(listen, sizeof listen, "--listen=127.0.0.1:%" PRIu64, values[PORT].number);
     const bool has_port = values[PORT].given || getenv("VARVE_LISTEN") == NULL;
     char *own[] = {"serve", "--simple-paths", directory, entries, has_port ? listen : NULL, NULL};
     return command_serve.run(NULL, 5, own);
@@ -106,7 +120,7 @@ static enum cli_exit run_lsm(int count, char **arguments)
     }
     if (count == 3 && strcmp(arguments[1], "get") == 0)
         return run_on(url, get, count - 1, arguments + 1);
-    return cli_fail(CLI_USAGE, "usage: lsm serve, lsm set KEY VALUE, lsm get KEY");
+    return fail_usage(lsm_help);
 }
 
 static enum cli_exit run_lsm_cli(int count, char **arguments)
@@ -121,25 +135,38 @@ static enum cli_exit run_olive(int count, char **arguments)
     for (size_t i = 0; count >= 3 && i < ARRAY_COUNT(words); i++)
         if (strcmp(arguments[1], words[i][0]) == 0)
             return run_on(NULL, words[i][1], count - 1, arguments + 1);
-    return cli_fail(CLI_USAGE, "usage: olive-cli put KEY VALUE, get KEY, delete KEY");
+    return fail_usage(olive_help);
+}
+
+struct alias {
+    const char *name, *help;
+    enum cli_exit (*run)(int count, char **arguments);
+};
+
+static enum cli_exit print_help(const struct alias *alias)
+{
+    char line[FLAG_TEXT_BYTES];
+    fputs(alias->help, stdout);
+    for (size_t i = 0; alias->run == run_lsm && i < ARRAY_COUNT(serve_flags); i++)
+        puts(flag_describe(&serve_flags[i], line));
+    return output_end(CLI_OK);
 }
 
 bool cli_run_alias(int count, char **arguments, enum cli_exit *ret_result)
 {
-    static const struct {
-        const char *name;
-        enum cli_exit (*run)(int count, char **arguments);
-    } names[] = {
-        {"db", run_db},
-        {"lsm", run_lsm},
-        {"lsm-cli", run_lsm_cli},
-        {"olive-cli", run_olive},
+    static const struct alias aliases[] = {
+        {"db", db_help, run_db},
+        {"lsm", lsm_help, run_lsm},
+        {"lsm-cli", lsm_cli_help, run_lsm_cli},
+        {"olive-cli", olive_help, run_olive},
     };
-    const char *slash = count > 0 ? strrchr(arguments[0], '/') : NULL;
-    const char *name = slash != NULL ? slash + 1 : count > 0 ? arguments[0] : "";
-    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
-        if (strcmp(name, names[i].name) == 0) {
-            *ret_result = names[i].run(count, arguments);
+    const char *name = count > 0 ? basename(arguments[0]) : "";
+    for (size_t i = 0; i < ARRAY_COUNT(aliases); i++)
+        if (strcmp(name, aliases[i].name) == 0) {
+            /* The help stands in place of the action or of its key, but a value may be anything. */
+            *ret_result = flags_ask_for_help(count < 3 ? count : 3, arguments)
+                              ? print_help(&aliases[i])
+                              : aliases[i].run(count, arguments);
             return true;
         }
     return false;

@@ -33,12 +33,11 @@ static enum varve_status write_all(struct varve_db *db)
 }
 
 /* Exits without closing the store, because that would flush the last write to a table. */
-static int run_stress(int count, char **arguments)
+static int run_stress(const char *operand)
 {
     struct varve_options options;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
-    (void)count, (void)arguments;
     varve_options_init(&options);
     options.level0_trigger = 2 * WRITES / FLUSH_EVERY; /* prevents compactions */
     enum varve_status status = varve_open(DIRECTORY, &options, &db, &error);
@@ -78,48 +77,53 @@ static void find_active(const char *path, char ret_path[FILENAME_BYTES_MAX])
         closedir(dir);
 }
 
-static int run_dump(char *kind, int count, char **arguments)
+static int run_dump(char *kind, const char *file)
 {
-    static char active[] = "/active.wal";
-    char path[FILENAME_BYTES_MAX], name[] = "dump";
-    size_t size = count == 2 ? strlen(arguments[1]) : 0;
-    if (count != 2 || size >= sizeof path) {
-        print_line(stderr, "usage: %s FILE", arguments[0]);
-        return TOOL_USAGE;
-    }
-    snprintf(path, sizeof path, "%s", arguments[1]);
-    if (size >= sizeof active - 1 && strcmp(path + size - (sizeof active - 1), active) == 0 &&
-        access(path, F_OK) != 0)
-        find_active(arguments[1], path);
-    char *own[] = {name, kind, path, NULL};
+    char path[FILENAME_BYTES_MAX];
+    const bool is_active = strcmp(basename(file), "active.wal") == 0 &&
+                           strlen(file) < sizeof path && access(file, F_OK) != 0;
+    if (is_active)
+        find_active(file, path);
+    char *own[] = {"dump", kind, is_active ? path : (char *)(uintptr_t)file, NULL};
     return tool_run(&tool_dump, 3, own);
 }
 
-static int run_dump_table(int count, char **arguments)
+static int run_dump_table(const char *file)
 {
-    static char kind[] = "sst";
-    return run_dump(kind, count, arguments);
+    return run_dump("sst", file);
 }
 
-static int run_dump_log(int count, char **arguments)
+static int run_dump_log(const char *file)
 {
-    static char kind[] = "wal";
-    return run_dump(kind, count, arguments);
+    return run_dump("wal", file);
 }
 
-tool_run_fn *tool_name_find(const char *path)
+bool tool_run_alias(int count, char **arguments, int *ret_result)
 {
     static const struct {
-        const char *name;
-        tool_run_fn *run;
-    } names[] = {
-        {"lsm-stress", run_stress},
-        {"lsm-dump", run_dump_table},
-        {"lsm-wal-dump", run_dump_log},
+        const char *name, *operand, *summary;
+        int (*run)(const char *operand);
+    } aliases[] = {
+        {"lsm-stress", "", "Writes 100 keys to ./" DIRECTORY ": eleven tables, and one in the log.",
+         run_stress},
+        {"lsm-dump", " FILE.sst", "Prints the entries of a table.", run_dump_table},
+        {"lsm-wal-dump", " FILE.wal",
+         "Prints the entries of a log segment. DIRECTORY/active.wal names the newest.",
+         run_dump_log},
     };
-    const char *slash = strrchr(path, '/');
-    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
-        if (strcmp(slash != NULL ? slash + 1 : path, names[i].name) == 0)
-            return names[i].run;
-    return NULL;
+    const char *name = count > 0 ? basename(arguments[0]) : "";
+    for (size_t i = 0; i < ARRAY_COUNT(aliases); i++) {
+        if (strcmp(name, aliases[i].name) != 0)
+            continue;
+        const bool helps = flags_ask_for_help(count, arguments);
+        if (!helps && count == (aliases[i].operand[0] != '\0' ? 2 : 1)) {
+            *ret_result = aliases[i].run(arguments[1]);
+            return true;
+        }
+        fprintf(helps ? stdout : stderr, "usage: %s%s\n%s\n", name, aliases[i].operand,
+                aliases[i].summary);
+        *ret_result = helps ? TOOL_OK : TOOL_USAGE;
+        return true;
+    }
+    return false;
 }

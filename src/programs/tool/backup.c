@@ -1,10 +1,14 @@
 /* varve-tool backup: opens the store, which includes crash recovery, and backs it up. */
+#include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include <varve/backup.h>
 
 #include "engine/core/store_dir.h"
+#include "format/filename.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
@@ -20,7 +24,7 @@ static int run_backup(char **operands, const struct flag_value *values)
     options.replica = true;
     enum varve_status status = varve_open(operands[0], &options, &db, &error);
     if (status != VARVE_OK)
-        return tool_fail("cannot open the store", status, &error);
+        return tool_fail_reading("cannot open the store", status, &error);
     status = varve_backup_create(db, operands[1], 0, &info, &error);
     enum varve_status closed = varve_close(db);
     if (status != VARVE_OK)
@@ -71,31 +75,50 @@ static enum varve_status try_store(const char *path, struct varve_verify_report 
     return status == VARVE_OK ? varve_close(db) : status;
 }
 
-static int run_drill(char **operands, const struct flag_value *values)
+static int drill(const char *backup, const char *store)
 {
     struct varve_error error = {0}, left = {0};
     struct varve_verify_report report = {0};
-    const bool existed = access(operands[1], F_OK) == 0;
+    const bool existed = access(store, F_OK) == 0;
 
-    enum varve_status status = varve_backup_restore(operands[0], operands[1], NULL, &error);
+    enum varve_status status = varve_backup_restore(backup, store, NULL, &error);
     if (status != VARVE_OK)
         return tool_fail("the restore failed", status, &error);
-    status = try_store(operands[1], &report, &error);
-    enum varve_status removed = store_dir_destroy(operands[1], env_posix(), existed, &left);
+    status = try_store(store, &report, &error);
+    enum varve_status removed = store_dir_destroy(store, env_posix(), existed, &left);
     if (status != VARVE_OK)
         return tool_fail("the restored store cannot be used", status, &error);
     if (removed != VARVE_OK)
         return tool_fail("the restored store cannot be removed", removed, &left);
     print_line(stdout, "%s can be restored: revision %" PRIu64 ", %" PRIu64 " entries in tables",
-               operands[0], report.revision, report.entries);
+               backup, report.revision, report.entries);
     return TOOL_OK;
+}
+
+/* The default place is /var/tmp, because /tmp is often in memory. */
+static int run_drill(char **operands, const struct flag_value *values)
+{
+    char store[FILENAME_BYTES_MAX];
+    const char *folder = getenv("TMPDIR");
+    if (operands[1] != NULL)
+        return drill(operands[0], operands[1]);
+    folder = folder != NULL && folder[0] != '\0' ? folder : "/var/tmp";
+    snprintf(store, sizeof store, "%s/varve-drill-XXXXXX", folder);
+    if (mkdtemp(store) == NULL) {
+        print_line(stderr, "varve-tool: cannot create a store in %s: %s", folder, strerror(errno));
+        return TOOL_CANNOT;
+    }
+    const int result = drill(operands[0], store);
+    (void)rmdir(store); /* drill has reported it if files are left */
+    return result;
 }
 
 const struct tool_command tool_drill = {
     .name = "drill",
-    .arguments = "BACKUP STORE",
+    .arguments = "BACKUP [STORE]",
     .summary = "test a backup: restore it to a temporary store, then verify and open it",
-    .operand_count = 2,
+    .operand_count = 1,
+    .optional_count = 1,
     .run = run_drill,
 };
 

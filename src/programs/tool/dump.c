@@ -3,6 +3,7 @@
  * reported at its position, and the dump continues after it.
  */
 #include <dirent.h>
+#include <fnmatch.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -572,9 +573,13 @@ static enum varve_status dump_manifest(struct dump *dump, struct varve_error *re
 }
 
 static const struct {
-    const char *kind;
+    const char *kind, *pattern; /* the pattern matches the names of such files */
     enum varve_status (*run)(struct dump *dump, struct varve_error *ret_error);
-} kinds[] = {{"sst", dump_table}, {"wal", dump_log}, {"manifest", dump_manifest}};
+} kinds[] = {
+    {"sst", "*.sst*", dump_table},
+    {"wal", "*.wal*", dump_log},
+    {"manifest", "manifest-*", dump_manifest},
+};
 
 enum { JSON, KEYS, START, END };
 static const struct flag flags[] = {
@@ -586,8 +591,9 @@ static const struct flag flags[] = {
 
 static int run(char **operands, const struct flag_value *values)
 {
+    const char *kind = operands[1] != NULL ? operands[0] : NULL;
     struct dump dump = {
-        .path = operands[1],
+        .path = operands[kind != NULL ? 1 : 0],
         .json = values[JSON].given,
         .keys_only = values[KEYS].given,
         .start = varve_slice_str(values[START].given ? values[START].text : ""),
@@ -595,7 +601,8 @@ static int run(char **operands, const struct flag_value *values)
     };
     struct varve_error error = {0};
     for (size_t i = 0; i < ARRAY_COUNT(kinds); i++) {
-        if (strcmp(operands[0], kinds[i].kind) != 0)
+        if ((kind != NULL ? strcmp(kind, kinds[i].kind)
+                          : fnmatch(kinds[i].pattern, basename(dump.path), 0)) != 0)
             continue;
         enum varve_status status = kinds[i].run(&dump, &error);
         buf_deinit(&dump.line);
@@ -603,14 +610,15 @@ static int run(char **operands, const struct flag_value *values)
             return tool_fail("cannot continue the dump", status, &error);
         return dump.status != VARVE_OK ? TOOL_CANNOT : dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
     }
-    return tool_refuse(&tool_dump, "unknown kind of file");
+    return tool_refuse(&tool_dump, "unknown kind of file: write sst, wal or manifest before it");
 }
 
 const struct tool_command tool_dump = {
     .name = "dump",
-    .arguments = "sst|wal|manifest FILE",
+    .arguments = "[sst|wal|manifest] FILE",
     .summary = "print the contents of a store file, skipping damaged parts",
-    .operand_count = 2,
+    .operand_count = 1,
+    .optional_count = 1,
     .flags = flags,
     .flag_count = ARRAY_COUNT(flags),
     .run = run,

@@ -124,7 +124,7 @@ static int store_run(const char *path, bool json)
     enum varve_status status = varve_verify(path, finding_add, &findings, &report, &error);
     if (status != VARVE_OK && status != VARVE_CORRUPT) {
         buf_deinit(&findings.text);
-        return tool_fail("cannot verify the store", status, &error);
+        return tool_fail_reading("cannot verify the store", status, &error);
     }
     const struct figure figures[] = {
         {"revision", report.revision},

@@ -85,7 +85,7 @@ TEST(errors_name_the_flag)
         {"--idle-timeout=1s", "did you mean --idle-timeout-ms?"},
         {"--ye", "--ye: unknown option; --help"},
         {"--colour", "--colour: unknown option; --help"},
-        {"-yx", "-yx: unknown option"},
+        {"-yx", "-x: unknown option"},
     };
     for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
         const char *said = parse(cases[i][0], false);

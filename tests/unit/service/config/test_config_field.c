@@ -115,15 +115,15 @@ TEST(sizes_and_durations)
     static const struct {
         char *text;
         size_t value;
-    } durations[] = {{"100", 100},   {"100ms", 100}, {"2s", 2000},
-                     {"3m", 180000}, {"1500", 1500}, {"2h", 7200000}};
+    } durations[] = {{"100", 100},   {"100ms", 100},  {"2s", 2000},       {"3m", 180000},
+                     {"1500", 1500}, {"2h", 7200000}, {"1h30m", 5400000}, {"1m1s1ms", 61001}};
     const struct config_field *duration = config_field_find("idle_timeout_ms");
     for (size_t i = 0; i < COUNT_OF(durations); i++) {
         ck_assert_msg(config_field_set(duration, &config, durations[i].text, reason), "%s", reason);
         ck_assert_uint_eq(config.idle_timeout_ms, durations[i].value);
     }
-    static const char *const bad_durations[] = {"",    "s",    "1w",  "1S", "1 s",
-                                                "-1s", "1.5s", "1sm", "99"};
+    static const char *const bad_durations[] = {"",   "s",   "1y",  "1h30", "30m1h", "1s1s",
+                                                "1S", "1 s", "-1s", "1.5s", "1sm",   "99"};
     for (size_t i = 0; i < COUNT_OF(bad_durations); i++)
         ck_assert_msg(!config_field_set(duration, &config, bad_durations[i], reason), "%s",
                       bad_durations[i]);
