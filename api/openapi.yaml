@@ -2366,7 +2366,7 @@ components:
                 type: /errors/body-too-large
                 title: The body is too large
                 status: 413
-                detail: Content-Length is over the limit
+                detail: the body has 40000000 bytes; the limit is 33554432
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: body_too_large
                 limit: 33554432
@@ -2386,7 +2386,7 @@ components:
                 type: /errors/value-too-large
                 title: The value is too large
                 status: 413
-                detail: Content-Length is over the limit
+                detail: the value has 16777217 bytes; the limit is 16777216
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: value_too_large
                 limit: 16777216

@@ -30,7 +30,9 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	repeats a write that may have happened.
 
 *--token-file* _FILE_
-	A file with the token for the server. Only its owner may have access to it. *varve* warns
+	A file whose first line is the token for the server. It may be a pipe: *<(pass show varve)*, or
+	*/dev/stdin*. No option takes the token itself, because other users can see command lines; see
+	*VARVE_CLIENT_TOKEN*. *varve* warns if your file is open to all (unless it is read-only), and
 	before it sends the token to another machine over *http://*.
 
 *--cacert* _FILE_
@@ -54,6 +56,10 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 
 # COMMANDS
 
+The words of other clients work too: *set* for *put*, *rm* and *delete* for *del*, *list* and *keys*
+for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ is the beginning of keys, never a
+pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_.
+
 *get* _KEY_ [*--raw*]
 	Print a value: its exact bytes, and nothing added. On a terminal control characters are escaped,
 	unless *--raw* is given, and the last line is ended.
@@ -61,16 +67,22 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *put* _KEY_ [_VALUE_] [*--file* _FILE_] [*--ttl* _TIME_] [*--if-absent*] [*--if-revision* _N_] [*--no-sync*]
 	Write a value. Without _VALUE_ it is the content of _FILE_, or of standard input. The command ends
 	when the value is on stable storage, or with *--no-sync* when the server has it. With *--ttl* the
-	key expires after that time: *250ms*, *90s*, *1h* or *30d*.
+	key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
 	the first of them, and asks, unless *--yes* is given. A prefix or all keys go in one commit,
-	however many they are.
+	however many they are. Deleting a key that is absent succeeds, with a warning if it looks like a
+	folder or a pattern.
 
-*ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*--dirs*] [*-0*]
-	Print keys in their order, one a line. *-l* adds revision and expiry, *--dirs* prints all keys up
-	to the next slash as one, and *-0* ends each key with a NUL byte, for *xargs -0*.
+*ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
+	Print keys in their order, one a line. *-l* adds the value's size, the revision and the expiry in
+	UTC, under a heading on a terminal. *--dirs* prints all keys up to the next slash as one, and *-0*
+	ends each key with a NUL byte, for *xargs -0*.
+
+	*-v*, *--values* adds a tab and the value; control characters and bytes that are no text are
+	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
+	is text if it can be, and *encoding* says which.
 
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
 	Print how many keys there are.
@@ -115,7 +127,7 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 
 *health*, *stats*, *top* [*-n* _N_]
 	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
-	second.
+	second, until *q* is pressed.
 
 *cluster status*
 	Print the nodes of a cluster: their state, how many entries of the log they are behind, and when
@@ -139,7 +151,8 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
-	*sh*(1), so JSON needs single quotes around it. *quit* or Ctrl-D ends it. Ctrl-C drops the line,
+	*sh*(1), so JSON needs single quotes around it. Lines may end with CR LF.
+	*quit* or Ctrl-D ends it. Ctrl-C drops the line,
 	or stops the command; pressed again while a command still waits, it ends the shell. A script goes
 	on after a failure, and its exit status is that of the first one, or 6 if a write is in doubt.
 
@@ -169,6 +182,9 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
 	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own
 	*VARVE_TOKEN_FILE* names the list of digests, which is of no use to a client.
+
+*VARVE_CLIENT_TOKEN*
+	The token itself, if no token file is named. *varved* ignores it.
 
 # FILES
 

@@ -48,7 +48,7 @@ struct varve_client_options {
      * no connection, if a read gets no response, or if the node is starting, stopping or cut off.
      * After a write whose outcome is unknown, only the next call goes to the next node. */
     const char *url;
-    const char *token_file; /* holds the token, in its first line; default NULL: no token */
+    const char *token_file; /* private; its first line is the token; default NULL: no token */
     const char *ca_file;    /* certificates to trust, in PEM; default NULL: the system's */
     /* The time limit for connecting, and for any period in which no data is transferred; default
      * 10,000. For requests whose duration depends on the size of the store (ranges, counts,
@@ -58,6 +58,7 @@ struct varve_client_options {
      * default true. The client waits as long as the server's Retry-After says, and fails at once if
      * that would exceed timeout_ms. A write whose outcome is unknown is never retried. */
     bool retry;
+    const char *token; /* the token itself, in place of token_file; default NULL */
 };
 VARVE_API void varve_client_options_init(struct varve_client_options *options);
 
@@ -153,6 +154,7 @@ struct varve_client_item {
     uint64_t revision;
     uint64_t expires_at;    /* unix seconds, rounded up; 0: never */
     uint64_t expires_at_ms; /* the same in milliseconds, exact */
+    uint64_t value_size;    /* in bytes, also with keys_only */
 };
 struct varve_client_range {
     struct varve_slice prefix;     /* an alternative to start and end */

@@ -26,26 +26,34 @@ void varve_client_options_init(struct varve_client_options *options)
     };
 }
 
-/* Reads the token from the first line of the file. */
-static enum varve_status read_token(struct varve_client *client, const char *path,
-                                    struct varve_error *ret_error)
+/* Takes the token from the first line of `text`. `path` may be NULL. */
+static enum varve_status set_token(struct varve_client *client, struct varve_slice text,
+                                   const char *path, struct varve_error *ret_error)
 {
-    struct buf text = {0};
-    enum varve_status status =
-        secret_file_read(path, SECRET_FILE_PRIVATE, TOKEN_FILE_BYTES_MAX, &text, ret_error);
     size_t size = 0;
     while (size < text.size && text.data[size] > ' ' && text.data[size] < 0x7f)
         size++;
     size_t end = size;
     while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
         end++;
-    if (status == VARVE_OK && (size == 0 || (end < text.size && text.data[end] != '\n')))
-        status = error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                           "the first line must contain only the token (the server's token_file "
-                           "cannot be used here)");
+    if (size == 0 || (end < text.size && text.data[end] != '\n'))
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "the token's line must contain only the token (the server's token_file "
+                         "cannot be used here)");
+    if (buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
+                          (const char *)text.data) != VARVE_OK)
+        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    return VARVE_OK;
+}
+
+static enum varve_status read_token(struct varve_client *client, const char *path,
+                                    struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    enum varve_status status =
+        secret_file_read(path, SECRET_FILE_PRIVATE, TOKEN_FILE_BYTES_MAX, &text, ret_error);
     if (status == VARVE_OK)
-        status = buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
-                                   (const char *)text.data);
+        status = set_token(client, buf_slice(&text), path, ret_error);
     buf_deinit(&text);
     return status;
 }
@@ -65,6 +73,8 @@ static enum varve_status set_up(struct varve_client *client,
     client->curl = curl_easy_init();
     if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
         return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    if (options->token != NULL)
+        return set_token(client, varve_slice_str(options->token), NULL, ret_error);
     return options->token_file != NULL ? read_token(client, options->token_file, ret_error)
                                        : VARVE_OK;
 }

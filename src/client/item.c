@@ -82,6 +82,7 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
         status = is_document ? buf_append_slice(bytes, value) : base64_decode(value, bytes);
         item.value = varve_slice_of(bytes->data + from, bytes->size - from);
     }
+    item.value_size = value.data != NULL ? item.value.size : item.value_size;
     /* Reject oversized keys, because callers rely on the size limit. */
     if (status == VARVE_OK && item.key.size > VARVE_KEY_BYTES_MAX)
         status = status_raise(VARVE_INVALID);
@@ -101,6 +102,7 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
     if (!item_read_number(object, "revision", &item->revision) ||
         !item_read_number(object, "expires_at", &item->expires_at) ||
         !item_read_number(object, "expires_at_ms", &item->expires_at_ms) ||
+        !item_read_number(object, "size", &item->value_size) ||
         (json_object_get(object, "value") != NULL) != (item->value.data != NULL))
         return status_raise(VARVE_INVALID);
     return decode(&members, bytes, ret_item);
@@ -242,20 +244,6 @@ void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t
         json_member_uint(writer, "expires_at_ms", expires_at_ms);
 }
 
-void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only)
-{
-    json_write_object_begin(writer);
-    item_write_key(writer, "key", item->key);
-    if (!keys_only) {
-        json_write_name(writer, "value");
-        json_write_base64(writer, item->value);
-        json_member_text(writer, "encoding", "base64");
-    }
-    json_member_uint(writer, "revision", item->revision);
-    item_write_expiry(writer, item->expires_at, item->expires_at_ms);
-    json_write_object_end(writer);
-}
-
 void item_write_end(struct json_writer *writer, const struct item_end *end)
 {
     json_write_object_begin(writer);
@@ -272,7 +260,14 @@ enum varve_status item_text_write(struct buf *line, const struct varve_client_it
     struct json_writer writer;
     buf_clear(line);
     json_writer_init(&writer, line);
-    item_write(&writer, item, false);
+    json_write_object_begin(&writer);
+    item_write_key(&writer, "key", item->key);
+    json_write_name(&writer, "value");
+    json_write_base64(&writer, item->value);
+    json_member_text(&writer, "encoding", "base64");
+    json_member_uint(&writer, "revision", item->revision);
+    item_write_expiry(&writer, item->expires_at, item->expires_at_ms);
+    json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(line, '\n') : status;
 }

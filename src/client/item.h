@@ -68,8 +68,6 @@ static inline uint64_t item_expiry_s(uint64_t expires_at, uint64_t expires_at_ms
 }
 /* Writes "expires_at" unless both times are 0, and "expires_at_ms" if that was rounded. */
 void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t expires_at_ms);
-/* Writes the item as a JSON object. The value is in base64, or is omitted if `keys_only` is set. */
-void item_write(struct json_writer *writer, const struct varve_client_item *item, bool keys_only);
 /* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_text_write(struct buf *line,
                                              const struct varve_client_item *item);

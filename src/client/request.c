@@ -260,9 +260,12 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its health and its log",
             node_url(client));
-    bool may_be_tls = result == CURLE_GOT_NOTHING && strncmp(node_url(client), "http://", 7) == 0;
-    return request_fail(client, VARVE_CLOSED, "%s: %s%s", node_url(client), reason,
-                        may_be_tls ? " (is this an https:// or Redis port?)" : "");
+    const bool is_plain = strncmp(node_url(client), "http://", 7) == 0;
+    return request_fail(
+        client, VARVE_CLOSED, "%s: %s%s", node_url(client), reason,
+        result == CURLE_GOT_NOTHING && is_plain          ? " (is this an https:// or Redis port?)"
+        : result == CURLE_SSL_CONNECT_ERROR && !is_plain ? " (is this an http:// port?)"
+                                                         : "");
 }
 
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)

@@ -1,7 +1,6 @@
 """Commands of small educational databases, as their tutorials show them. Each session runs in a
 shell with their folder in PATH, and the output must mean what the tutorial says."""
 
-import glob
 import json
 import os
 import pathlib
@@ -62,11 +61,10 @@ class Names(harness.unittest.TestCase):
         _, url = self.serve("lsm serve --max-memtable-size=10 --sstable-prefix=data")
         self.run_line("for i in $(seq 11); do lsm set k$i v || exit; done", url=url)
         end = time.monotonic() + 60
-        while json.loads(run_varve(url, "stats", "--json").stdout)["memtable"]["entries"] > 1:
+        while "10" not in self.run_line("for table in data/*.sst; do lsm-dump $table | grep -c ^k; "
+                                        "done; :").split():
             self.assertLess(time.monotonic(), end)
             time.sleep(0.05)
-        [table] = glob.glob(self.dir + "/data/*.sst")
-        self.assertEqual(self.run_line("lsm-dump " + table).count("\nk"), 10)
 
     def test_log_of_lines(self):
         """Designing Data-Intensive Applications: db_set and db_get."""

@@ -88,7 +88,7 @@ class Empty(Case):
         for option in self.options("varved", "--help"):
             name = "VARVE" + option[1:].upper().replace("-", "_")
             self.refused("varved", "--check-config", env={name: ""}, says=name)
-        for name in ("VARVE_URL", "VARVE_CACERT", "VARVE_CLIENT_TOKEN_FILE"):
+        for name in ("VARVE_URL", "VARVE_CACERT", "VARVE_CLIENT_TOKEN_FILE", "VARVE_CLIENT_TOKEN"):
             self.refused("varve", "count", env={name: ""}, says=name)
         for url in ("http://", "https:///", "http://:7070"):
             self.refused("varve", "count", env={"VARVE_URL": url}, says="host is missing")

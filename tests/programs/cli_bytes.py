@@ -104,7 +104,7 @@ class Client(harness.unittest.TestCase):
         self.type("PS1=ready'> '\n")
         received = [self.type("varve %s\n" % command) for command in (
             "get k/v", "get --json k/v", "ls", "ls -l", "ls --dirs k/", "ls --json", "export",
-            "get --key64 " + harness.url64(attack))]
+            "ls -v --json", "get --key64 " + harness.url64(attack))]
         received += [self.type("varve del --prefix k/\n", b"?"), self.type("n\n"),
                      self.type("varve shell\n", b"varve> "), self.type("GET k/v\n", b"varve> "),
                      self.type("get k/\t", b"varve> "), self.type("v\n", b"varve> "),

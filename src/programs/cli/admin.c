@@ -2,9 +2,11 @@
 #include <errno.h>
 #include <jansson.h>
 #include <limits.h>
+#include <poll.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
+#include <termios.h>
 #include <unistd.h>
 
 #include <varve/db.h>
@@ -459,14 +461,38 @@ static enum cli_exit draw(struct cli *cli, struct sample *before)
     return result != CLI_OK ? result : output_end(CLI_OK);
 }
 
+/* Waits for the next round, or for a key. Returns false after q. The terminal's mode is changed
+ * only meanwhile, and keys that send signals do so after it is restored. */
+static bool wait_for_round(void)
+{
+    struct termios before, mode;
+    struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
+    cc_t key = ' ';
+    if (!output_is_terminal() || tcgetpgrp(STDIN_FILENO) != getpgrp() ||
+        tcgetattr(STDIN_FILENO, &before) != 0) {
+        sleep_us(ROUND_US);
+        return true;
+    }
+    mode = before;
+    mode.c_lflag &= ~(tcflag_t)(ICANON | ECHO | ISIG);
+    mode.c_cc[VMIN] = 1;
+    (void)tcsetattr(STDIN_FILENO, TCSANOW, &mode);
+    if (poll(&input, 1, ROUND_US / 1000) == 1 && read(STDIN_FILENO, &key, 1) != 1)
+        key = 'q';
+    (void)tcsetattr(STDIN_FILENO, TCSANOW, &before);
+    if (key == before.c_cc[VINTR] || key == before.c_cc[VSUSP])
+        (void)kill(0, key == before.c_cc[VINTR] ? SIGINT : SIGTSTP);
+    return key != 'q';
+}
+
 static enum cli_exit top(struct cli *cli, int count, char **operands)
 {
     struct sample before = {0};
     enum cli_exit result = CLI_OK;
     uint64_t rounds = GIVEN(cli, times) ? NUMBER_OF(cli, times) : output_is_terminal() ? 0 : 1;
     for (uint64_t i = 0; result == CLI_OK && !cli_interrupted && (rounds == 0 || i < rounds); i++) {
-        if (i > 0)
-            sleep_us(ROUND_US);
+        if (i > 0 && !wait_for_round())
+            break;
         result = draw(cli, &before);
     }
     json_decref(before.stats);
@@ -476,7 +502,7 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
 const struct command command_top = {
     .name = "top",
     .operands = "",
-    .summary = "show the activity of the server, updated every second",
+    .summary = "show the activity of the server, updated every second; q ends it",
     .options = WITH(times),
     .needs = NEEDS_STORE,
     .run = top,

@@ -31,6 +31,13 @@ const struct command *const commands[] = {
 
 const struct command *command_find(const char *name)
 {
+    static const char *const synonyms[][2] = {
+        {"set", "put"}, {"rm", "del"},        {"delete", "del"}, {"list", "ls"},
+        {"keys", "ls"}, {"status", "health"}, {"info", "stats"},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(synonyms); i++)
+        if (strcmp(synonyms[i][0], name) == 0)
+            name = synonyms[i][1];
     for (size_t i = 0; commands[i] != NULL; i++)
         if (strcmp(commands[i]->name, name) == 0)
             return commands[i];
@@ -54,6 +61,12 @@ enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
     for (size_t i = 0; i < ARRAY_COUNT(of_tool); i++)
         if (strcmp(name, of_tool[i]) == 0)
             return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
+    struct similar similar = {.typed = name};
+    for (size_t i = 0; commands[i] != NULL; i++)
+        (void)similar_offer(&similar, commands[i]->name);
+    if (similar.nearest != NULL && command_find(name) == NULL)
+        return cli_fail(CLI_USAGE, "there is no command \"%s\"; did you mean %s?", name,
+                        similar.nearest);
     return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
                     cli->in_shell ? " here;" : "; varve");
 }
@@ -85,8 +98,7 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
     }
 }
 
-/* Reports a failure about a key. The key is escaped, because it may contain any byte, even NUL. */
-static enum cli_exit fail_key(enum cli_exit result, struct varve_slice key, const char *text)
+enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text)
 {
     char name[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "varve: %s: ", escape_short(key, name));
@@ -101,14 +113,18 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     if (status == VARVE_IO && output_has_failed()) /* output_end reports the cause */
         return CLI_OTHER;
     enum cli_exit result = exit_of(status, failure->http_status);
-    const char *hint = failure->http_status == 401 ? " (use --token-file to send a token)" : "";
+    const char *hint =
+        failure->http_status == 401 ? " (--token-file or VARVE_CLIENT_TOKEN gives a token)" : "";
     char text[PRINT_LINE_BYTES];
     if (key != NULL && status == VARVE_CONFLICT && failure->revision != 0)
-        snprintf(text, sizeof text, "%s; its revision is %" PRIu64, failure->text,
+        snprintf(text, sizeof text,
+                 "nothing was written: the key exists, and its revision is %" PRIu64,
                  failure->revision);
+    else if (key != NULL && status == VARVE_CONFLICT && NUMBER_OF(cli, if_revision) != 0)
+        snprintf(text, sizeof text, "nothing was written: there is no such key");
     else
         snprintf(text, sizeof text, "%s%s", failure->text, hint);
-    return key != NULL ? fail_key(result, *key, text) : cli_fail(result, "%s", text);
+    return key != NULL ? cli_fail_key(result, *key, text) : cli_fail(result, "%s", text);
 }
 
 /* Opens the store that the options name, unless it is already open. */
@@ -220,15 +236,42 @@ enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
                              struct varve_client_range *ret_range)
 {
     enum cli_exit result = CLI_OK;
-    if (count > 0 && (GIVEN(cli, start) || GIVEN(cli, end)))
-        return cli_fail(CLI_USAGE, "use a prefix, or --start and --end, but not both");
-    if (count > 0)
-        result = cli_read_key(cli, operands[0], &ret_range->prefix);
+    const char *prefix = count > 0 ? operands[0] : TEXT_OF(cli, prefix);
+    if (prefix != NULL && prefix[0] == '\0')
+        return cli_fail(CLI_USAGE, "--prefix: it is empty");
+    if ((count > 0) + GIVEN(cli, prefix) + (GIVEN(cli, start) || GIVEN(cli, end)) > 1)
+        return cli_fail(CLI_USAGE, "use one prefix, or --start and --end, but not both");
+    if (prefix != NULL)
+        result = cli_read_key(cli, prefix, &ret_range->prefix);
     if (result == CLI_OK && GIVEN(cli, start))
         result = cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start);
     if (result == CLI_OK && GIVEN(cli, end))
         result = cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end);
     return result;
+}
+
+static enum varve_status take_key_size(void *context, const struct varve_client_item *item)
+{
+    *(long *)context = (long)item->key.size;
+    return VARVE_OK;
+}
+
+long cli_first_key_size(struct cli *cli, struct varve_slice prefix)
+{
+    const struct varve_client_range first = {
+        .prefix = prefix, .limit = 1, .keys_only = true, .paged = true};
+    long size = 0;
+    return cli->store->ops->range(cli->store, &first, take_key_size, &size, NULL) == VARVE_OK ? size
+                                                                                              : -1;
+}
+
+void cli_warn_of_pattern(struct cli *cli, struct varve_slice prefix)
+{
+    if (!GIVEN(cli, key64) && prefix.size > 0 && memchr(prefix.data, '*', prefix.size) != NULL &&
+        cli_first_key_size(cli, prefix) == 0)
+        (void)cli_fail_key(CLI_OK, prefix,
+                           "no key begins like this; * is no wildcard: give only the "
+                           "beginning of the keys, to ls or del --prefix");
 }
 
 enum varve_client_sync cli_sync(const struct cli *cli)

@@ -38,7 +38,8 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
     print_options(WITH_GLOBAL | WITH(version));
     printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
            "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
-           "--cacert. Without a URL varve uses http://127.0.0.1:7070.\n"
+           "--cacert; VARVE_CLIENT_TOKEN holds the token itself. Without a URL varve uses\n"
+           "http://127.0.0.1:7070.\n"
            "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
            "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
     return CLI_OK;
@@ -72,7 +73,7 @@ static void print_bash(void)
            "        return\n"
            "    fi\n"
            "    case ${COMP_WORDS[1]} in\n"
-           "    get | put | del | ls | count | export | watch)\n"
+           "    get | put | set | del | rm | delete | ls | list | keys | count | export | watch)\n"
            "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
            "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
@@ -94,18 +95,19 @@ static void print_zsh(void)
            "    if ((CURRENT == 2)); then\n"
            "        compadd ");
     print_names();
-    printf("\n"
-           "    else\n"
-           "        case ${words[2]} in\n"
-           "        get | put | del | ls | count | export | watch)\n"
-           "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
-           "        *) _files ;;\n"
-           "        esac\n"
-           "    fi\n"
-           "}\n"
-           "# Loaded from fpath, this file is the first completion itself.\n"
-           "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
-           "fi\n");
+    printf(
+        "\n"
+        "    else\n"
+        "        case ${words[2]} in\n"
+        "        get | put | set | del | rm | delete | ls | list | keys | count | export | watch)\n"
+        "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
+        "        *) _files ;;\n"
+        "        esac\n"
+        "    fi\n"
+        "}\n"
+        "# Loaded from fpath, this file is the first completion itself.\n"
+        "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
+        "fi\n");
 }
 
 static void print_fish(void)
@@ -116,7 +118,8 @@ static void print_fish(void)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
     }
-    printf("complete -c varve -n '__fish_seen_subcommand_from get put del ls count export watch' "
+    printf("complete -c varve -n '__fish_seen_subcommand_from get put set del rm delete ls list "
+           "keys count export watch' "
            "-f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
 

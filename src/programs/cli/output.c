@@ -44,7 +44,7 @@ static enum varve_status write_bytes(struct varve_slice bytes)
 }
 
 /* Escapes and writes the text in pieces that end at UTF-8 character boundaries. */
-static enum varve_status write_escaped(struct varve_slice text)
+enum varve_status output_escaped(struct varve_slice text)
 {
     char line[4 * PIECE_BYTES];
     while (text.size > 0) {
@@ -69,7 +69,7 @@ enum varve_status output_value(struct varve_slice value, bool raw)
     while (status == VARVE_OK && value.size > 0) { /* line by line */
         const uint8_t *feed = memchr(value.data, '\n', value.size);
         size_t size = feed != NULL ? (size_t)(feed - value.data) : value.size;
-        status = write_escaped(varve_slice_of(value.data, size));
+        status = output_escaped(varve_slice_of(value.data, size));
         if (status == VARVE_OK)
             status = output_text("\n"); /* also after the last line, because a prompt may follow */
         size += feed != NULL;
@@ -80,7 +80,7 @@ enum varve_status output_value(struct varve_slice value, bool raw)
 
 enum varve_status output_key(struct varve_slice key)
 {
-    return output_is_terminal() ? write_escaped(key) : write_bytes(key);
+    return output_is_terminal() ? output_escaped(key) : write_bytes(key);
 }
 
 enum varve_status output_json(struct varve_slice json)

@@ -17,6 +17,8 @@
  * output_end. */
 MUST_CHECK enum varve_status output_value(struct varve_slice value, bool raw);
 MUST_CHECK enum varve_status output_key(struct varve_slice key);
+/* Escapes like output_key on a terminal, wherever the output goes. */
+MUST_CHECK enum varve_status output_escaped(struct varve_slice text);
 /* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */
 MUST_CHECK enum varve_status output_json(struct varve_slice json);
 MUST_CHECK enum varve_status output_text(const char *text);

@@ -302,6 +302,8 @@ static void read_lines(struct shell *shell)
     char *line = NULL;
     size_t capacity = 0;
     for (ssize_t size = 0; !shell->has_ended && (size = getline(&line, &capacity, stdin)) > 0;) {
+        if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) /* as editors of Windows end it */
+            memcpy(line + --size - 1, "\n", 2);
         enum cli_exit result = strlen(line) == (size_t)size
                                    ? run_line(shell, line)
                                    : cli_fail(CLI_USAGE, "a line contains a NUL");

@@ -120,7 +120,7 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values in the format for import",
-    .options = WITH(start) | WITH(end) | WITH(skip_damaged),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,
@@ -134,6 +134,7 @@ struct batch {
     struct varve_client_op ops[OPS_MAX];
     json_t *lines[OPS_MAX];      /* parsed lines, which `ops` points into */
     struct buf decoded[OPS_MAX]; /* decoded keys and values, which `ops` points into */
+    uint64_t expected[OPS_MAX];  /* revisions of checks; a conflict changes those in `ops` */
     size_t count;
 };
 
@@ -193,7 +194,8 @@ static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
         return false;
     op->key = item.key;
     op->value = item.value;
-    op->revision = op->kind == VARVE_CLIENT_CHECK ? item.revision : 0;
+    batch->expected[batch->count] = op->revision =
+        op->kind == VARVE_CLIENT_CHECK ? item.revision : 0;
     op->expires_at_ms = item.expires_at_ms;
     op->ttl_s = ttl_s;
     batch->lines[batch->count++] = line;
@@ -269,13 +271,28 @@ static enum varve_status print_results(const struct batch *batch, uint64_t revis
     return status == VARVE_OK ? output_text("\n") : status;
 }
 
+static enum cli_exit fail_checks(const struct batch *batch)
+{
+    for (size_t i = 0; i < batch->count; i++) {
+        const struct varve_client_op *op = &batch->ops[i];
+        char text[160];
+        if (op->kind != VARVE_CLIENT_CHECK || op->revision == batch->expected[i])
+            continue;
+        snprintf(text, sizeof text,
+                 "operation %zu expects revision %" PRIu64 ", but it is %" PRIu64 "%s", i + 1,
+                 batch->expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
+        (void)cli_fail_key(CLI_CONDITION, op->key, text);
+    }
+    return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
+}
+
 static enum cli_exit write_batch(struct cli *cli, struct batch *batch)
 {
     uint64_t revision = 0;
     enum varve_status status =
         cli->store->ops->batch(cli->store, batch->ops, batch->count, cli_sync(cli), &revision);
     if (status == VARVE_CONFLICT)
-        return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
+        return fail_checks(batch);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     return print_results(batch, revision) == VARVE_OK ? CLI_OK : CLI_OTHER;

@@ -4,6 +4,7 @@
 
 #include <arpa/inet.h>
 #include <dirent.h>
+#include <errno.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +17,7 @@
 #include "programs/common/print_line.h"
 
 #define HINT_BYTES 160u
+#define TOKEN_LINE_BYTES 4096
 #define SERVER_HINT "a server's address must begin with http:// or https://"
 
 /* An open store locks its directory with flock. /proc/locks names the process that holds the lock,
@@ -134,16 +136,58 @@ enum varve_status store_read_variable(const char *name, const char **text,
                      "%s is empty; unset it to get the default", name);
 }
 
+/* Reads the first line and no more, because the file may be a pipe, or standard input with a value
+ * after the token. Errors leave out the path: people give the token itself by mistake. */
+static enum varve_status read_token_line(const char *path, char ret_line[TOKEN_LINE_BYTES],
+                                         struct varve_error *ret_error)
+{
+    struct stat info = {0};
+    FILE *file = fopen(path, "re");
+    const bool is_read = file != NULL && setvbuf(file, NULL, _IONBF, 0) == 0 &&
+                         fstat(fileno(file), &info) == 0 &&
+                         (fgets(ret_line, TOKEN_LINE_BYTES, file) != NULL || feof(file));
+    const char *wrong = !is_read                                   ? strerror(errno)
+                        : ret_line[0] == '\0'                      ? "it is empty"
+                        : strlen(ret_line) == TOKEN_LINE_BYTES - 1 ? "its first line is too long"
+                                                                   : NULL;
+    if (file != NULL)
+        (void)fclose(file);
+    if (wrong != NULL)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "the token file cannot be used: %s (VARVE_CLIENT_TOKEN takes the token "
+                         "itself)",
+                         wrong);
+    /* A file that is read-only or another user's is usually a secret mounted into a container. */
+    if (S_ISREG(info.st_mode) && info.st_uid == geteuid() && (info.st_mode & S_IWUSR) != 0 &&
+        (info.st_mode & S_IROTH) != 0)
+        print_line(stderr, "warning: other users can read %s; use chmod 600", path);
+    return VARVE_OK;
+}
+
+/* Sets options->token, if there is one. */
+static enum varve_status find_token(struct varve_client_options *options,
+                                    struct varve_error *ret_error)
+{
+    static char line[TOKEN_LINE_BYTES]; /* outlives all handles; a pipe can be read only once */
+    enum varve_status status =
+        store_read_variable("VARVE_CLIENT_TOKEN_FILE", &options->token_file, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    if (options->token_file == NULL)
+        return store_read_variable("VARVE_CLIENT_TOKEN", &options->token, ret_error);
+    options->token = line;
+    return line[0] == '\0' ? read_token_line(options->token_file, line, ret_error) : VARVE_OK;
+}
+
 static enum varve_status open_server(struct varve_client_options options, struct store **ret_store,
                                      struct varve_error *ret_error)
 {
-    enum varve_status status =
-        store_read_variable("VARVE_CLIENT_TOKEN_FILE", &options.token_file, ret_error);
+    enum varve_status status = find_token(&options, ret_error);
     if (status == VARVE_OK)
         status = store_read_variable("VARVE_CACERT", &options.ca_file, ret_error);
     if (status == VARVE_OK)
         status = store_open_server(&options, ret_store, ret_error);
-    if (status != VARVE_OK || options.token_file == NULL)
+    if (status != VARVE_OK || options.token == NULL)
         return status;
     for (const char *url = options.url; (url = strstr(url, "http://")) != NULL; url++) {
         char one[HINT_BYTES];
@@ -168,12 +212,15 @@ enum varve_status store_open(const struct varve_client_options *options,
     char hint[HINT_BYTES] = "";
     if (strstr(name, "://") != NULL)
         return open_server(*options, ret_store, ret_error);
+    const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
+    if (!is_store(name) && may_be_host && strpbrk(name, "@?") != NULL) /* may hold a password */
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         SERVER_HINT ", and contain no query or password");
     if (!is_store(name) && strchr(name, '/') == NULL)
         return error_set(ret_error, VARVE_INVALID, name, STATUS_NO_OFFSET,
                          "there is no store here; " SERVER_HINT
                          ", and the path of a new store needs a slash: ./%.200s",
                          name);
-    const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
     engine.create_if_missing &= !may_be_host;
     enum varve_status status = store_open_directory(name, &engine, ret_store, ret_error);
     if (status == VARVE_LOCKED)

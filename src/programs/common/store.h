@@ -53,8 +53,9 @@ struct store {
 };
 
 /* Opens the server or directory that `options->url` names. A directory is named by a path with a
- * slash, or holds a store. A token file or CA file that is NULL comes from its variable. Warns on
- * stderr if a token would travel unencrypted. VARVE_INVALID: a bad name or variable. */
+ * slash, or holds a store. A token file or CA file that is NULL comes from its variable, and
+ * without a token file the token itself does. A process reads only one token file. Warns on stderr
+ * if a token would travel unencrypted. VARVE_INVALID: a bad name, variable or token. */
 MUST_CHECK enum varve_status store_open(const struct varve_client_options *options,
                                         struct varve_options engine, struct store **ret_store,
                                         struct varve_error *ret_error);

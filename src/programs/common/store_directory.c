@@ -254,6 +254,7 @@ static enum varve_status directory_range(struct store *store,
         const struct varve_client_item item = {
             .key = varve_iterator_key(it),
             .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
+            .value_size = varve_iterator_value(it).size,
             .revision = varve_iterator_revision(it),
             .expires_at = varve_iterator_expires_at(it),
             .expires_at_ms = varve_iterator_expires_at_ms(it),

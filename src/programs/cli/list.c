@@ -1,0 +1,202 @@
+/* varve ls and varve count. */
+#include <string.h>
+#include <time.h>
+
+#include "base/buf.h"
+#include "base/utf8.h"
+#include "client/item.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "programs/common/key_range.h"
+
+#define SKIP_KEYS 200u /* after this many keys of one folder, --dirs seeks past the rest */
+#define COLUMN_BYTES 32u
+#define LONG_FORMAT "%9s %16s  %-20s  "
+
+struct listing {
+    const struct cli *cli;
+    struct buf line;
+    bool needs_heading;
+    uint64_t left; /* lines that may still be printed */
+    /* for --dirs */
+    size_t prefix_size;
+    struct key_bound folder; /* the last printed folder, with its slash */
+    uint64_t folder_keys;
+};
+
+/* A folder is an item whose revision is 0. */
+static enum varve_status print_long(const struct varve_client_item *item)
+{
+    char size[COLUMN_BYTES] = "-", revision[COLUMN_BYTES] = "-", expiry[COLUMN_BYTES] = "-";
+    const time_t expires_at = (time_t)item->expires_at;
+    struct tm date;
+    if (item->revision != 0) {
+        snprintf(size, sizeof size, "%" PRIu64, item->value_size);
+        snprintf(revision, sizeof revision, "%" PRIu64, item->revision);
+    }
+    if (expires_at != 0 && (expires_at < 0 || gmtime_r(&expires_at, &date) == NULL ||
+                            strftime(expiry, sizeof expiry, "%FT%TZ", &date) == 0))
+        snprintf(expiry, sizeof expiry, "%" PRIu64, item->expires_at);
+    return output_format(LONG_FORMAT, size, revision, expiry);
+}
+
+static enum varve_status print_json(struct listing *listing, const struct varve_client_item *item)
+{
+    struct json_writer writer;
+    buf_clear(&listing->line);
+    json_writer_init(&writer, &listing->line);
+    json_write_object_begin(&writer);
+    item_write_key(&writer, "key", item->key);
+    if (item->revision != 0 && GIVEN(listing->cli, values)) {
+        const bool is_text = utf8_is_text(item->value);
+        json_write_name(&writer, "value");
+        (is_text ? json_write_string : json_write_base64)(&writer, item->value);
+        json_member_text(&writer, "encoding", is_text ? "utf8" : "base64");
+    }
+    if (item->revision != 0) {
+        json_member_uint(&writer, "size", item->value_size);
+        json_member_uint(&writer, "revision", item->revision);
+    }
+    item_write_expiry(&writer, item->expires_at, item->expires_at_ms);
+    json_write_object_end(&writer);
+    enum varve_status status = json_writer_status(&writer);
+    if (status == VARVE_OK)
+        status = output_json(buf_slice(&listing->line));
+    return status == VARVE_OK ? output_text("\n") : status;
+}
+
+/* Prints a key or value, and then `end`, or NUL with -0. Lines with values are always escaped, so
+ * that each has one tab and one line feed. */
+static enum varve_status print_field(const struct cli *cli, struct varve_slice field, char end)
+{
+    enum varve_status status =
+        GIVEN(cli, values) && !GIVEN(cli, null) ? output_escaped(field) : output_key(field);
+    return status == VARVE_OK ? output_value(varve_slice_of(GIVEN(cli, null) ? "" : &end, 1), true)
+                              : status;
+}
+
+static enum varve_status print_item(void *context, const struct varve_client_item *item)
+{
+    struct listing *listing = context;
+    const struct cli *cli = listing->cli;
+    if (GIVEN(cli, json))
+        return print_json(listing, item);
+    enum varve_status status = VARVE_OK;
+    if (listing->needs_heading)
+        status = output_format(LONG_FORMAT "KEY\n", "SIZE", "REVISION", "EXPIRES");
+    listing->needs_heading = false;
+    if (status == VARVE_OK && GIVEN(cli, long))
+        status = print_long(item);
+    if (status == VARVE_OK)
+        status = print_field(cli, item->key, GIVEN(cli, values) ? '\t' : '\n');
+    return status == VARVE_OK && GIVEN(cli, values) ? print_field(cli, item->value, '\n') : status;
+}
+
+/* Prints each folder once. A key's folder is the key up to the first slash after the listing's
+ * prefix; a key without such a slash is printed whole. Returns VARVE_END to make list_folders seek
+ * past the rest of the folder. */
+static enum varve_status print_folder(void *context, const struct varve_client_item *item)
+{
+    struct listing *listing = context;
+    struct key_bound *folder = &listing->folder;
+    struct varve_slice key = item->key;
+    if (folder->size > 0 && key.size >= folder->size &&
+        memcmp(key.data, folder->data, folder->size) == 0)
+        return ++listing->folder_keys < SKIP_KEYS ? VARVE_OK : VARVE_END;
+    size_t from = listing->prefix_size < key.size ? listing->prefix_size : key.size;
+    const uint8_t *slash = memchr(key.data + from, '/', key.size - from);
+    if (slash != NULL)
+        key.size = (size_t)(slash - key.data) + 1;
+    folder->size = slash != NULL ? key.size : 0;
+    listing->folder_keys = 0;
+    memcpy(folder->data, key.data, folder->size);
+    if (listing->left == 0)
+        return VARVE_BUSY; /* the limit is reached */
+    listing->left--;
+    return print_item(listing, slash != NULL ? &(struct varve_client_item){.key = key} : item);
+}
+
+static enum varve_status list_folders(struct cli *cli, struct listing *listing,
+                                      struct varve_client_range range)
+{
+    struct key_bound start, end;
+    enum varve_status status = VARVE_END;
+    listing->prefix_size = range.prefix.size;
+    listing->left = range.limit != 0 ? range.limit : UINT64_MAX;
+    range.limit = 0;
+    if (range.prefix.size > 0) {
+        key_bound_after_prefix(&end, range.prefix);
+        range.start = range.prefix;
+        range.end = key_bound_slice(&end);
+        range.prefix = (struct varve_slice){0};
+    }
+    while (status == VARVE_END) {
+        status = cli->store->ops->range(cli->store, &range, print_folder, listing, NULL);
+        if (status != VARVE_END)
+            break;
+        key_bound_after_prefix(&start, key_bound_slice(&listing->folder));
+        range.start = key_bound_slice(&start);
+        if (start.size == 0 ||
+            (range.end.size > 0 && varve_slice_compare(range.start, range.end) >= 0))
+            return VARVE_OK;
+    }
+    return status == VARVE_BUSY && listing->left == 0 ? VARVE_OK : status;
+}
+
+static enum cli_exit ls(struct cli *cli, int count, char **operands)
+{
+    struct listing listing = {.cli = cli,
+                              .needs_heading = GIVEN(cli, long) && output_is_terminal()};
+    struct varve_client_range range = {
+        .limit = NUMBER_OF(cli, limit),
+        .reverse = GIVEN(cli, reverse),
+        .keys_only = !GIVEN(cli, values),
+        .paged = true,
+    };
+    if (GIVEN(cli, dirs) && range.reverse)
+        return cli_fail(CLI_USAGE, "--dirs cannot be combined with --reverse");
+    enum cli_exit result = cli_read_range(cli, count, operands, &range);
+    if (result != CLI_OK || (GIVEN(cli, limit) && range.limit == 0))
+        return result;
+    cli_warn_of_pattern(cli, range.prefix);
+    enum varve_status status =
+        GIVEN(cli, dirs) ? list_folders(cli, &listing, range)
+                         : cli->store->ops->range(cli->store, &range, print_item, &listing, NULL);
+    buf_deinit(&listing.line);
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+}
+
+const struct command command_ls = {
+    .name = "ls",
+    .operands = "[PREFIX]",
+    .summary = "print keys in order, one per line; with -v also their values",
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(reverse) | WITH(limit) | WITH(long) |
+               WITH(values) | WITH(dirs) | WITH(null),
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = ls,
+};
+
+static enum cli_exit count_keys(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_range range = {0};
+    uint64_t keys = 0;
+    enum cli_exit result = cli_read_range(cli, count, operands, &range);
+    if (result != CLI_OK)
+        return result;
+    cli_warn_of_pattern(cli, range.prefix);
+    enum varve_status status = cli->store->ops->count(cli->store, &range, &keys);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    return output_format("%" PRIu64 "\n", keys) == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
+const struct command command_count = {
+    .name = "count",
+    .operands = "[PREFIX]",
+    .summary = "print the number of keys",
+    .options = WITH(prefix) | WITH(start) | WITH(end),
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = count_keys,
+};
