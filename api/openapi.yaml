@@ -34,7 +34,7 @@ info:
     |---|---|
     | `If-Match`, `If-None-Match` | supported for single keys, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
     | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no modification time: use `If-Match` |
-    | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete |
+    | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete. Only `/raw/` has byte ranges |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
     | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity`, `none` and `utf-8` |
     | `Accept` | the highest `q` wins, then a named type before a wildcard; 406 if no form of the response is acceptable |
@@ -75,7 +75,9 @@ info:
     even if it is malformed or its path unknown. Tokens have scopes: `read` for gets, scans, `/stats`
     and `/metrics`, `write` for PUT, DELETE and batches that write, `admin` for `/admin`. A batch
     that gets keys, or only checks them, needs `read`. `/version` and `/openapi.json` accept any
-    valid token. Without a token file everyone has access.
+    valid token. Without a token file everyone has access. A token is also taken as the password of
+    `Authorization: Basic`, with any user, but no 401 offers Basic. Responses to requests with a token
+    are `Cache-Control: private`, or `no-store`.
 
     A token may be limited to a prefix. Each key of a request, and each range as a whole, must then
     lie inside it, also with a cursor. Anything else is a 403 (`insufficient_scope`), and so are
@@ -85,9 +87,12 @@ servers:
     description: Where varved listens by default.
 security:
   - token: []
+  - password: []
 tags:
   - name: keys
     description: Single keys, and their values.
+  - name: raw
+    description: The same keys, for programs that speak plain HTTP; api/recipes.md has their settings.
   - name: ranges
     description: Keys in their order.
   - name: batches
@@ -135,6 +140,7 @@ paths:
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
             X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
+            Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Vary: {$ref: '#/components/headers/Vary'}
           content:
             application/json:
@@ -366,6 +372,168 @@ paths:
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/requestId'
       responses: *deleteResponses
+  /raw/{key}:
+    parameters:
+      - name: key
+        in: path
+        required: true
+        description: As under `/kv/{key}`, but no name is reserved.
+        schema: {type: string, minLength: 1}
+        example: user/1
+    get:
+      tags: [raw]
+      operationId: getRaw
+      summary: Read a value as it is
+      description: |
+        Whatever `Accept` says. Under `/raw/` unknown query parameters are ignored. `Range` may name
+        one range of bytes. Several ranges, a malformed one, or an `If-Range` that is not the key's
+        ETag get the whole value.
+      parameters: &rawParameters
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/waitOfRead'
+        - $ref: '#/components/parameters/ifMatchOfGet'
+        - $ref: '#/components/parameters/ifNoneMatchOfGet'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The value.
+          headers: &rawHeaders
+            ETag: {$ref: '#/components/headers/ETag'}
+            X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
+            Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+            Accept-Ranges: {required: true, schema: {type: string, const: bytes}}
+          content: &rawContent
+            application/octet-stream:
+              schema: {type: string, format: binary}
+              example: Ada
+        '206':
+          description: The bytes that `Range` names.
+          headers:
+            ETag: {$ref: '#/components/headers/ETag'}
+            X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
+            Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+            Content-Range: {required: true, schema: {type: string, pattern: '^bytes \d+-\d+/\d+$'}}
+          content: *rawContent
+        '304': {$ref: '#/components/responses/NotModified'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '416': {$ref: '#/components/responses/OutsideValue'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      tags: [raw]
+      operationId: headRaw
+      summary: Read the header fields of a value
+      description: As GET, without the body. `Range` is ignored.
+      parameters: *rawParameters
+      responses:
+        '200':
+          description: The key is there.
+          headers: *rawHeaders
+        '304': {$ref: '#/components/responses/NotModified'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    put:
+      tags: [raw]
+      operationId: putRaw
+      summary: Write the body as the value
+      description: |
+        Whatever `Content-Type` says; otherwise as under `/kv/{key}`. Without `ttl` and `ttl_ms` the
+        setting `raw_ttl` decides how long the key lives.
+
+        This path has two more methods, which OpenAPI cannot describe. They need the scopes `read`
+        and `write`, and act on the key's lock: the key with `.lock` appended.
+
+        | method | effect | otherwise |
+        |---|---|---|
+        | `LOCK` | 200: the lock was absent, and the body is now its value; `ttl` works as for PUT | 423 with the lock's value |
+        | `UNLOCK` | 200: the lock is gone, because the body is empty or has the same JSON member `ID`, or because there was none | 409 with the lock's value |
+      parameters: &putRawParameters
+        - name: ID
+          in: query
+          description: Write only while the key's lock has this JSON member `ID`.
+          schema: {type: string}
+        - $ref: '#/components/parameters/sync'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/ttlMs'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/requestId'
+      requestBody: &rawBody
+        required: true
+        content: *rawContent
+      responses: &putRawResponses
+        '200':
+          description: Written, whether it was there before or not.
+          headers:
+            ETag: {$ref: '#/components/headers/ETag'}
+            X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/LockNotHeld'}
+        '411': {$ref: '#/components/responses/LengthRequired'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '413': {$ref: '#/components/responses/ValueTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '415': {$ref: '#/components/responses/UnsupportedMediaType'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+    post:
+      tags: [raw]
+      operationId: postRaw
+      summary: Write the body as the value, with POST
+      description: The same as PUT.
+      parameters: *putRawParameters
+      requestBody: *rawBody
+      responses: *putRawResponses
+    delete:
+      tags: [raw]
+      operationId: deleteRaw
+      summary: Remove a value
+      description: As under `/kv/{key}`, but the response is a 200.
+      parameters:
+        - $ref: '#/components/parameters/sync'
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: It is not there any more.
+          headers:
+            X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
   /kv/range:
     get:
       tags: [ranges]
@@ -1281,6 +1449,10 @@ components:
       type: http
       scheme: bearer
       description: A token of the server's token file.
+    password:
+      type: http
+      scheme: basic
+      description: Any user, and a token as the password. Send it without waiting for a challenge.
   parameters:
     consistency:
       name: consistency
@@ -1398,6 +1570,9 @@ components:
     Nosniff:
       description: With the bytes themselves.
       schema: {type: string, const: nosniff}
+    Sandbox:
+      description: With the bytes themselves, so that no browser runs them.
+      schema: {type: string, const: sandbox}
     Vary:
       description: |
         For caches: `Accept` where it chooses the form, and `Origin` with `cors_origins`.
@@ -1990,6 +2165,7 @@ components:
             - not_acceptable
             - conflict
             - no_backup_dir
+            - lock_not_held
             - history_gone
             - history_changed
             - length_required
@@ -2002,6 +2178,7 @@ components:
             - target_too_long
             - unsupported_media_type
             - unsupported_encoding
+            - range_not_satisfiable
             - expectation_failed
             - unknown_host
             - header_too_large
@@ -2153,7 +2330,7 @@ components:
                 type: /errors/unauthorized
                 title: A token is needed
                 status: 401
-                detail: 'send Authorization: Bearer with a token'
+                detail: 'send Authorization: Bearer with a token, or Basic with it as the password'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: unauthorized
             invalid_token: &invalidToken
@@ -2215,6 +2392,39 @@ components:
                 detail: 'this response is only available as application/json, application/octet-stream'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
+    LockNotHeld:
+      description: The key's lock is absent, or has another ID.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            lock_not_held:
+              value:
+                type: /errors/lock-not-held
+                title: The lock does not have this ID
+                status: 409
+                detail: the key is not locked with this ID; nothing was written
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: lock_not_held
+    OutsideValue:
+      description: The range begins at or behind the end of the value.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+        Content-Range: {required: true, schema: {type: string, pattern: '^bytes \*/\d+$'}}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            range_not_satisfiable:
+              value:
+                type: /errors/range-not-satisfiable
+                title: The range is outside the value
+                status: 416
+                detail: the value has 3 bytes
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: range_not_satisfiable
     BackupConflict:
       description: There is a backup of this name, or no backup can be made at all.
       headers:

@@ -70,6 +70,7 @@ class Collection(unittest.TestCase):
         def operation_of(method, path):
             if path.startswith("/kv/") and (method, path) not in documented:
                 path = "/kv/{key}"
+            path = re.sub(r"^/raw/.+", "/raw/{key}", path)
             path = re.sub(r"/nodes/.+", "/nodes/{name}", path)
             path = re.sub(r"/checkpoint/.+", "/checkpoint/{id}/{file}", path)
             return method, path

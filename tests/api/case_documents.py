@@ -104,5 +104,5 @@ class Document(unittest.TestCase):
         routed |= set(re.findall(r'_PATH "(/.*)"', read_text("src/service/routes/routes.h")))
         self.assertTrue(routed)
         documented = {path.partition("{")[0] for path in self.api.document["paths"]
-                      if not path.startswith("/kv")}
+                      if not path.startswith(("/kv", "/raw/"))}
         self.assertEqual(documented, routed)

@@ -32,7 +32,8 @@ NOT_PROVOKED = {
 
 # On a full disk these operations succeed while the store has space in its reserve or can free some.
 # The tests in tests/engine use disks without any space.
-MAKE_ROOM = {"deleteKey", "deleteKeyByQuery", "flush", "compact", "backup", "discardDamaged"}
+MAKE_ROOM = {"deleteKey", "deleteKeyByQuery", "deleteRaw", "flush", "compact", "backup",
+             "discardDamaged"}
 
 
 class Checker:
@@ -186,6 +187,7 @@ class Generated(RequestCase):
         # These paths also address the keys "range" and "batch".
         allowed["/kv/range"] |= {"PUT", "DELETE"}
         allowed["/kv/batch"] |= {"GET", "HEAD", "PUT", "DELETE"}
+        allowed["/raw/{key}"] |= {"LOCK", "UNLOCK"}  # OpenAPI has no place for them
         for path, methods in allowed.items():
             for method in {"GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"} - methods:
                 with self.subTest(path=path, method=method):
@@ -271,7 +273,8 @@ class Documented(RequestCase):
 
     def bad_request(self, operation):
         plain = self.plain(operation)
-        return self.send(operation, plain._replace(query=plain.query + [("colour", "1")]))
+        return self.send(operation, plain._replace(query=plain.query + [("colour", "1")],
+                                                   headers=[("X-Method-Override", "TRACE")]))
 
     def unauthorized(self, operation):
         return self.send(operation, self.plain(operation), self.world(worlds.guarded))
@@ -291,7 +294,15 @@ class Documented(RequestCase):
 
     def conflict(self, operation):
         self.success(operation)
-        return self.send(operation, self.plain(operation))
+        query = {"query": [("ID", "nobody")]} if operation.path.startswith("/raw/") else {}
+        return self.send(operation, self.plain(operation, **query))
+
+    def partial(self, operation, first=1):
+        self.ready()
+        return self.send(operation, self.plain(operation, headers=[("Range", "bytes=%d-" % first)]))
+
+    def outside(self, operation):
+        return self.partial(operation, 1000)
 
     def gone(self, operation):
         plain = self.plain(operation)
@@ -320,7 +331,8 @@ class Documented(RequestCase):
         return self.send(operation, plain._replace(query=plain.query + [("q", "x" * 16000)]))
 
     def unsupported_media_type(self, operation):
-        return self.send(operation, self.plain(operation, media_type="text/css"))
+        coding = [("Content-Encoding", "gzip")] if operation.id in ("putRaw", "postRaw") else []
+        return self.send(operation, self.plain(operation, media_type="text/css", headers=coding))
 
     def header_too_large(self, operation):
         return self.send(operation, self.plain(operation, headers=[("A", "a" * 17000)]))
@@ -330,7 +342,8 @@ class Documented(RequestCase):
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "get", "key": worlds.KEYS[0]}]}
             return self.send(operation, self.plain(operation, body=encode(JSON, body)), daemon)
-        if operation.method in ("PUT", "DELETE"):  # a condition must read the key
+        # A condition must read the key.
+        if operation.method in ("PUT", "DELETE") or operation.id == "postRaw":
             request = self.plain(operation, headers=[("If-Match", '"1"')])
             return self.send(operation, request, daemon)
         query = [("wait", "true")] if operation.id in ("flush", "compact") else []
@@ -351,7 +364,7 @@ class Documented(RequestCase):
         304: not_modified, 400: bad_request, 401: unauthorized, 403: forbidden, 404: not_found,
         406: not_acceptable, 409: conflict, 411: length_required, 412: precondition_failed,
         413: too_large, 414: target_too_long, 415: unsupported_media_type, 431: header_too_large,
-        410: gone, 500: failed, 503: unavailable, 507: no_space,
+        410: gone, 500: failed, 503: unavailable, 507: no_space, 206: partial, 416: outside,
     }
     by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch}
 

@@ -145,6 +145,8 @@ class Generator:
             for text in BENT_TEXTS:
                 if not self.takes(schema, value_of_text(schema, text)):
                     yield self.with_parameter(operation, parameter, text)
+        if operation.path.startswith("/raw/"):  # it ignores unknown parameters
+            return
         plain = self.plain(operation)
         yield plain._replace(what="unknown parameter", query=plain.query + [("colour", "1")])
         yield plain._replace(what="repeated parameter",

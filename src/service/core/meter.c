@@ -11,8 +11,9 @@ static const char *const route_paths[] = {
 };
 
 static const char *const method_names[] = {
-    [METHOD_GET] = "GET",       [METHOD_HEAD] = "HEAD", [METHOD_PUT] = "PUT",
-    [METHOD_DELETE] = "DELETE", [METHOD_POST] = "POST", [METHOD_OTHER] = "other",
+    [METHOD_GET] = "GET",       [METHOD_HEAD] = "HEAD",   [METHOD_PUT] = "PUT",
+    [METHOD_DELETE] = "DELETE", [METHOD_POST] = "POST",   [METHOD_LOCK] = "LOCK",
+    [METHOD_UNLOCK] = "UNLOCK", [METHOD_OTHER] = "other",
 };
 
 const uint64_t meter_bounds_us[METER_BOUND_COUNT] = {
@@ -57,13 +58,14 @@ static enum meter_op op_find(enum meter_route route, enum request_method method)
         return METER_OP_RANGE;
     if (route == METER_BATCH)
         return METER_OP_BATCH;
-    if (route != METER_KEY)
+    if (route != METER_KEY && route != METER_RAW)
         return METER_OP_NONE;
     switch (method) {
     case METHOD_GET:
     case METHOD_HEAD:
         return METER_OP_GET;
     case METHOD_PUT:
+    case METHOD_POST:
         return METER_OP_PUT;
     case METHOD_DELETE:
         return METER_OP_DELETE;

@@ -43,18 +43,22 @@ static inline enum cancel_reason cancel_get(const _Atomic int *flag)
     return (enum cancel_reason)atomic_load_explicit(flag, memory_order_relaxed);
 }
 
+/* Keys under /kv have the methods before METHOD_POST, and only /raw/ has those after it. */
 enum request_method {
     METHOD_GET,
     METHOD_HEAD,
     METHOD_PUT,
     METHOD_DELETE,
     METHOD_POST,
+    METHOD_LOCK,
+    METHOD_UNLOCK,
     METHOD_OTHER, /* including OPTIONS, TRACE, PATCH, CONNECT */
 };
 
 /* X(name, the route's label in the metrics) */
 #define METER_ROUTE_MAP(X)                                                                         \
     X(KEY, "/kv/:key")                                                                             \
+    X(RAW, "/raw/:key")                                                                            \
     X(RANGE, "/kv/range")                                                                          \
     X(BATCH, "/kv/batch")                                                                          \
     X(CHANGES, "/changes")                                                                         \
@@ -92,6 +96,7 @@ enum meter_op {
     X(200)                                                                                         \
     X(202)                                                                                         \
     X(204)                                                                                         \
+    X(206)                                                                                         \
     X(304)                                                                                         \
     X(400)                                                                                         \
     X(401)                                                                                         \
@@ -106,8 +111,10 @@ enum meter_op {
     X(413)                                                                                         \
     X(414)                                                                                         \
     X(415)                                                                                         \
+    X(416)                                                                                         \
     X(417)                                                                                         \
     X(421)                                                                                         \
+    X(423)                                                                                         \
     X(429)                                                                                         \
     X(431)                                                                                         \
     X(500)                                                                                         \

@@ -15,7 +15,9 @@
 
 #include <varve/async.h>
 
+#include "base/minmax.h"
 #include "service/config/limits.h"
+#include "service/config/settings.h"
 #include "service/message/body_digest.h"
 #include "service/message/headers.h"
 
@@ -277,6 +279,23 @@ enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn 
         return exchange_pass_barrier(exchange, execute_again);
     exchange->needs_worker = true;
     return defer(exchange, run_task, then);
+}
+
+enum exchange_step exchange_execute_anew(struct exchange *exchange, bool takes_turns,
+                                         exchange_then_fn *then)
+{
+    const struct event_loop *loop = exchange->loop;
+    const bool has_time = left_of(loop->now_us, exchange->started_us) / 1000 <
+                          loop->settings->config.request_timeout_ms;
+    if (++exchange->conflicts >= LIMIT_BATCH_ATTEMPTS && !(takes_turns && has_time)) {
+        (void)problem_set(
+            &exchange->problem, PROBLEM_BUSY,
+            "too many concurrent changes to the keys that the request reads; nothing was applied");
+        return exchange_refuse(exchange);
+    }
+    exchange->work.read_bytes = 0;
+    transaction_clear(&exchange->transaction, SIZE_MAX);
+    return exchange_execute(exchange, exchange->task, then);
 }
 
 static void hand_to_scanner(struct exchange *exchange, void (*run)(struct thread_job *job))

@@ -44,7 +44,10 @@ enum {
     HTTP_OK = 200,
     HTTP_ACCEPTED = 202,
     HTTP_NO_CONTENT = 204,
+    HTTP_PARTIAL_CONTENT = 206,
     HTTP_NOT_MODIFIED = 304,
+    HTTP_CONFLICT = 409,
+    HTTP_LOCKED = 423,
     HTTP_SERVICE_UNAVAILABLE = 503,
 };
 
@@ -56,6 +59,7 @@ struct response {
     const char *content_type; /* static; NULL: no body */
     struct buf body;
     struct varve_value pinned; /* owned: a pinned value, sent instead of `body` unless empty */
+    struct byte_range range;   /* of a raw value: the part that is sent */
     bool is_length_only;       /* for HEAD: no body is made or sent, only its `length` */
     size_t length;             /* RESPONSE_LENGTH_UNKNOWN: close the connection after sending */
     bool has_revision;
@@ -64,6 +68,7 @@ struct response {
     enum entity_form tag_form;
     uint64_t page_hash;
     bool nosniff;
+    bool is_stored;         /* the body is a value as it is, which no browser may run */
     bool streams;           /* the body is produced while it is sent */
     bool is_live;           /* a proxy must neither keep it nor hold it back */
     unsigned retry_after_s; /* 0: none */
@@ -71,7 +76,10 @@ struct response {
 
 static inline struct varve_slice response_bytes(const struct response *response)
 {
-    return response->pinned.data.size > 0 ? response->pinned.data : buf_slice(&response->body);
+    return response->pinned.data.size > 0
+               ? varve_slice_of(response->pinned.data.data + response->range.first,
+                                response->range.size)
+               : buf_slice(&response->body);
 }
 
 /* A response that is produced while it is sent (service/http/stream.h). A zeroed one has not begun.
@@ -164,7 +172,8 @@ struct exchange {
     exchange_task_fn *task; /* what exchange_execute runs */
     /* what is called after the barrier for which the request waits; NULL: it waits for none */
     enum exchange_step (*after_barrier)(struct exchange *exchange);
-    bool needs_worker; /* the task is too long for the event loop */
+    bool needs_worker;  /* the task is too long for the event loop */
+    unsigned conflicts; /* commits that have failed because of what the task has read */
     struct work work;
     struct thread_job job;
     struct sleeper sleeper;
@@ -252,6 +261,13 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
  */
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then);
+/*
+ * After VARVE_CONFLICT: clears the transaction and executes the task again, or refuses the request
+ * after LIMIT_BATCH_ATTEMPTS. One that `takes_turns` with other writers of its keys goes on until
+ * request_timeout_ms, as a command does, because each of its conflicts is another's success.
+ */
+enum exchange_step exchange_execute_anew(struct exchange *exchange, bool takes_turns,
+                                         exchange_then_fn *then);
 /* Calls `next` once the request may read (transaction_check_barrier), or refuses the request. */
 enum exchange_step exchange_pass_barrier(struct exchange *exchange,
                                          enum exchange_step (*next)(struct exchange *exchange));

@@ -1,6 +1,7 @@
 /* The body is sent without a copy; only the header fields are copied. */
 #include "service/http/response.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
 
@@ -69,6 +70,27 @@ static bool add_vary(struct MHD_Response *out, const struct exchange *exchange)
     return add_header(out, "Vary", by_origin ? "Accept, Origin" : "Accept");
 }
 
+static bool add_content_range(struct MHD_Response *out, const struct byte_range *range)
+{
+    char text[sizeof "bytes -/" + 3 * (size_t)DIGITS_MAX];
+    if (range->kind == BYTES_WHOLE)
+        return true;
+    if (range->kind == BYTES_OUTSIDE)
+        snprintf(text, sizeof text, "bytes */%zu", range->total);
+    else
+        snprintf(text, sizeof text, "bytes %zu-%zu/%zu", range->first,
+                 range->first + range->size - 1, range->total);
+    return add_header(out, "Content-Range", text);
+}
+
+/* Stored bytes share their origin with the console, so a browser must never run them. */
+static bool add_stored_headers(struct MHD_Response *out, const struct exchange *exchange)
+{
+    return add_header(out, "Content-Security-Policy", "sandbox") &&
+           (exchange->target.kind != TARGET_RAW || !exchange->response.has_tag ||
+            add_header(out, "Accept-Ranges", "bytes"));
+}
+
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
@@ -82,6 +104,10 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
            (!response->nosniff || add_header(out, "X-Content-Type-Options", "nosniff")) &&
            (!response->is_live || (add_header(out, "Cache-Control", "no-store") &&
                                    add_header(out, "X-Accel-Buffering", "no"))) &&
+           (response->is_live || exchange->access.name[0] == '\0' ||
+            add_header(out, "Cache-Control", "private")) &&
+           (!response->is_stored || add_stored_headers(out, exchange)) &&
+           add_content_range(out, &response->range) &&
            add_retry_after(out, response->retry_after_s) &&
            (!exchange->has_problem || exchange->problem.allow == NULL ||
             add_header(out, "Allow", exchange->problem.allow)) &&
@@ -226,6 +252,9 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->has_tag = false;
     response->nosniff = false;
     response->is_length_only = false;
+    response->is_stored = false;
+    if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE)
+        response->range.kind = BYTES_WHOLE;
     if (defers_event_source(exchange)) {
         response->status = HTTP_OK;
         response->content_type = "text/event-stream";

@@ -1,6 +1,8 @@
 /*
- * RFC 6750: a scheme other than Bearer counts as a missing token. No part of a token is ever
- * written to an error response or to the log.
+ * A token comes as Bearer (RFC 6750) or as the password of Basic (RFC 7617); any other scheme
+ * counts as a missing token. No challenge offers Basic, because a browser would then remember the
+ * token and send it by itself. No part of a token is ever written to an error response or to the
+ * log.
  */
 #include "service/message/access.h"
 
@@ -10,8 +12,7 @@
 
 #include "service/config/authority.h"
 #include "service/message/target.h"
-
-#define SCHEME "Bearer"
+#include "json/base64.h"
 
 static const char *insufficient_challenge(unsigned scopes)
 {
@@ -37,15 +38,23 @@ static enum varve_status refuse(struct problem *ret_problem, enum problem_code c
     return status;
 }
 
-/* Returns false if the scheme is not Bearer or if no token follows. */
-static bool find_token(struct varve_slice value, struct varve_slice *ret_token)
+/* Returns what follows the scheme in the field, or nothing if it has another scheme. */
+static struct varve_slice find_credentials(const struct header *field, const char *scheme)
 {
-    size_t size = strlen(SCHEME);
-    if (value.size < size || strncasecmp((const char *)value.data, SCHEME, size) != 0 ||
+    const struct varve_slice value = field != NULL ? field->value : (struct varve_slice){0};
+    size_t size = strlen(scheme);
+    if (value.size < size || strncasecmp((const char *)value.data, scheme, size) != 0 ||
         (value.size > size && value.data[size] != ' ' && value.data[size] != '\t'))
-        return false;
-    *ret_token = slice_trim(slice_skip(value, size));
-    return ret_token->size > 0;
+        return (struct varve_slice){0};
+    return slice_trim(slice_skip(value, size));
+}
+
+/* Returns what follows the user's name, or nothing. */
+static struct varve_slice find_password(struct varve_slice pair)
+{
+    const uint8_t *colon = pair.size > 0 ? memchr(pair.data, ':', pair.size) : NULL;
+    return colon != NULL ? slice_skip(pair, (size_t)(colon - pair.data) + 1)
+                         : (struct varve_slice){0};
 }
 
 enum varve_status access_identify(const struct token_list *tokens, const struct fields *fields,
@@ -55,11 +64,19 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
     if (tokens == NULL)
         return VARVE_OK;
     const struct header *field = fields_find(fields, FIELD_AUTHORIZATION);
-    struct varve_slice text = {0};
-    if (field == NULL || !find_token(field->value, &text))
+    struct varve_slice text = find_credentials(field, "Bearer");
+    struct buf pair = {0};
+    if (text.size == 0) {
+        if (base64_decode(find_credentials(field, "Basic"), &pair) == VARVE_NO_MEMORY)
+            return problem_set_status(ret_problem, VARVE_NO_MEMORY);
+        text = find_password(buf_slice(&pair));
+    }
+    if (text.size > 0)
+        *ret_token = token_list_find(tokens, text);
+    buf_deinit(&pair);
+    if (text.size == 0)
         return refuse(ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
-                      "send Authorization: Bearer with a token");
-    *ret_token = token_list_find(tokens, text);
+                      "send Authorization: Bearer with a token, or Basic with it as the password");
     return *ret_token != NULL ? VARVE_OK : access_refuse_token(ret_problem);
 }
 

@@ -7,8 +7,9 @@
  * content coding. The following fields are ignored, because that does not change what a request
  * does, or because RFC 9110 allows it:
  *
- *   If-Modified-Since, If-Range      keys have no dates, and reads return whole values
- *   Range, If-Unmodified-Since       for reads, for the same reasons
+ *   If-Modified-Since                keys have no dates
+ *   If-Unmodified-Since              for reads, for the same reason
+ *   Range, If-Range                  for reads, except under /raw/
  *   If-None-Match                    for reads whose response has no entity tag
  *   Accept-Encoding, -Language, -Charset, TE, Prefer       preferences, which are optional
  *   Upgrade, HTTP2-Settings          the response uses HTTP/1.1

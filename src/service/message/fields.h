@@ -48,6 +48,7 @@ bool header_is_token(struct varve_slice text);
     X(IF_UNMODIFIED_SINCE, "If-Unmodified-Since", false)                                           \
     X(IF, "If", false)                                                                             \
     X(RANGE, "Range", false)                                                                       \
+    X(IF_RANGE, "If-Range", false)                                                                 \
     X(CONTENT_RANGE, "Content-Range", false)                                                       \
     X(CONTENT_ENCODING, "Content-Encoding", false)                                                 \
     X(UPLOAD_COMPLETE, "Upload-Complete", false)                                                   \

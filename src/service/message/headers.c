@@ -8,6 +8,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "json/digits.h"
 
@@ -415,4 +416,52 @@ bool entity_tags_have(const struct entity_tags *tags, uint64_t revision)
     for (size_t at = 0; !has && at < tags->revisions.size; at += sizeof revision)
         has = memcmp(tags->revisions.data + at, &revision, sizeof revision) == 0;
     return has;
+}
+
+/* Consumes digits, if there are any. A number that is too large lies beyond every value. */
+static bool take_position(struct varve_slice *in, size_t *ret_position)
+{
+    const size_t before = in->size;
+    size_t position = 0;
+    for (; in->size > 0 && in->data[0] >= '0' && in->data[0] <= '9'; take(in, 1))
+        position = position >= SIZE_MAX / 10 ? SIZE_MAX : position * 10 + (in->data[0] - '0');
+    if (in->size < before)
+        *ret_position = position;
+    return in->size < before;
+}
+
+static bool if_range_holds(const struct fields *fields, uint64_t revision)
+{
+    const struct header *condition = fields_find(fields, FIELD_IF_RANGE);
+    char tag[ENTITY_TAG_BYTES];
+    entity_tag_format(revision, ENTITY_RAW, tag);
+    return condition == NULL || slice_is(slice_trim(condition->value), tag);
+}
+
+struct byte_range byte_range_choose(const struct fields *fields, uint64_t revision, size_t total)
+{
+    static const char unit[] = "bytes=";
+    const struct byte_range whole = {.kind = BYTES_WHOLE, .size = total, .total = total};
+    const struct header *range = fields_find(fields, FIELD_RANGE);
+    if (range == NULL || fields_next(fields, FIELD_RANGE, range) != NULL ||
+        range->value.size < strlen(unit) ||
+        !header_value_is(varve_slice_of(range->value.data, strlen(unit)), unit) ||
+        !if_range_holds(fields, revision))
+        return whole;
+    struct varve_slice in = slice_trim(slice_skip(range->value, strlen(unit)));
+    size_t first = 0, last = SIZE_MAX;
+    const bool has_first = take_position(&in, &first);
+    if (in.size == 0 || in.data[0] != '-')
+        return whole;
+    take(&in, 1);
+    const bool has_last = take_position(&in, &last);
+    if (in.size > 0 || last < first || (!has_first && (!has_last || (total == 0 && last > 0))))
+        return whole;
+    if (!has_first) /* the last bytes */
+        first = total - min_u64(last, total);
+    if (first >= total)
+        return (struct byte_range){.kind = BYTES_OUTSIDE, .total = total};
+    const size_t end = has_first && last < total ? last + 1 : total;
+    return (struct byte_range){
+        .kind = BYTES_PART, .first = first, .size = end - first, .total = total};
 }

@@ -1,7 +1,7 @@
 /*
  * service/message/headers.h: interprets the header fields that service/message/fields.h has found:
- * framing, Accept, Content-Type, X-Request-Id and entity tags. On any status other than VARVE_OK
- * `ret_problem` is set. Thread safe.
+ * framing, Accept, Content-Type, X-Request-Id, entity tags and Range. On any status other than
+ * VARVE_OK `ret_problem` is set. Thread safe.
  */
 #ifndef SERVICE_MESSAGE_HEADERS_H
 #define SERVICE_MESSAGE_HEADERS_H
@@ -104,5 +104,15 @@ MUST_CHECK enum varve_status entity_tags_add(struct entity_tags *tags, struct va
 
 /* Returns whether one of the tags matches an existing key with this revision. */
 bool entity_tags_have(const struct entity_tags *tags, uint64_t revision);
+
+/* A part of a value (RFC 9110 section 14). */
+struct byte_range {
+    enum { BYTES_WHOLE, BYTES_PART, BYTES_OUTSIDE } kind;
+    size_t first, size, total;
+};
+
+/* Returns what Range and If-Range select of a raw value of `total` bytes. That is the whole value
+ * if Range is missing or malformed, if it has several ranges, or if If-Range is not its ETag. */
+struct byte_range byte_range_choose(const struct fields *fields, uint64_t revision, size_t total);
 
 #endif

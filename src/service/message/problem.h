@@ -36,6 +36,7 @@
     X(NOT_ACCEPTABLE, "not_acceptable", 406, false, 0, "No representation satisfies Accept")       \
     X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
+    X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock does not have this ID")             \
     X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
     X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position is not of this store")      \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \
@@ -50,6 +51,8 @@
       "The body's media type is not supported")                                                    \
     X(UNSUPPORTED_ENCODING, "unsupported_encoding", 415, false, 0,                                 \
       "The body's content coding is not supported")                                                \
+    X(RANGE_NOT_SATISFIABLE, "range_not_satisfiable", 416, false, 0,                               \
+      "The range is outside the value")                                                            \
     X(EXPECTATION_FAILED, "expectation_failed", 417, false, 0, "The expectation is not met")       \
     X(UNKNOWN_HOST, "unknown_host", 421, false, 0, "The request is for another server")            \
     X(HEADER_TOO_LARGE, "header_too_large", 431, true, 0, "The header is too large")               \

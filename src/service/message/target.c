@@ -18,6 +18,7 @@
 
 static const char allow_key[] = "GET, HEAD, PUT, DELETE";
 static const char allow_batch[] = "GET, HEAD, PUT, DELETE, POST";
+static const char allow_raw[] = "GET, HEAD, PUT, DELETE, POST, LOCK, UNLOCK";
 
 enum request_method request_method_parse(const char *text)
 {
@@ -26,7 +27,8 @@ enum request_method request_method_parse(const char *text)
         enum request_method method;
     } methods[] = {
         {"GET", METHOD_GET},       {"HEAD", METHOD_HEAD}, {"PUT", METHOD_PUT},
-        {"DELETE", METHOD_DELETE}, {"POST", METHOD_POST},
+        {"DELETE", METHOD_DELETE}, {"POST", METHOD_POST}, {"LOCK", METHOD_LOCK},
+        {"UNLOCK", METHOD_UNLOCK},
     };
     for (size_t i = 0; i < ARRAY_COUNT(methods); i++) {
         if (strcmp(text, methods[i].text) == 0)
@@ -86,7 +88,7 @@ static enum varve_status refuse_method(struct problem *ret_problem, const char *
 
 static enum varve_status check_key_method(enum request_method method, struct problem *ret_problem)
 {
-    if (method == METHOD_POST || method == METHOD_OTHER)
+    if (method >= METHOD_POST)
         return refuse_method(ret_problem, allow_key);
     return VARVE_OK;
 }
@@ -120,27 +122,51 @@ static enum varve_status parse_query_key(struct target *target, enum request_met
     return check_key(target->key, ret_problem);
 }
 
-/* Parses /kv/<key>. `raw_key` is the text after the slash. */
-static enum varve_status parse_path_key(struct target *target, enum request_method method,
-                                        struct varve_slice raw_key, struct problem *ret_problem)
+/* Decodes the key, which follows `prefix` in the path. */
+static enum varve_status decode_key(struct target *target, const char *prefix,
+                                    struct problem *ret_problem)
 {
-    enum varve_status status = percent_decode(raw_key, false, &target->decoded, &target->key);
+    enum varve_status status = percent_decode(slice_skip(target->path, strlen(prefix)), false,
+                                              &target->decoded, &target->key);
     if (status == VARVE_INVALID)
         return problem_set(ret_problem, PROBLEM_INVALID_KEY,
                            "the path has an invalid percent escape");
+    return status == VARVE_OK ? check_key(target->key, ret_problem)
+                              : problem_set_status(ret_problem, status);
+}
+
+/* Parses /kv/<key>. */
+static enum varve_status parse_path_key(struct target *target, enum request_method method,
+                                        struct problem *ret_problem)
+{
+    enum varve_status status = decode_key(target, "/kv/", ret_problem);
     if (status != VARVE_OK)
-        return problem_set_status(ret_problem, status);
+        return status;
     if (slice_is(target->key, "range") && (method == METHOD_GET || method == METHOD_HEAD)) {
         target->kind = TARGET_RANGE;
         return VARVE_OK;
     }
     if (slice_is(target->key, "batch")) {
         target->kind = method == METHOD_POST ? TARGET_BATCH : TARGET_KEY;
-        return method == METHOD_OTHER ? refuse_method(ret_problem, allow_batch) : VARVE_OK;
+        return method > METHOD_POST ? refuse_method(ret_problem, allow_batch) : VARVE_OK;
     }
     target->kind = TARGET_KEY;
-    status = check_key(target->key, ret_problem);
-    return status != VARVE_OK ? status : check_key_method(method, ret_problem);
+    return check_key_method(method, ret_problem);
+}
+
+static enum varve_status parse_params(struct query *query, struct varve_slice raw,
+                                      const char *const *only, struct problem *ret_problem);
+
+/* Parses /raw/<key>. Its clients add parameters of their own, in any number and form. */
+static enum varve_status parse_raw(struct target *target, enum request_method method,
+                                   struct varve_slice query, struct problem *ret_problem)
+{
+    static const char *const names[] = {"ttl", "ttl_ms", "sync", "wait", "consistency", "ID", NULL};
+    target->kind = TARGET_RAW;
+    enum varve_status status = decode_key(target, "/raw/", ret_problem);
+    if (status == VARVE_OK && method == METHOD_OTHER)
+        return refuse_method(ret_problem, allow_raw);
+    return status == VARVE_OK ? parse_params(&target->query, query, names, ret_problem) : status;
 }
 
 enum varve_status target_parse(struct target *target, enum request_method method,
@@ -159,6 +185,8 @@ enum varve_status target_parse(struct target *target, enum request_method method
     }
     if (target->path.size == 0)
         target->path = varve_slice_str("/");
+    if (slice_begins(target->path, varve_slice_str("/raw/")))
+        return parse_raw(target, method, query, ret_problem);
 
     enum varve_status status = query_parse(&target->query, query, ret_problem);
     if (status != VARVE_OK)
@@ -167,8 +195,8 @@ enum varve_status target_parse(struct target *target, enum request_method method
         target->kind = TARGET_RANGE;
     else if (slice_is(target->path, "/kv"))
         return parse_query_key(target, method, ret_problem);
-    if (target->path.size >= 4 && memcmp(target->path.data, "/kv/", 4) == 0)
-        return parse_path_key(target, method, slice_skip(target->path, 4), ret_problem);
+    if (slice_begins(target->path, varve_slice_str("/kv/")))
+        return parse_path_key(target, method, ret_problem);
     return VARVE_OK;
 }
 
@@ -292,8 +320,16 @@ static enum varve_status add_param(struct query *query, struct varve_slice text,
     return VARVE_OK;
 }
 
-enum varve_status query_parse(struct query *query, struct varve_slice raw,
-                              struct problem *ret_problem)
+static bool is_among(struct varve_slice name, const char *const *names)
+{
+    while (*names != NULL && !slice_is(name, *names))
+        names++;
+    return *names != NULL;
+}
+
+/* Skips the parameters that `only` does not list, unless it is NULL. */
+static enum varve_status parse_params(struct query *query, struct varve_slice raw,
+                                      const char *const *only, struct problem *ret_problem)
 {
     if (raw.size == 0)
         return VARVE_OK;
@@ -306,12 +342,20 @@ enum varve_status query_parse(struct query *query, struct varve_slice raw,
     while (rest.size > 0 && status == VARVE_OK) {
         const uint8_t *ampersand = memchr(rest.data, '&', rest.size);
         size_t size = ampersand != NULL ? (size_t)(ampersand - rest.data) : rest.size;
-        if (size > 0)
+        const uint8_t *equals = only != NULL ? memchr(rest.data, '=', size) : NULL;
+        size_t name_size = equals != NULL ? (size_t)(equals - rest.data) : size;
+        if (size > 0 && (only == NULL || is_among(varve_slice_of(rest.data, name_size), only)))
             status = add_param(query, varve_slice_of(rest.data, size), ret_problem);
         size_t taken = ampersand != NULL ? size + 1 : size;
         rest = varve_slice_of(rest.data + taken, rest.size - taken);
     }
     return status;
+}
+
+enum varve_status query_parse(struct query *query, struct varve_slice raw,
+                              struct problem *ret_problem)
+{
+    return parse_params(query, raw, NULL, ret_problem);
 }
 
 static enum varve_status refuse_unknown(struct varve_slice name, const char *const *names,
@@ -332,10 +376,7 @@ enum varve_status query_check_known(const struct query *query, const char *const
 {
     for (size_t i = 0; i < query->count; i++) {
         struct varve_slice name = query->params[i].name;
-        const char *const *known = names;
-        while (*known != NULL && !slice_is(name, *known))
-            known++;
-        if (*known == NULL)
+        if (!is_among(name, names))
             return refuse_unknown(name, names, ret_problem);
     }
     return VARVE_OK;

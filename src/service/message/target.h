@@ -1,8 +1,8 @@
 /*
  * service/message/target.h: parses a raw request target: its path and its query. The key in a path
- * under /kv/ is decoded exactly once; '.', '..' and '//' in it have no special meaning. Decoded
- * parameters are in one buffer that is never reallocated; text without escapes is borrowed from the
- * raw query. On any status other than VARVE_OK `ret_problem` is set. Not thread safe.
+ * under /kv/ or /raw/ is decoded exactly once; '.', '..' and '//' in it have no special meaning.
+ * Decoded parameters are in one buffer that is never reallocated; text without escapes is borrowed
+ * from the raw query. On any status other than VARVE_OK `ret_problem` is set. Not thread safe.
  */
 #ifndef SERVICE_MESSAGE_TARGET_H
 #define SERVICE_MESSAGE_TARGET_H
@@ -109,8 +109,9 @@ MUST_CHECK enum varve_status query_get_bound(struct query *query, const char *na
 enum request_method request_method_parse(const char *text); /* case-sensitive */
 
 enum target_kind {
-    TARGET_OTHER, /* not under /kv; see `path` */
+    TARGET_OTHER, /* neither under /kv nor /raw/; see `path` */
     TARGET_KEY,
+    TARGET_RAW,   /* /raw/<key>; `query` has only the parameters that mean something there */
     TARGET_RANGE, /* GET|HEAD /kv/range, or DELETE /kv with bounds */
     TARGET_BATCH, /* POST /kv/batch */
 };
@@ -118,7 +119,7 @@ enum target_kind {
 struct target {
     enum target_kind kind;
     struct varve_slice path; /* as sent, without the query */
-    struct varve_slice key;  /* TARGET_KEY: 1 to VARVE_KEY_BYTES_MAX bytes */
+    struct varve_slice key;  /* TARGET_KEY, TARGET_RAW: 1 to VARVE_KEY_BYTES_MAX bytes */
     struct query query;      /* including `key` and `key64` */
     bool key_from_query;     /* the path is /kv */
     struct buf decoded;      /* owned */

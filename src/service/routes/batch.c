@@ -24,9 +24,8 @@
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     bool is_parsed, writes, reads, checks;
-    unsigned conflicts; /* commits that failed because of reads only */
-    bool has_begun;     /* this attempt has its snapshot and its checks */
-    size_t done;        /* operations executed in this attempt */
+    bool has_begun; /* this attempt has its snapshot and its checks */
+    size_t done;    /* operations executed in this attempt */
 };
 
 static void free_batch(void *state)
@@ -228,18 +227,10 @@ static enum exchange_step handle_conflict(struct exchange *exchange)
     struct batch *batch = exchange->state;
     if (report_checks(exchange))
         return exchange_refuse(exchange);
-    if (++batch->conflicts == LIMIT_BATCH_ATTEMPTS) {
-        (void)problem_set(
-            &exchange->problem, PROBLEM_BUSY,
-            "too many concurrent changes to the keys read by the batch; nothing was applied");
-        return exchange_refuse(exchange);
-    }
     batch->has_begun = false;
     batch->done = 0;
-    exchange->work.read_bytes = 0;
-    transaction_clear(&exchange->transaction, SIZE_MAX);
     json_results_deinit(&exchange->results);
-    return exchange_execute(exchange, execute, commit);
+    return exchange_execute_anew(exchange, false, commit);
 }
 
 static enum exchange_step finish_batch(struct exchange *exchange, enum varve_status status)
@@ -260,7 +251,7 @@ static enum exchange_step commit(struct exchange *exchange, enum varve_status st
         return handle_conflict(exchange);
     if (status != VARVE_OK)
         return give_up(exchange);
-    exchange->wait.write.tries = batch->reads ? batch->conflicts + 1 : 0;
+    exchange->wait.write.tries = batch->reads ? exchange->conflicts + 1 : 0;
     return batch->writes ? exchange_commit(exchange, finish_batch)
                          : respond(exchange, exchange->transaction.revision);
 }

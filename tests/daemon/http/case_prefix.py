@@ -102,7 +102,7 @@ class Routes(PrefixCase):
                 if path in KNOW_NO_KEYS:
                     self.assertEqual(self.request(method.upper(), path, None, APP).status, 200)
                     continue
-                targets = [] if path.startswith("/kv") and "key" in names else [path]
+                targets = [] if path.startswith(("/kv", "/raw")) and "key" in names else [path]
                 for key in OUTSIDE + [ABSENT] if "key" in names else []:
                     targets += ([path.replace("{key}", key)] if "{key}" in path else
                                 [path + "?key=" + key, path + "?key64=" + url64(key.encode())])
@@ -120,6 +120,8 @@ class Routes(PrefixCase):
         for key in ("z", ABSENT):
             self.denied("POST", "/set", {"key": key, "value": ""})
             self.denied("GET", "/get?key=" + key)
+            for method in ("LOCK", "UNLOCK", "POST"):
+                self.denied(method, "/raw/%s?ID=a" % key, b"")
             for field in ("If-Match", "If-None-Match"):
                 for method in ("GET", "DELETE"):
                     self.denied(method, "/kv/" + key, None, [(field, "*")])

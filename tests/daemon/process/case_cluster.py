@@ -5,6 +5,7 @@ import os
 import signal
 import unittest
 
+from case_raw import count_under_lock
 from cluster import Etcd, Node
 from harness import budget_choose, make_request, run_varved
 from resp import ReplyError
@@ -18,10 +19,11 @@ CHECK = {"op": "check", "key": "absent", "revision": 0}
 STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
                ("GET", "/kv/k", None, [("If-None-Match", "*")]), ("GET", "/kv/range", None, []),
                ("GET", "/kv/range", None, NDJSON), ("POST", "/kv/batch", {"ops": [GET]}, []),
-               ("POST", "/kv/batch", {"ops": [CHECK]}, []),
+               ("POST", "/kv/batch", {"ops": [CHECK]}, []), ("GET", "/raw/k", None, []),
                ("POST", "/kv/batch", {"ops": [GET] * 9000}, [])]
 READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
-                       ("GET", "/changes?wait=0", None, []),
+                       ("GET", "/changes?wait=0", None, []), ("UNLOCK", "/raw/k", None, []),
+                       ("POST", "/raw/k?ID=a", b"", []),
                        ("POST", "/admin/cluster/checkpoint", None, [])]
 READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
                     "randomkey", "watch k"]
@@ -100,6 +102,9 @@ class Three(ClusterCase):
         self.assertEqual([node.request("PUT", "/kv/guarded", b"", RAW + tag).status
                           for node in (self.b, self.a)], [200, 412])
         self.assertIsNone(conn.pipeline([["multi"], ["del", "guarded"], ["exec"]])[-1])
+
+    def test_a_lock_holds_across_nodes(self):
+        self.assertEqual(count_under_lock(self.nodes, "/raw/locked", 3), 9)
 
     def test_a_counter_is_exact(self):
         count = budget_choose(10, 30, 1000)
