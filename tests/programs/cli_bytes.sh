@@ -12,5 +12,5 @@ install_packages tmux || fail "no tmux"
 prepare
 export KEYS="${1:-1000000}" VARVE="$build/src/programs/varve"
 TMPDIR=$work PYTHONPATH=$test_modules python3 -B -m unittest -v cli_bytes \
-    case_client.Outcomes.test_exit_codes case_client.Outcomes.test_retries || fail "see above"
+    case_cli.Outcomes.test_exit_codes case_cli.Outcomes.test_retries || fail "see above"
 shown "$KEYS keys there and back, values of 0 to 16 MiB, exit codes 0 to 7, a terminal"

@@ -367,8 +367,9 @@ static enum varve_status refuse_unknown(struct varve_slice name, const char *con
         size += (size_t)snprintf(allowed + size, sizeof allowed - size, "%s%s", i > 0 ? ", " : "",
                                  names[i]);
     return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                       "the query parameter \"%.*s\" is unknown; allowed: %s", shown(name),
-                       (const char *)name.data, allowed);
+                       "the query parameter \"%.*s\" is unknown; allowed: %s%s", shown(name),
+                       (const char *)name.data, allowed,
+                       slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "");
 }
 
 enum varve_status query_check_known(const struct query *query, const char *const *names,

@@ -216,6 +216,11 @@ class PutJson(Case):
         for text in ("{", "{]", "01", "nul", '{"a":1,"a":2}', "'a'"):
             self.refused("PUT", self.target(), 400, '{"value":%s,"encoding":"json"}' % text, JSON)
 
+    def test_plain_value_is_pointed_to_its_path(self):
+        for query in ("", "?raw"):
+            problem = self.refused("PUT", self.target() + query, 400, b"hello")
+            self.assertIn("/raw/KEY", problem["detail"])
+
     def test_text_as_fetch_sends_it(self):
         """Text is stored as it is, even if it looks like JSON. A batch needs its own media type."""
         text = [("Content-Type", "text/plain;charset=UTF-8")]
