@@ -18,7 +18,7 @@ info:
     1 to 128 printable characters, or a new one. HEAD works wherever GET does and returns the same
     header fields. Only `Content-Length` is left out where it is known only once the body is made:
     for counts, streams, and text (`encoding=utf8`) over 10 KB. The connection closes then. No response is
-    a redirect.
+    a redirect. All have `X-Content-Type-Options: nosniff`, so that no browser runs a value.
 
     **Errors.** Every error of a handler is a problem document (RFC 9457) with a stable `code`. A
     method that a path does not support is a 405 (`method_not_allowed`) with `Allow`, an unknown
@@ -50,7 +50,7 @@ info:
     handles preflight requests and sends the CORS header fields. A request for an unknown host is a
     421 (`unknown_host`). Without tokens the known hosts are localhost, loopback addresses and those
     in the setting `server_names`; clients that are not browsers may also use names without a dot.
-    `/health` also accepts any address.
+    `/health` and `/ui` also accept any address. A link on any site may open `/ui` as a whole page.
 
     **The HTTP layer.** Requests that are refused before they reach a handler get at most a short
     text, without a media type and without `X-Request-Id`, and the connection closes:
@@ -71,11 +71,12 @@ info:
     KiB that is read too slowly is cut off, and sooner while other responses wait for memory (503,
     `busy`).
 
-    **Access.** With a token file every request except those for `/health` needs a token (RFC 6750),
-    even if it is malformed or its path unknown. Tokens have scopes: `read` for gets, scans, `/stats`
-    and `/metrics`, `write` for PUT, DELETE and batches that write, `admin` for `/admin`. A batch
-    that gets keys, or only checks them, needs `read`. `/version` and `/openapi.json` accept any
-    valid token. Without a token file everyone has access. A token is also taken as the password of
+    **Access.** With a token file every request except those for `/health` and `/ui` needs a token
+    (RFC 6750), even if it is malformed or its path unknown. Tokens have scopes:
+    `read` for gets, scans, `/stats` and `/metrics`, `write` for PUT, DELETE and batches that write,
+    `admin` for `/admin`. A batch that gets keys, or only checks them, needs `read`. `/token`,
+    `/version` and `/openapi.json` accept any valid token.
+    Without a token file everyone has access. A token is also taken as the password of
     `Authorization: Basic`, with any user, but no 401 offers Basic. Responses to requests with a token
     are `Cache-Control: private`, or `no-store`.
 
@@ -139,7 +140,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
-            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Vary: {$ref: '#/components/headers/Vary'}
           content:
@@ -189,7 +189,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
-            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
             Vary: {$ref: '#/components/headers/Vary'}
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -401,7 +400,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
-            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Accept-Ranges: {required: true, schema: {type: string, const: bytes}}
           content: &rawContent
@@ -414,7 +412,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
-            X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Content-Range: {required: true, schema: {type: string, pattern: '^bytes \d+-\d+/\d+$'}}
           content: *rawContent
@@ -1160,6 +1157,88 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503': {$ref: '#/components/responses/TooManyConnections'}
+  /token:
+    get:
+      tags: [service]
+      operationId: token
+      summary: What the request's token allows
+      description: Without a token file the name is empty, and all scopes are listed.
+      parameters: *plainParameters
+      responses:
+        '200':
+          description: The token.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Token'}
+              example: {name: shop, scopes: [read, write], prefix64: c2hvcC8}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/TooManyConnections'}
+  /ui:
+    get:
+      tags: [service]
+      operationId: console
+      security: []
+      summary: The console, for browsers
+      description: Also at `/ui/`. It is a client of this interface, without rights of its own.
+      parameters: *plainParameters
+      responses:
+        '200':
+          description: Its page.
+          headers: &consoleHeaders
+            ETag:
+              description: The same for all files of a build.
+              schema: {type: string, pattern: '^"[0-9]+"$'}
+            Cache-Control: {schema: {type: string, const: no-cache}}
+            Content-Security-Policy: {schema: {type: string}}
+            Referrer-Policy: {schema: {type: string, const: no-referrer}}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            text/html: {schema: {type: string}, example: '<!doctype html>'}
+        '304': &consoleNotModified
+          description: If-None-Match names the current ETag.
+          headers: *consoleHeaders
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NoConsole'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/TooManyConnections'}
+  /ui/{file}:
+    get:
+      tags: [service]
+      operationId: consoleFile
+      security: []
+      summary: A file of the console
+      description: The files hold no data. Their names may change with any version.
+      parameters:
+        - name: file
+          in: path
+          required: true
+          description: As the page names it.
+          schema: {type: string}
+          example: app.js
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The file.
+          headers: *consoleHeaders
+          content:
+            text/javascript: {schema: {type: string}, example: 'import "./api.js";'}
+            text/css: {schema: {type: string}, example: 'body { margin: 0; }'}
+            image/svg+xml: {schema: {type: string}, example: '<svg/>'}
+        '304': *consoleNotModified
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NoConsole'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/TooManyConnections'}
   /admin/flush:
     post:
       tags: [admin]
@@ -1567,9 +1646,6 @@ components:
     RetryAfter:
       description: Seconds. Only where trying again may help.
       schema: {type: integer, minimum: 1}
-    Nosniff:
-      description: With the bytes themselves.
-      schema: {type: string, const: nosniff}
     Sandbox:
       description: With the bytes themselves, so that no browser runs them.
       schema: {type: string, const: sandbox}
@@ -1987,6 +2063,16 @@ components:
           minimum: 0
           description: The keys between the bounds whose older values go too.
       additionalProperties: false
+    Token:
+      type: object
+      required: [name, scopes, prefix64]
+      properties:
+        name: {type: string, description: As in the token file and the log.}
+        scopes: {type: array, items: {enum: [read, write, admin]}}
+        prefix64:
+          $ref: '#/components/schemas/Base64UrlOrEmpty'
+          description: The token opens only keys that begin with it; empty for all keys.
+      additionalProperties: false
     Version:
       type: object
       required: [name, version, format_version, build]
@@ -2233,7 +2319,6 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         X-Varve-Revision: {$ref: '#/components/headers/Revision'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
-        X-Content-Type-Options: {$ref: '#/components/headers/Nosniff'}
         Vary: {$ref: '#/components/headers/Vary'}
     BadRequest:
       description: The request is malformed. Only bad_framing closes.
@@ -2449,6 +2534,22 @@ components:
                 detail: no folder for backups is configured (backup_dir)
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_backup_dir
+    NoConsole:
+      description: The setting `console` is false, or there is no such file.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            no_such_path:
+              value:
+                type: /errors/no-such-path
+                title: There is no such path
+                status: 404
+                detail: the setting console is false
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: no_such_path
     NotInCluster:
       description: The server is a single node, or there is no such node, checkpoint or file.
       headers:

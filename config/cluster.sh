@@ -128,7 +128,8 @@ start_node c 3
 wait_until_ready
 
 cat <<END
-The cluster is ready; Ctrl-C ends it. In another terminal, write on one node and read on another:
+The cluster is ready; Ctrl-C ends it. The console shows its nodes: http://127.0.0.1:7073/ui
+In another terminal, write on one node and read on another:
   curl -X PUT http://127.0.0.1:7071/kv/hello -d '{"value":"world","encoding":"utf8"}'
   curl 'http://127.0.0.1:7072/kv/hello?raw'
 Kill a node and its etcd, as if their machine were lost. The others go on:

@@ -30,5 +30,6 @@ if [ -n "$address" ]; then
     echo "To try it, in another terminal:"
     echo "  curl -X PUT http://$address/kv/hello -d '{\"value\":\"world\",\"encoding\":\"utf8\"}'"
     echo "  curl 'http://$address/kv/hello?raw'"
+    echo "The console, in a browser: http://$address/ui"
 fi
 exec build/src/programs/varved "$@"

@@ -71,6 +71,7 @@ class Collection(unittest.TestCase):
             if path.startswith("/kv/") and (method, path) not in documented:
                 path = "/kv/{key}"
             path = re.sub(r"^/raw/.+", "/raw/{key}", path)
+            path = re.sub(r"^/ui/.+", "/ui/{file}", path)
             path = re.sub(r"/nodes/.+", "/nodes/{name}", path)
             path = re.sub(r"/checkpoint/.+", "/checkpoint/{id}/{file}", path)
             return method, path

@@ -19,8 +19,7 @@ from harness import Case, Response, make_request, parse_head
 PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line
 # Response fields that may only occur where they are documented.
-OWN_FIELDS = ("ETag", "X-Varve-Revision", "Retry-After", "WWW-Authenticate", "Allow",
-              "X-Content-Type-Options")
+OWN_FIELDS = ("ETag", "X-Varve-Revision", "Retry-After", "WWW-Authenticate", "Allow")
 GOOD = {200, 202, 204, 304, 412}  # statuses of valid requests, whose conditions may be false
 
 # Documented responses that no request here causes, with the reason.
@@ -52,6 +51,7 @@ class Checker:
 
     def check_fields(self, answer, response):
         documented = response.get("headers", {})
+        self.case.assertEqual(answer.header("X-Content-Type-Options"), "nosniff", answer)
         for name, field in documented.items():
             field = self.api.resolve(field)
             text = answer.header(name)
@@ -289,6 +289,9 @@ class Documented(RequestCase):
         query = [(name, "absent" if name == "key" else value) for name, value in plain.query]
         return self.send(operation, plain._replace(path=path, query=query))
 
+    def turned_off(self, operation):
+        return self.send(operation, self.plain(operation), self.world(worlds.without_console))
+
     def not_acceptable(self, operation):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))
 
@@ -366,7 +369,8 @@ class Documented(RequestCase):
         413: too_large, 414: target_too_long, 415: unsupported_media_type, 431: header_too_large,
         410: gone, 500: failed, 503: unavailable, 507: no_space, 206: partial, 416: outside,
     }
-    by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch}
+    by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch,
+                    ("console", 404): turned_off}
 
     def provoke(self, operation, status):
         how = self.by_operation.get((operation.id, status))

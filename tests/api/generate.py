@@ -37,7 +37,8 @@ class Request(NamedTuple):
 
     def target(self, template):
         for name, value in self.path.items():
-            template = template.replace("{%s}" % name, percent(value.encode()))
+            text = value if name == "file" else percent(value.encode())
+            template = template.replace("{%s}" % name, text)
         pairs = [quote(name) + ("" if value is None else "=" + quote(value, safe=""))
                  for name, value in self.query]
         return template + ("?" + "&".join(pairs) if pairs else "")

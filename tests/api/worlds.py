@@ -32,6 +32,10 @@ def ordinary():
     return give_backup_dir(Daemon()).start()
 
 
+def without_console():
+    return Daemon(["--console=false"]).start()
+
+
 def guarded():
     """A daemon with the tokens READER and OPERATOR. OPERATOR has no read access."""
     daemon = Daemon()

@@ -38,8 +38,8 @@ if is_variable('varved_exe')
   http_long = ['limits', 'process', 'protocol', 'scan', 'tls', 'wire', 'batch-largest', 'load',
     'linear', 'faults', 'values']
   foreach name : http_concurrent + ['batch-largest', 'range', 'protocol', 'limits', 'checker',
-      'browser', 'fields', 'flags', 'reads', 'refusals', 'wire', 'keys', 'values', 'conditional',
-      'expiry', 'delete_range', 'access', 'prefix', 'backup', 'tls', 'full_disk']
+      'browser', 'ui', 'fields', 'flags', 'reads', 'refusals', 'wire', 'keys', 'values',
+      'conditional', 'expiry', 'delete_range', 'access', 'prefix', 'backup', 'tls', 'full_disk']
     test('daemon-' + name, import('python').find_installation('python3'),
       args: [contract_py] + http_parts.get(name, [name]),
       depends: [varved_exe, varve_tool_exe, counters_exe, lockstep_exe, faults_module],

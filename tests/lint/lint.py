@@ -120,7 +120,7 @@ WORDS = [
 
 SOURCE_FOLDERS = ['include', 'src', 'tests']
 WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd']
-TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua')
+TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua', '.js', '.css', '.html')
 
 C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
 SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')

@@ -67,6 +67,8 @@ enum request_method {
     X(METRICS, "/metrics")                                                                         \
     X(VERSION, "/version")                                                                         \
     X(OPENAPI, "/openapi.json")                                                                    \
+    X(TOKEN, "/token")                                                                             \
+    X(CONSOLE, "/ui")                                                                              \
     X(CLUSTER, "/cluster")                                                                         \
     X(ADMIN, "/admin")                                                                             \
     X(OTHER, "other")

@@ -53,6 +53,10 @@ enum {
 
 #define RESPONSE_LENGTH_UNKNOWN SIZE_MAX
 
+struct response_field {
+    const char *name, *value;
+};
+
 /* A response. A zeroed one is empty. */
 struct response {
     unsigned status;          /* 0: not set yet */
@@ -67,11 +71,11 @@ struct response {
     bool has_tag; /* send an ETag, built from tag_form and either revision or page_hash */
     enum entity_form tag_form;
     uint64_t page_hash;
-    bool nosniff;
     bool is_stored;         /* the body is a value as it is, which no browser may run */
     bool streams;           /* the body is produced while it is sent */
     bool is_live;           /* a proxy must neither keep it nor hold it back */
     unsigned retry_after_s; /* 0: none */
+    const struct response_field *fields; /* static, up to one without a name; may be NULL */
 };
 
 static inline struct varve_slice response_bytes(const struct response *response)

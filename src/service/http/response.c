@@ -20,6 +20,15 @@ static bool add_header(struct MHD_Response *out, const char *name, const char *v
     return MHD_add_response_header(out, name, value) == MHD_YES;
 }
 
+static bool add_fields(struct MHD_Response *out, const struct response_field *field)
+{
+    for (; field != NULL && field->name != NULL; field++) {
+        if (!add_header(out, field->name, field->value))
+            return false;
+    }
+    return true;
+}
+
 static bool add_revision_headers(struct MHD_Response *out, const struct response *response)
 {
     if (response->has_tag) {
@@ -91,6 +100,7 @@ static bool add_stored_headers(struct MHD_Response *out, const struct exchange *
             add_header(out, "Accept-Ranges", "bytes"));
 }
 
+/* With nosniff no browser runs a response as a script, or shows it as a page beside the console. */
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
@@ -101,7 +111,8 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
            (response->content_type == NULL ||
             add_header(out, "Content-Type", response->content_type)) &&
            (!response->has_revision || add_revision_headers(out, response)) &&
-           (!response->nosniff || add_header(out, "X-Content-Type-Options", "nosniff")) &&
+           add_header(out, "X-Content-Type-Options", "nosniff") &&
+           add_fields(out, response->fields) &&
            (!response->is_live || (add_header(out, "Cache-Control", "no-store") &&
                                    add_header(out, "X-Accel-Buffering", "no"))) &&
            (response->is_live || exchange->access.name[0] == '\0' ||
@@ -250,7 +261,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->content_type = PROBLEM_CONTENT_TYPE;
     response->has_revision = false;
     response->has_tag = false;
-    response->nosniff = false;
+    response->fields = NULL;
     response->is_length_only = false;
     response->is_stored = false;
     if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE)

@@ -212,6 +212,10 @@ static enum varve_status check_origin(const struct browser_request *request,
                                "the setting cors_origins does not list the origin \"%.*s\"",
                                shown(origin), (const char *)origin.data);
     }
+    if (request->may_be_linked &&
+        header_value_is(field_value(request, FIELD_SEC_FETCH_MODE), "navigate") &&
+        header_value_is(field_value(request, FIELD_SEC_FETCH_DEST), "document"))
+        return VARVE_OK;
     if (header_value_is(site, "cross-site") || header_value_is(site, "same-site"))
         return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
                            "the request comes from a web page of another origin; to allow it, add "

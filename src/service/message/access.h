@@ -45,6 +45,7 @@ struct browser_request {
     const struct service_config *config;
     bool has_tokens;      /* a token file is configured */
     bool is_open;         /* the path needs no token, such as /health */
+    bool may_be_linked;   /* another site may open it as a whole page, but not in a frame */
     bool is_local_socket; /* a Unix socket, which browsers cannot connect to */
 };
 

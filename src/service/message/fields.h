@@ -38,6 +38,8 @@ bool header_is_token(struct varve_slice text);
     X(X_REQUEST_ID, "X-Request-Id", false)                                                         \
     X(ORIGIN, "Origin", true)                                                                      \
     X(SEC_FETCH_SITE, "Sec-Fetch-Site", true)                                                      \
+    X(SEC_FETCH_MODE, "Sec-Fetch-Mode", true)                                                      \
+    X(SEC_FETCH_DEST, "Sec-Fetch-Dest", true)                                                      \
     X(ACCEPT_ENCODING, "Accept-Encoding", false)                                                   \
     X(ACCEPT_LANGUAGE, "Accept-Language", false)                                                   \
     X(REQUEST_METHOD, "Access-Control-Request-Method", true)                                       \

@@ -85,6 +85,7 @@ class Scopes(AccessCase):
         ("DELETE", "/admin/cluster/nodes/a", None, {"admin"}),
         ("POST", "/admin/cluster/checkpoint", None, {"admin"}),
         ("GET", "/admin/cluster/checkpoint/a/CURRENT", None, {"admin"}),
+        ("GET", "/token", None, {"read", "write", "admin"}),
         ("GET", "/version", None, {"read", "write", "admin"}),
         ("GET", "/openapi.json", None, {"read", "write", "admin"}),
         ("GET", "/nowhere", None, {"read", "write", "admin"}),
@@ -108,13 +109,13 @@ class Scopes(AccessCase):
                         self.assertIn('error="insufficient_scope"',
                                       answer.header("WWW-Authenticate"))
 
-    def test_only_health_needs_no_token(self):
+    def test_only_health_and_console_need_no_token(self):
         for method, target, body, _ in self.requests:
             if method != "HEAD":
                 with self.subTest(request=method + " " + target):
                     self.assert_refused(self.request(None, method, target, body), 401,
                                         "unauthorized", REALM)
-        for target in ("/health", "/health/ready", "/health/live"):
+        for target in ("/health", "/health/ready", "/health/live", "/ui", "/ui/", "/ui/app.js"):
             for headers in ((), [("Authorization", "Bearer nonsense")]):
                 self.assertEqual(self.daemon.request("GET", target, headers=headers).status, 200)
 

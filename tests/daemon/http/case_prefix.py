@@ -20,7 +20,8 @@ APP, ROOT = ([("Authorization", "Bearer " + name)] for name in ("app", "root"))
 NDJSON = [("Accept", "application/x-ndjson")]
 RANGES = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0", "start=app&end=app0",
           "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0"]
-KNOW_NO_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json"}
+KNOW_NO_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json",
+                "/token", "/ui", "/ui/{file}"}
 
 
 def crc32c(data):
@@ -100,7 +101,8 @@ class Routes(PrefixCase):
                          for each in
                          item.get("parameters", []) + item[method].get("parameters", [])}
                 if path in KNOW_NO_KEYS:
-                    self.assertEqual(self.request(method.upper(), path, None, APP).status, 200)
+                    target = path.replace("{file}", "app.js")
+                    self.assertEqual(self.request(method.upper(), target, None, APP).status, 200)
                     continue
                 targets = [] if path.startswith(("/kv", "/raw")) and "key" in names else [path]
                 for key in OUTSIDE + [ABSENT] if "key" in names else []:

@@ -1,0 +1,62 @@
+// Requests to the public API. The token lives only here: no cookie, storage or address has it.
+
+import {from64, to64, toBytes} from "./text.js";
+
+const BASE = new URL("..", import.meta.url);
+
+// What the token allows, and in a sharded store the group whose keys this node lists.
+export const session = {name: "", scopes: [], prefix: "", group: undefined};
+export const may = (scope) => session.scopes.includes(scope);
+
+let token = "";
+let clockLead = 0;
+
+// Unix seconds by the server's clock.
+export const now = () => (Date.now() + clockLead) / 1000;
+
+// Revisions stay text, because they can exceed what a number holds.
+export const parse = (text) => JSON.parse(text.replace(/"revision":(\d+)/g, '"revision":"$1"'));
+
+// A member such as "key", which comes as text or as "key64".
+export const bytesOf = (item, name) =>
+  name in item ? toBytes(item[name]) : from64(item[name + "64"] ?? "");
+
+// Throws an Error with the members of the problem document. Nothing is ever sent again.
+export async function request(path, query = {}, {headers, ...options} = {}) {
+  const url = new URL(path, BASE);
+  for (const [name, value] of Object.entries(query)) {
+    if (value) url.searchParams.set(name, name.endsWith("64") ? to64(value) : value);
+  }
+  if (token) headers = {...headers, Authorization: `Bearer ${token}`};
+  // Without a referrer some browsers send "Origin: null", which the server refuses.
+  options = {...options, headers, cache: "no-store", referrerPolicy: "same-origin"};
+  const response = await fetch(url, options).catch((error) => {
+    if (error.name === "AbortError") throw error;
+    const doubt = options.method ? " The write may or may not have happened." : "";
+    throw new Error("The server does not respond." + doubt);
+  });
+  const lead = Date.parse(response.headers.get("Date")) - Date.now();
+  clockLead = Math.abs(lead) > 5000 ? lead : 0;
+  if (response.ok) return response;
+  const problem = await response.json().catch(() => ({}));
+  const message = problem.title ? `${problem.title}: ${problem.detail}` : `HTTP ${response.status}`;
+  throw Object.assign(new Error(message), problem, {status: response.status, body: problem});
+}
+
+export const json = async (response) => parse(await (await response).text());
+
+// Reads a range or the feed. In a sharded store these cover one group: that of this node.
+export async function readRange(path, query, signal) {
+  const read = () => request(path, {...query, group: session.group}, {signal});
+  return read().catch(async (error) => {
+    if (error.code !== "needs_group") throw error;
+    session.group = error.group ?? (await json(request("cluster", {}, {signal}))).cluster;
+    return read();
+  });
+}
+
+export async function signIn(text) {
+  token = toBytes(text.trim());
+  const {name, scopes, prefix64} = await json(request("token"));
+  Object.assign(session, {name, scopes, prefix: from64(prefix64)});
+}

@@ -1,0 +1,64 @@
+// Shows the screen that the fragment names. Leaving a screen aborts its signal.
+
+import {may, session, signIn} from "./api.js";
+import {showKeys} from "./keys.js";
+import {showLive} from "./live.js";
+import {$, action, address, ask, button, el, empty, fill, readAddress, report} from "./page.js";
+import {showStatus} from "./status.js";
+import {showNew, showValue} from "./value.js";
+
+const SCREENS = new Map([
+  ["status", {title: "Status", show: showStatus}],
+  ["keys", {title: "Keys", show: showKeys, scope: "read"}],
+  ["value", {title: "Value", show: showValue, scope: "read", tab: "keys"}],
+  ["new", {title: "New key", show: showNew, scope: "write", tab: "keys"}],
+  ["live", {title: "Live", show: showLive, scope: "read"}],
+]);
+
+const main = $("main");
+let visit = new AbortController();
+
+const offers = (name) => SCREENS.has(name) && [undefined, ...session.scopes].includes(
+  SCREENS.get(name).scope);
+
+async function navigate() {
+  if (!session.scopes.length) return;
+  visit.abort();
+  visit = new AbortController();
+  let [name, view] = readAddress();
+  if (!offers(name)) name = session.prefix && may("read") ? "keys" : "status";
+  const {title, show, tab} = SCREENS.get(name);
+  const tabs = (may("read") ? ["status", "keys", "live"] : ["status", "new"]).filter(offers);
+  fill($("nav"), tabs.map((to) => el("a",
+    {href: address(to), ariaCurrent: to === name || to === tab ? "page" : null},
+    SCREENS.get(to).title)));
+  document.title = `${title} · varve at ${location.host}`;
+  $("#problem").hidden = true;
+  $("dialog").close();
+  fill(main);
+  main.focus({preventScroll: true});
+  scrollTo(0, 0);
+  await show(main, {...view, prefix: view.prefix || session.prefix}, visit.signal).catch(report);
+}
+
+async function enter(token) {
+  await signIn(token);
+  fill($("#who"), el("span", session.name), " · Sign out").hidden = !session.name;
+  if (!$("textarea")) navigate();
+}
+
+// A draft outlives a revoked token.
+function askForToken() {
+  if (!$("textarea")) {
+    visit.abort();
+    fill(main, empty("This store needs a token", button("Sign in", askForToken, "primary")));
+  }
+  const input = el("input", {type: "password", required: true, ariaLabel: "Token"});
+  ask("Sign in", [el("p", "Paste a token. It stays in this tab until you reload it."), input],
+    el("button.primary", "Sign in"), () => enter(input.value));
+}
+
+$("#who").onclick = action(() => location.reload());
+addEventListener("hashchange", navigate);
+addEventListener("unauthorized", askForToken);
+enter("").catch(report);

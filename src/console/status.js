@@ -1,0 +1,230 @@
+// Status: /health, and the differences between samples of /metrics.
+
+import {json, may, now, request, session} from "./api.js";
+import {drawLayers} from "./layers.js";
+import {consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
+import {duration, latency, number, plural, size} from "./text.js";
+
+const WINDOW_S = 300;
+const SILENT_S = 6;
+const SLOTS = 16384;
+
+// The states of /health: tone, title and cure.
+const STATES = {
+  ok: ["good", "Ready", "Reads and writes are served."],
+  recovering: ["warn", "Starting", "This ends by itself."],
+  draining: ["warn", "Shutting down", "Requests in flight are being finished."],
+  damaged: ["warn", "Damaged", "See “A damaged store” in OPERATE.md."],
+  stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
+  cut_off: ["bad", "Cut off", "Look at etcd, and at the network between it and this node."],
+  read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
+  no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
+};
+
+// They outlive a visit to another screen.
+let samples = [];
+
+// Maps each series, with its labels, to its value.
+function readMetrics(text) {
+  const series = [...text.matchAll(/^(?:varve_)?(\w.*) (\S+)$/gm)];
+  return Object.fromEntries(series.map(([, name, value]) => [name, Number(value)]));
+}
+
+// Only requests for data count, so the console does not measure its own polling.
+function addSample(m) {
+  const sample = {time: performance.now() / 1000, start: m.process_start_time_seconds,
+    free: m.disk_free_bytes, requests: m.commands_total, errors: 0, buckets: new Map()};
+  for (const [name, count] of Object.entries(m)) {
+    const [, code, le] = name.match(/route="\/(?:kv|raw)\/.*code="(\w+)"(?:,le="(.*)")?/) ?? [];
+    if (le) sample.buckets.set(le, (sample.buckets.get(le) ?? 0) + count);
+    if (le !== "+Inf") continue;
+    sample.requests += count;
+    if (code >= 500) sample.errors += count;
+  }
+  const stays = (old) => old.start === sample.start && old.time > sample.time - WINDOW_S;
+  samples = [...samples.filter(stays), sample];
+}
+
+// Interpolates within a bucket, as Prometheus does. NaN without requests.
+function quantile(share, from, to) {
+  const upTo = (le) => to.buckets.get(le) - (from.buckets.get(le) ?? 0);
+  const rank = share * upTo("+Inf");
+  let [bound, count] = [0, 0];
+  for (const le of rank ? to.buckets.keys() : []) {
+    if (le === "+Inf") return bound;
+    if (upTo(le) >= rank) return bound + ((le - bound) * (rank - count)) / (upTo(le) - count);
+    [bound, count] = [Number(le), upTo(le)];
+  }
+  return NaN;
+}
+
+function drawTraffic() {
+  const last = samples.at(-1);
+  const atStart = {time: last.time - Math.max(now() - last.start, 1), requests: 0, errors: 0};
+  const first = samples.length > 1 ? samples[0] : {...atStart, buckets: new Map()};
+  const tile = (name, measure, format) => {
+    const value = measure(first, last);
+    const steps = samples.slice(1).map((sample, at) => measure(samples[at], sample) || 0);
+    if (steps.length < 2) steps.push(value || 0, value || 0);
+    const top = Math.max(...steps) || 1;
+    const line = steps.map((step, at) => `${at} ${30 - (26 * step) / top}`).join("L");
+    return el("div.tile", el("small", name), el("b", isNaN(value) ? "–" : format(value)),
+      svg("svg", {viewBox: `0 0 ${steps.length - 1} 36`, preserveAspectRatio: "none"},
+        svg("path", {d: `M-1 40L${line}L${steps.length} 40`})));
+  };
+  const rate = (from, to) => (to.requests - from.requests) / (to.time - from.time);
+  return card("Traffic", `in the last ${duration(last.time - first.time)}`, el("div.tiles",
+    tile("Requests a second", rate, number),
+    tile("Server errors", (from, to) => to.errors - from.errors, number),
+    tile("HTTP latency, p50", (from, to) => quantile(0.5, from, to), latency),
+    tile("HTTP latency, p99", (from, to) => quantile(0.99, from, to), latency)));
+}
+
+const card = (title, note, ...body) =>
+  el("section.card", el("h2", el("b", title), el("small", note)), ...body);
+const badge = (tone, text) => el("span.badge." + tone, text);
+const facts = (...pairs) =>
+  el("dl", pairs.filter(Boolean).flatMap(([name, value]) => [el("dt", name), el("dd", value)]));
+
+// Parts are [class, share of the whole].
+function gauge(...parts) {
+  return el("div.gauge", parts.map(([kind, share]) => {
+    const part = el("i." + kind);
+    part.style.width = `${100 * share}%`;
+    return part;
+  }));
+}
+
+function timeUntilFull() {
+  const [first, last] = [samples[0], samples.at(-1)];
+  if (last.time - first.time < 30) return "measuring…";
+  const seconds = (last.free * (last.time - first.time)) / (first.free - last.free);
+  if (!(seconds >= 0 && seconds < 365 * 86400)) return "not at this rate";
+  return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
+}
+
+function drawDisk(m) {
+  const used = m.table_bytes + m.wal_live_bytes + m.wal_spare_bytes + m.changes_kept_bytes;
+  const [free, whole] = [m.disk_free_bytes, m.disk_size_bytes];
+  const backup = m.last_backup_timestamp_seconds;
+  return card("Disk", size(whole),
+    gauge(["own", used / whole], ["other", (whole - free - used) / whole]),
+    facts(["This store", size(used)],
+      ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
+      ["Full", timeUntilFull()],
+      ["Last backup", backup ? `${duration(now() - backup)} ago` : "none"]));
+}
+
+function drawWork(m) {
+  const stall = ["slowed", "stopped"].find((state) => m[`write_stall{state="${state}"}`]);
+  const left = m.tls_certificate_expiry_timestamp_seconds - now();
+  const ends = left > 0 ? `ends in ${duration(left)}` : "has ended";
+  return card("Work", m.compactions_running > 0 && "compacting", facts(
+    ["Writes", stall ? badge("warn", stall) : "flowing"],
+    ["Write stalls", number(m.stalls_total)],
+    ["Compaction debt", `${number(100 * m.debt_ratio)} %`],
+    ["Connections", number(m.http_connections)],
+    ["Followers", number(m.changes_followers)],
+    !isNaN(left) && ["Certificate", left < 14 * 86400 ? badge("warn", ends) : ends]));
+}
+
+function drawStore(m) {
+  const levels = [];
+  for (let level = 0; `level_bytes{level="${level}"}` in m; level++) {
+    const [bytes, entries, tables] =
+      ["bytes", "entries", "tables"].map((name) => m[`level_${name}{level="${level}"}`]);
+    if (tables) levels.push({level, bytes, entries, tables});
+  }
+  const note = levels.length ? "writes settle from memory into ever deeper levels"
+    : "no level has settled yet; writes are in memory and in the log";
+  const layers = drawLayers({bytes: m.memtable_bytes, entries: m.memtable_entries}, levels);
+  return el("div.store", card("Layers", note, layers), drawDisk(m), drawWork(m));
+}
+
+function drawNodes({cluster, node, state, nodes}) {
+  const newest = Math.max(...nodes.map((peer) => peer.version));
+  const stateOf = (peer) => {
+    if (peer.name === node || peer.seen_ms < SILENT_S * 1000) return peer.state.replace("_", " ");
+    return state === "ready" ? "down" : "unknown";
+  };
+  const ready = nodes.filter((peer) => stateOf(peer) === "ready").length;
+  return card("Nodes", `${ready} of ${nodes.length} ready in ${cluster}`,
+    table("nodes", ["Node", "State", "Address", "Behind", "Seen"], nodes.map((peer) => row(
+      [el("b", peer.name), peer.name === node && el("small", " this one")],
+      badge({ready: "good", down: "bad"}[stateOf(peer)] ?? "warn", stateOf(peer)),
+      consoleLink(peer.url, peer.url),
+      plural(newest - peer.version, "entry", "entries"),
+      `${duration(peer.seen_ms / 1000)} ago`))));
+}
+
+function drawGroups({groups, slots, move}, own) {
+  const names = Object.keys(groups);
+  const colour = (name) => `group${names.indexOf(name) % 4}`;
+  const rangesOf = (name) => slots.filter((range) => range[2] === name);
+  const note = move
+    ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
+    : `${number(SLOTS)} slots`;
+  return card("Groups", note,
+    gauge(...slots.map(([first, last, name]) => [colour(name), (last + 1 - first) / SLOTS])),
+    table("groups", ["Group", "Slots", "Nodes"], names.map((name) => row(
+      [badge(colour(name), name), name === own && el("small", " this one")],
+      rangesOf(name).map(([first, last]) => `${first}–${last}`).join(", ") || "none",
+      groups[name].flatMap(({url}) => [consoleLink(url, url), " "])))));
+}
+
+function drawState([tone, title, cure], reason, note) {
+  const why = reason && `${reason[0].toUpperCase()}${reason.slice(1)}. `;
+  return [el("h1.badge." + tone, title), el("div.bar.muted", el("p", why, cure), el("p", note))];
+}
+
+export async function showStatus(main, view, signal) {
+  const [head, body] = [el("div.state"), el("div.figures")];
+  let answered, map;
+  fill(main, head, body);
+
+  const get = (path) =>
+    request(path, {}, {signal: AbortSignal.any([signal, AbortSignal.timeout(30000)])});
+
+  async function refresh() {
+    const health = await json(get("health")).catch((error) =>
+      error.body?.status in STATES ? error.body : Promise.reject(error));
+    const state = STATES[health.status];
+    if (!may("read") || session.prefix) {
+      fill(head, drawState(state, health.reason));
+      return fill(body, el("p.notice", "Figures need a token that may read all keys."));
+    }
+    const text = await (await get("metrics")).text();
+    const m = readMetrics(text);
+    const cluster = "cluster_nodes" in m && await json(get("cluster"));
+    // The map needs a quorum, so the screen does not wait for it. Without shards it is a 404.
+    if (cluster.state === "ready") json(get("cluster/slots")).then((got) => map = got, () => {});
+    addSample(m);
+    const [, version] = text.match(/build_info\{version="(.*?)"/);
+    const uptime = duration(now() - m.process_start_time_seconds);
+    fill(head, drawState(state, health.reason, `Version ${version} · up for ${uptime}`));
+    // A link keeps the keyboard's focus.
+    const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
+    fill(body, cluster && drawNodes(cluster), map && drawGroups(map, cluster.cluster),
+      drawTraffic(), "revision" in m && drawStore(m));
+    body.querySelectorAll("a")[focused]?.focus({preventScroll: true});
+  }
+
+  function greyOut(error) {
+    const age = answered && `These figures are ${duration((Date.now() - answered) / 1000)} old.`;
+    body.classList.add("stale");
+    fill(head, drawState(["bad", "No response", age], error?.code && error.message));
+  }
+
+  for (; !signal.aborted; await rest(2000)) {
+    const waiting = setInterval(greyOut, 4000);
+    try {
+      await refresh();
+      answered = Date.now();
+      body.classList.remove("stale");
+    } catch (error) {
+      if (error.status === 401) report(error);
+      else greyOut(error);
+    }
+    clearInterval(waiting);
+  }
+}

@@ -1,0 +1,108 @@
+// Bytes and numbers as text. A key is a byte string: each of its characters is one byte.
+
+const INVISIBLE = /((?:(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/u;
+const SEQUENCE =
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
+const JSON_TOKEN = /"(?:[^"\\]|\\.?)*"?|[{[]\s*[\]}]|[{}[\],:]|[^\s"{}[\],:]+/g;
+
+const hex = (number, width = 2) => number.toString(16).padStart(width, "0");
+
+export const toBytes = (text) =>
+  Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+export const to64 = (key) => btoa(key).replaceAll("+", "-").replaceAll("/", "_");
+export const from64 = (text) => atob(text.replaceAll("-", "+").replaceAll("_", "/"));
+
+export const toPercent = (key) => key.replace(/[^\w./:~-]/g, (c) => "%" + hex(c.charCodeAt(0)));
+export const fromPercent = (text) =>
+  text.replace(/%([\da-f]{2})/gi, (_, digits) => String.fromCharCode(parseInt(digits, 16)));
+
+// Returns undefined unless the bytes are UTF-8. If they are `cut`, their last character may be.
+export function decode(bytes, cut = false) {
+  try {
+    return new TextDecoder("utf-8", {fatal: true, ignoreBOM: true}).decode(bytes, {stream: cut});
+  } catch {
+    return undefined;
+  }
+}
+
+function escape(text) {
+  const codes = Array.from(text, (c) => c.codePointAt(0));
+  return codes.map((code) => (code < 128 ? `\\x${hex(code)}` : `\\u{${hex(code)}}`)).join("");
+}
+
+// A key for people, with escapes for what they could not see or type. readKey reverses it.
+export function showKey(key, length = Infinity) {
+  const shown = key.slice(0, length).replaceAll("\\", "\\\\").replace(SEQUENCE, (sequence) => {
+    const bytes = Uint8Array.from(sequence, (c) => c.charCodeAt(0));
+    const text = decode(bytes);
+    if (!text) return Array.from(bytes, (byte) => `\\x${hex(byte)}`).join("");
+    return /[\p{C}\p{Z}]/u.test(text) ? escape(text) : text;
+  });
+  return key.length > length ? shown + "…" : shown;
+}
+
+export function readKey(text) {
+  return toBytes(text).replace(/\\(?:\\|x([\da-f]{2})|u\{((?:10|[\da-f])?[\da-f]{1,4})\})/gi,
+    (_, byte, code) => {
+      if (byte) return String.fromCharCode(parseInt(byte, 16));
+      return code ? toBytes(String.fromCodePoint(parseInt(code, 16))) : "\\";
+    });
+}
+
+// The three views of a value are lists of [text, class].
+
+export const asText = (text, kind) =>
+  text.split(INVISIBLE).map((part, at) => (at % 2 ? [escape(part), "escape"] : [part, kind]));
+
+// Indents the tokens. JSON.parse would round numbers and drop repeated members.
+export function asJson(text) {
+  const tokens = text.match(JSON_TOKEN) ?? [];
+  let depth = 0;
+  const newLine = (step) => "\n" + "  ".repeat(Math.max(0, Math.min(depth += step, 24)));
+  return tokens.flatMap((token, at) => {
+    if (token === "{" || token === "[") return [[token + newLine(1)]];
+    if (token === "}" || token === "]") return [[newLine(-1) + token]];
+    if (token === ",") return [[token + newLine(0)]];
+    if (token === ":") return [[": "]];
+    return asText(token, tokens[at + 1] === ":" ? "" : token[0] === '"' ? "string" : "number");
+  });
+}
+
+export function asHex(bytes) {
+  const lines = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const row = [...bytes.subarray(at, at + 16)];
+    const digits = row.map((byte) => hex(byte)).join(" ").padEnd(47);
+    const letters = String.fromCharCode(...row).replace(/[^ -~]/g, ".");
+    lines.push([hex(at, 4), "muted"], [`  ${digits}  ${letters}\n`]);
+  }
+  return lines;
+}
+
+const exact = new Intl.NumberFormat("en");
+const rough = new Intl.NumberFormat("en", {maximumSignificantDigits: 2});
+
+export const number = (value) => exact.format(value >= 10 ? Math.round(value) : value.toFixed(1));
+export const plural = (count, one, many = one + "s") =>
+  `${number(count)} ${count === 1 ? one : many}`;
+
+// `units` are pairs of a name and the number of these units in the next one.
+function scale(value, ...units) {
+  while (value >= units[0][1]) value /= units.shift()[1];
+  return [value, units[0][0]];
+}
+
+export function size(bytes) {
+  const [value, unit] = scale(bytes, ["B", 1024], ["KiB", 1024], ["MiB", 1024], ["GiB"]);
+  return `${number(value)} ${unit}`;
+}
+
+export function latency(seconds) {
+  const [value, unit] = scale(seconds * 1e6, ["µs", 1000], ["ms", 1000], ["s"]);
+  return `${rough.format(value)} ${unit}`;
+}
+
+export function duration(seconds) {
+  const [value, unit] = scale(Math.max(seconds, 0), ["s", 60], ["min", 60], ["h", 24], ["d"]);
+  return `${number(Math.round(value))} ${unit}`;
+}

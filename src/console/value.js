@@ -1,0 +1,185 @@
+// Value: shows, edits and deletes one key. Every write checks the revision that was seen.
+
+import {bytesOf, json, may, readRange, request} from "./api.js";
+import {action, address, ask, button, crumbs, el, empty, expiry, fill, keyInput} from "./page.js";
+import {asHex, asJson, asText, decode, readKey, showKey, size, to64} from "./text.js";
+
+const VIEW_BYTES = 64 << 10;
+const EDIT_BYTES = 1 << 20;
+const UPLOAD_BYTES = 64 << 20;
+const COLOURED_PARTS = 4000;
+const BOM = "\ufeff";
+const ABSENT = {revision: "0"};
+
+// Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
+async function read(key, limit, signal) {
+  const response = await request("kv?raw", {key64: key}, {signal})
+    .catch((error) => error.code === "not_found" ? undefined : Promise.reject(error));
+  if (!response) return ABSENT;
+  const [reader, chunks] = [response.body.getReader(), []];
+  let length = 0;
+  for (let chunk; length <= limit && (chunk = (await reader.read()).value);) {
+    chunks.push(chunk);
+    length += chunk.length;
+  }
+  await reader.cancel();
+  const bytes = new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer());
+  // Only a listing has the expiry. If it is of a later revision, a save fails its check anyway.
+  const query = {prefix64: key, limit: 1, keys_only: true};
+  const [item] = (await json(readRange("kv/range", query, signal))).items;
+  if (!item || bytesOf(item, "key") !== key) return ABSENT;
+  const cut = length > limit;
+  return {...item, bytes, cut, text: decode(bytes, cut), size: cut ? item.size : length,
+    revision: response.headers.get("X-Varve-Revision")};
+}
+
+// A PUT could not keep the exact expiry; an item in a batch can.
+async function write(key, content, {revision, expires_at, expires_at_ms}, ttl) {
+  const reader = new FileReader();
+  await new Promise((resolve, reject) => {
+    reader.onloadend = () => reader.error ? reject(reader.error) : resolve();
+    reader.readAsDataURL(new Blob([content]));
+  });
+  const lifetime = ttl === "keep" ? {expires_at, expires_at_ms}
+    : {op: "put", ttl: Number(ttl) || undefined};
+  const item = {key64: to64(key), value: reader.result.split(",")[1] ?? "", ...lifetime};
+  const check = `{"op":"check","key64":"${item.key64}","revision":${revision}}`;
+  await request("kv/batch", {}, {method: "POST", headers: {"Content-Type": "application/x-ndjson"},
+    body: new Blob([check, "\n", JSON.stringify(item)])});
+}
+
+async function download(key) {
+  const bytes = await (await request("kv?raw", {key64: key})).blob();
+  const href = URL.createObjectURL(new Blob([bytes], {type: "application/octet-stream"}));
+  el("a", {href, download: showKey(key.split("/").at(-1), 100) || "value"}).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}
+
+function isJson({text, cut}) {
+  try {
+    return /^\s*[{[]/.test(text) && (cut || Boolean(JSON.parse(text)));
+  } catch {
+    return false;
+  }
+}
+
+function drawContent(value) {
+  const views = {
+    JSON: isJson(value) && (() => asJson(value.text)),
+    Text: value.text !== undefined && (() => asText(value.text)),
+    Hex: () => asHex(value.bytes),
+  };
+  const pre = el("pre", {tabIndex: 0});
+  const choose = (name) => {
+    const parts = views[name]();
+    const plain = parts.splice(COLOURED_PARTS).map(([text]) => text).join("");
+    fill(pre, parts.map(([text, kind]) => kind ? el("span." + kind, text) : text), plain);
+    pre.className = name.toLowerCase();
+    for (const tab of tabs) tab.ariaPressed = tab.textContent === name;
+  };
+  const tabs = Object.keys(views).filter((name) => views[name])
+    .map((name) => button(name, () => choose(name)));
+  choose(tabs[0].textContent);
+  const note = value.cut && el("small", `the first ${size(VIEW_BYTES)}; a download has all`);
+  return el("section.card.list", el("div.tabs", tabs, note), pre);
+}
+
+const drawFacts = (value) => el("p.muted", el("b", size(value.size)),
+  ` · revision ${value.revision} · `, value.expires_at ? `expires ${expiry(value)}` : "no expiry");
+
+// `name` gives the key. `base` is the value that the draft replaces.
+function drawEditor(name, base, done, cancel) {
+  const text = base === ABSENT ? "" : base.text;
+  // A textarea would turn CR into LF.
+  const editable = !base.cut && text !== undefined && !text.includes("\r");
+  const bom = editable && text.startsWith(BOM) ? BOM : "";
+  const area = el("textarea", {ariaLabel: "Value", spellcheck: false, disabled: !editable,
+    value: editable ? text.slice(bom.length) : "",
+    placeholder: editable ? "The value" : "Only a file can replace this value, because it is " +
+      (base.cut ? `over ${size(EDIT_BYTES)}.` : "not UTF-8, or has carriage returns.")});
+  const file = el("input", {type: "file", required: !editable});
+  file.onchange = () => area.disabled = !editable || file.files.length > 0;
+  const lifetimes = {Never: 0, "In a minute": 60, "In an hour": 3600, "In a day": 86400};
+  const ttl = el("select", base.expires_at && new Option(`As before, ${expiry(base)}`, "keep"),
+    Object.entries(lifetimes).map(([label, seconds]) => new Option(label, seconds)));
+  const submit = el("button.primary", "Save");
+  const conflict = el("div");
+  let baseKey = name();
+
+  async function save() {
+    const [key, upload] = [name(), file.files[0]];
+    if (upload?.size > UPLOAD_BYTES) throw new Error(`The file is over ${size(UPLOAD_BYTES)}.`);
+    try {
+      await write(key, upload ?? bom + area.value, key === baseKey ? base : ABSENT, ttl.value);
+    } catch (error) {
+      if (error.status !== 412) throw error;
+      if (!may("read")) throw new Error("Not saved: this key exists already.");
+      [base, baseKey] = [await read(key, VIEW_BYTES), key];
+      const what = base === ABSENT ? "the key is gone" : "the key now has the value below";
+      fill(submit, "Save anyway");
+      return fill(conflict, el("p.notice.warn", {role: "alert"}, `Not saved: ${what}.`),
+        base !== ABSENT && [drawFacts(base), drawContent(base)]);
+    }
+    await done(key);
+  }
+
+  return el("form", {onsubmit: action(save)}, area,
+    el("div.bar", el("label", "Expires", ttl), el("label.grow", "Or a file", file),
+      button("Cancel", cancel), submit), conflict);
+}
+
+export async function showValue(main, {key, by}, signal) {
+  if (!key) return location.replace(address("keys"));
+  const title = [crumbs(key, by), el("h1.key", showKey(key))];
+  const folder = key.slice(0, key.lastIndexOf(by || "/") + 1);
+
+  async function edit() {
+    const value = await read(key, EDIT_BYTES, signal);
+    const editor = drawEditor(() => key, value, view, view);
+    fill(main, title, value !== ABSENT && drawFacts(value), editor);
+    main.querySelector("textarea:enabled, input").focus();
+  }
+
+  function askToDelete({revision}) {
+    ask("Delete this key?", el("p", el("code", showKey(key, 200)), " is deleted for good."),
+      el("button.danger", "Delete"), async () => {
+        const headers = {"If-Match": `"${revision}"`};
+        await request("kv", {key64: key}, {method: "DELETE", headers}).catch(async (error) => {
+          if (error.status !== 412) throw error;
+          await view();
+          throw new Error("Not deleted: the key has changed meanwhile. Look at it again.");
+        });
+        location.replace(address("keys", {prefix: folder, by}));
+      });
+  }
+
+  async function view() {
+    const value = await read(key, VIEW_BYTES, signal);
+    if (value === ABSENT) {
+      fill(main, title, empty("There is no such key", may("write") && button("Create it", edit)));
+      return;
+    }
+    fill(main, title, el("div.bar", drawFacts(value), el("span.grow"),
+      may("write") && button("Edit", edit, "primary"), button("Download", () => download(key)),
+      may("write") && button("Delete…", () => askToDelete(value), "risky")), drawContent(value));
+    if (!main.contains(document.activeElement)) main.focus({preventScroll: true});
+  }
+
+  fill(main, title);
+  await view();
+}
+
+export async function showNew(main, {prefix, by}) {
+  const input = keyInput("Key", prefix, "The key; \\x00 stands for a byte");
+  const saved = el("p.notice", {role: "status", hidden: true});
+  const done = (key) => {
+    if (may("read")) location.replace(address("value", {key, by}));
+    else fill(saved, "Saved ", el("code", showKey(key, 200))).hidden = false;
+  };
+  const cancel = () => location.replace(address("keys", {prefix, by}));
+  const editor = drawEditor(() => readKey(input.value), ABSENT, done, cancel);
+  input.required = true;
+  editor.prepend(el("div.bar", input));
+  fill(main, el("h1", "New key"), editor, saved);
+  input.focus();
+}

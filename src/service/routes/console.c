@@ -1,0 +1,92 @@
+/*
+ * The files of the console (src/console), and GET /token, which tells it what to offer. The console
+ * is a client of the API like any other. Its files hold no data, so they need no token.
+ */
+#include "service/routes/routes.h"
+
+#include "base/slice.h"
+#include "service/config/settings.h"
+#include "service/http/exchange.h"
+#include "json/json_writer.h"
+
+static const char *const no_params[] = {NULL};
+
+/* Only these files run in the page, no string becomes markup, and no other page may frame it. */
+static const struct response_field file_fields[] = {
+    {"Content-Security-Policy",
+     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+     "require-trusted-types-for 'script'; trusted-types 'none'"},
+    {"Referrer-Policy", "no-referrer"},
+    {"Cache-Control", "no-cache"},
+    {"ETag", console_tag},
+    {0},
+};
+
+static enum exchange_step handle_file(struct exchange *exchange)
+{
+    const bool is_on = exchange->loop->settings->config.console;
+    const struct console_file *file = console_files;
+    while (file->path != NULL && !slice_is(exchange->target.path, file->path))
+        file++;
+    if (!is_on || file->path == NULL) {
+        (void)problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH, "%s",
+                          is_on ? "the console has no such file" : "the setting console is false");
+        return exchange_refuse(exchange);
+    }
+    const enum varve_status known = exchange_check_known(exchange, console_digest, ENTITY_RAW);
+    if (known != VARVE_OK && known != VARVE_CONFLICT)
+        return exchange_refuse(exchange);
+    /* A 304 sends no body, but states its length. */
+    enum varve_status status = buf_append(&exchange->response.body, file->data, file->size);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    exchange->response.fields = file_fields;
+    return known == VARVE_OK ? exchange_respond(exchange, HTTP_OK, file->type)
+                             : exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
+}
+
+const struct route console_page_route = {
+    .meter = METER_CONSOLE,
+    .is_open = true,
+    .may_be_linked = true,
+    .params = no_params,
+    .handle = handle_file,
+};
+
+const struct route console_file_route = {
+    .meter = METER_CONSOLE,
+    .is_open = true,
+    .params = no_params,
+    .handle = handle_file,
+};
+
+static enum exchange_step handle_token(struct exchange *exchange)
+{
+    const struct access *access = &exchange->access;
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_text(&w, "name", access->name);
+    json_write_name(&w, "scopes");
+    json_write_array_begin(&w);
+    for (unsigned scope = TOKEN_READ; scope <= TOKEN_ADMIN; scope <<= 1) {
+        if ((access->scopes & scope) != 0)
+            json_write_text(&w, token_scopes_text(scope));
+    }
+    json_write_array_end(&w);
+    json_write_name(&w, "prefix64");
+    json_write_base64url(&w, access_prefix(access));
+    json_write_object_end(&w);
+    enum varve_status status = json_writer_status(&w);
+    return status == VARVE_OK
+               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
+               : exchange_fail(exchange, status);
+}
+
+const struct route token_route = {
+    .meter = METER_TOKEN,
+    .scopes = TOKEN_SCOPES_ALL,
+    .params = no_params,
+    .handle = handle_token,
+};

@@ -1,0 +1,185 @@
+"""Drives a headless Chromium by the DevTools protocol, over a pipe. The environment variable
+CHROMIUM names its program, by default `chromium`; tests are skipped if there is none."""
+
+import base64
+import json
+import os
+import select
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+import unittest
+
+TIMEOUT_S = 90
+FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
+         "--no-first-run", "--disable-background-networking", "--disable-component-update",
+         "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage", "--no-proxy-server",
+         "--disable-breakpad", "--password-store=basic", "--hide-scrollbars",
+         "--disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument",
+         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"]
+KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27}
+
+
+class BrowserError(AssertionError):
+    pass
+
+
+class Browser:
+    def __init__(self):
+        program = shutil.which(os.environ.get("CHROMIUM", "chromium"))
+        if program is None:
+            raise unittest.SkipTest("chromium is not installed")
+        self.dir = tempfile.mkdtemp(prefix="varve-chromium-")
+        flags = FLAGS + ["--user-data-dir=" + self.dir + "/profile"]
+        if os.geteuid() == 0:  # its sandbox refuses to run as root
+            flags.append("--no-sandbox")
+        with open(self.dir + "/log", "wb") as log:
+            # It reads commands from descriptor 3, and responds on 4.
+            self.process = subprocess.Popen(
+                ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >&2', "sh", program, *flags],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True,
+                env={"PATH": os.environ["PATH"], "HOME": self.dir, "TMPDIR": self.dir,
+                     "LANG": "C.UTF-8"})
+        self.pending, self.calls, self.tabs = b"", 0, {}
+
+    def close(self):
+        try:
+            self.call("Browser.close")
+            self.process.wait(TIMEOUT_S)
+        except (BrowserError, OSError, subprocess.TimeoutExpired):
+            if self.process.poll() is None:
+                os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.communicate()
+        shutil.rmtree(self.dir, ignore_errors=True)
+
+    def receive(self):
+        while b"\0" not in self.pending:
+            ready = select.select([self.process.stdout], [], [], TIMEOUT_S)[0]
+            piece = ready and os.read(self.process.stdout.fileno(), 1 << 16)
+            if not piece:
+                with open(self.dir + "/log", errors="replace") as log:
+                    raise BrowserError("Chromium does not respond\n" + log.read()[-2000:])
+            self.pending += piece
+        message, _, self.pending = self.pending.partition(b"\0")
+        return json.loads(message)
+
+    def call(self, method, session=None, **params):
+        self.calls += 1
+        command = {"id": self.calls, "method": method, "params": params}
+        if session:
+            command["sessionId"] = session
+        self.process.stdin.write(json.dumps(command).encode() + b"\0")
+        self.process.stdin.flush()
+        while (message := self.receive()).get("id") != self.calls:
+            if "method" in message and message.get("sessionId") in self.tabs:
+                self.tabs[message["sessionId"]].notice(message["method"], message["params"])
+        if "error" in message:
+            raise BrowserError("%s: %s" % (method, message["error"]))
+        return message["result"]
+
+
+class Tab:
+    """`faults` collects exceptions and violations of the page's policy, `requests` the method and
+    URL of all that it asks for."""
+
+    def __init__(self, browser):
+        self.browser, self.faults, self.requests = browser, [], []
+        self.target = browser.call("Target.createTarget", url="about:blank")["targetId"]
+        self.session = browser.call("Target.attachToTarget", targetId=self.target,
+                                    flatten=True)["sessionId"]
+        browser.tabs[self.session] = self
+        for domain in ("Runtime", "Log", "Network", "Page"):
+            self.call(domain + ".enable")
+        self.look()
+
+    def call(self, method, **params):
+        return self.browser.call(method, self.session, **params)
+
+    def notice(self, event, params):
+        if event == "Network.requestWillBeSent":
+            self.requests.append((params["request"]["method"], params["request"]["url"]))
+        elif event == "Runtime.exceptionThrown":
+            self.faults.append(params["exceptionDetails"])
+        elif event == "Log.entryAdded" and params["entry"]["source"] in ("security", "javascript"):
+            self.faults.append(params["entry"]["text"])
+
+    def look(self, width=1180, height=800, scheme="light", scale=1):
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height,
+                  deviceScaleFactor=scale, mobile=False)
+        self.call("Emulation.setEmulatedMedia",
+                  features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+    def run(self, script):
+        result = self.call("Runtime.evaluate", expression=script, returnByValue=True,
+                           awaitPromise=True, userGesture=True)
+        if "exceptionDetails" in result:
+            raise BrowserError("%s: %s" % (script, result["result"].get("description")))
+        return result["result"].get("value")
+
+    def until(self, script):
+        """Polls until the script has a true value, and returns it. It may fail meanwhile, as
+        when the page is being replaced."""
+        deadline, pause = time.monotonic() + TIMEOUT_S, 0.01
+        while True:
+            try:
+                if result := self.run(script):
+                    return result
+            except BrowserError as error:
+                result = error
+            if time.monotonic() > deadline:
+                raise BrowserError("never true: %s\nlast: %s\nfaults: %s\npage: %.2000s"
+                                   % (script, result, self.faults, self.text("body")))
+            time.sleep(pause)
+            pause = min(pause * 1.5, 0.25)
+
+    def open(self, url):
+        """Loads a new document, even if only the fragment differs."""
+        for step in ("about:blank", url)[url == "about:blank":]:
+            self.run("window.isOld = true")
+            self.call("Page.navigate", url=step)
+            self.until("!window.isOld && document.readyState == 'complete'")
+
+    def go(self, fragment):
+        """Follows a link within the page."""
+        self.run("""location.hash == %s || new Promise((resolve) => {
+            addEventListener('hashchange', () => resolve(), {once: true});
+            location.hash = %s})""" % (json.dumps(fragment), json.dumps(fragment)))
+
+    def texts(self, selector):
+        return self.run("[...document.querySelectorAll(%s)].map((e) => e.textContent)"
+                        % json.dumps(selector))
+
+    def text(self, selector):
+        return "".join(self.texts(selector))
+
+    @staticmethod
+    def finder(selector, text):
+        return ("[...document.querySelectorAll(%s)].find((e) => e.checkVisibility() && "
+                "e.textContent.includes(%s))" % (json.dumps(selector), json.dumps(text)))
+
+    def see(self, text, selector="body"):
+        self.until("Boolean(%s)" % self.finder(selector, text))
+
+    def click(self, text, selector="a, button"):
+        self.until("(%s.click(), true)" % self.finder(selector, text))
+
+    def type(self, selector, text):
+        """Replaces the text of a field."""
+        self.until("((e) => (e.focus(), e.select(), true))(%s)" % self.finder(selector, ""))
+        self.call("Input.insertText", text=text)
+
+    def press(self, key):
+        for kind in ("keyDown", "keyUp"):
+            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key,
+                      windowsVirtualKeyCode=KEY_CODES[key], text="\r" if key == "Enter" else "")
+
+    def choose_file(self, path):
+        self.see("", "input[type=file]")
+        field = self.call("Runtime.evaluate", expression=self.finder("input[type=file]", ""))
+        self.call("DOM.setFileInputFiles", files=[path], objectId=field["result"]["objectId"])
+
+    def save_picture(self, path):
+        with open(path, "wb") as file:
+            file.write(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
