@@ -742,6 +742,10 @@ paths:
         `delete_range` removes the batch's earlier writes in its range too, but not its later ones. A
         batch has at most 100 of them.
 
+        `add` adds `by` to a decimal value, and needs the scopes `read` and `write`. An absent key is
+        0. `ttl` or `ttl_ms` applies only if the key was absent; otherwise its expiry stays. Batches
+        that add to the same key take turns, for at most `request_timeout_ms`.
+
         GET, HEAD, PUT and DELETE of this path act on the key `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
@@ -759,6 +763,7 @@ paths:
                 - {op: get, key: user/1}
                 - {op: check, key: user/2, revision: 0}
                 - {op: delete_range, prefix: session/}
+                - {op: add, key: visits, ttl: 60}
           application/x-ndjson:
             schema:
               type: string
@@ -793,10 +798,12 @@ paths:
                   - {op: get, found: true, value: QWRh, encoding: base64, revision: 42}
                   - {op: check}
                   - {op: delete_range}
+                  - {op: add, value: '5', encoding: utf8, expires_at: 1893456000}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/NotANumber'}
         '411': {$ref: '#/components/responses/LengthRequired'}
         '412': {$ref: '#/components/responses/ChecksFailed'}
         '413': {$ref: '#/components/responses/BatchTooLarge'}
@@ -1861,6 +1868,7 @@ components:
           items:
             oneOf:
               - $ref: '#/components/schemas/PutOp'
+              - $ref: '#/components/schemas/AddOp'
               - $ref: '#/components/schemas/DeleteOp'
               - $ref: '#/components/schemas/DeleteRangeOp'
               - $ref: '#/components/schemas/GetOp'
@@ -1876,6 +1884,17 @@ components:
         op: {const: put}
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        ttl_ms: {$ref: '#/components/schemas/TtlMs'}
+      unevaluatedProperties: false
+    AddOp:
+      allOf:
+        - $ref: '#/components/schemas/OneKey'
+      type: object
+      required: [op]
+      properties:
+        op: {const: add}
+        by: {type: integer, format: int64, default: 1}
         ttl: {$ref: '#/components/schemas/Ttl'}
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
@@ -1933,6 +1952,15 @@ components:
                 required: [op]
                 properties:
                   op: {enum: [put, delete, delete_range, check]}
+                additionalProperties: false
+              - type: object
+                required: [op, value, encoding]
+                properties:
+                  op: {const: add}
+                  value: {type: string, pattern: '^-?[0-9]+$', description: The sum.}
+                  encoding: {const: utf8}
+                  expires_at: {$ref: '#/components/schemas/ExpiresAt'}
+                  expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
                 additionalProperties: false
               - type: object
                 required: [op, found]
@@ -2252,6 +2280,7 @@ components:
             - conflict
             - no_backup_dir
             - lock_not_held
+            - not_a_number
             - history_gone
             - history_changed
             - length_required
@@ -2510,6 +2539,22 @@ components:
                 detail: the value has 3 bytes
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: range_not_satisfiable
+    NotANumber:
+      description: An add has found a value that is no decimal integer, or would overflow.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            not_a_number:
+              value:
+                type: /errors/not-a-number
+                title: The sum is not a number of 64 bits
+                status: 409
+                detail: '/ops/0: the sum would overflow; nothing was applied'
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: not_a_number
     BackupConflict:
       description: There is a backup of this name, or no backup can be made at all.
       headers:

@@ -123,6 +123,9 @@ enum varve_client_op_kind {
     /* Both delete any number of keys, also earlier writes of the batch. No bound may be empty. */
     VARVE_CLIENT_DELETE_RANGE,  /* from `key`, inclusive, to `end`, exclusive, which is greater */
     VARVE_CLIENT_DELETE_PREFIX, /* all keys that begin with `key` */
+    /* Adds `by` to a decimal value; an absent key is 0, and only then a time to live applies. The
+     * results are the sum, as text in `value`, and the expiry. */
+    VARVE_CLIENT_ADD,
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;
@@ -139,8 +142,10 @@ struct varve_client_op {
     /* Like ttl_s and expires_at, in milliseconds; used in their place unless 0. A get sets both
      * forms of the expiry time. */
     uint64_t ttl_ms, expires_at_ms;
+    int64_t by; /* of VARVE_CLIENT_ADD */
 };
-/* VARVE_CONFLICT: a check does not hold. VARVE_TOO_LARGE: over 10,000 operations, 100 range
+/* VARVE_CONFLICT: a check does not hold. VARVE_INVALID with the failure's code "not_a_number": an
+ * add has found other text, or would overflow. VARVE_TOO_LARGE: over 10,000 operations, 100 range
  * deletions or the server's limit of bytes. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_batch(struct varve_client *client, struct varve_client_op *ops, size_t count,

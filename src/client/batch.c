@@ -6,13 +6,18 @@
 #include "client/item.h"
 #include "client/request.h"
 #include "json/base64.h"
+#include "json/digits.h"
 #include "json/json_cursor.h"
 
-static void write_put(struct json_writer *writer, const struct varve_client_op *op)
+static void write_content(struct json_writer *writer, const struct varve_client_op *op)
 {
-    json_write_name(writer, "value");
-    json_write_base64(writer, op->value);
-    if (op->expires_at != 0 || op->expires_at_ms != 0)
+    char by[DIGITS_MAX + 1];
+    json_write_name(writer, op->kind == VARVE_CLIENT_ADD ? "by" : "value");
+    if (op->kind == VARVE_CLIENT_ADD)
+        json_write_raw(writer, varve_slice_of(by, digits_write_signed(op->by, by)));
+    else
+        json_write_base64(writer, op->value);
+    if (op->kind == VARVE_CLIENT_PUT && (op->expires_at != 0 || op->expires_at_ms != 0))
         item_write_expiry(writer, op->expires_at, op->expires_at_ms);
     else if (op->ttl_ms != 0)
         json_member_uint(writer, "ttl_ms", op->ttl_ms);
@@ -22,8 +27,8 @@ static void write_put(struct json_writer *writer, const struct varve_client_op *
 
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
-    static const char *const names[] = {"put",   "delete",       "get",
-                                        "check", "delete_range", "delete_range"};
+    static const char *const names[] = {"put",          "delete",       "get", "check",
+                                        "delete_range", "delete_range", "add"};
     struct json_writer writer;
     json_writer_init(&writer, body);
     json_write_object_begin(&writer);
@@ -36,8 +41,8 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
                    op->key);
     if (op->kind == VARVE_CLIENT_DELETE_RANGE)
         item_write_key(&writer, "end", op->end);
-    if (op->kind == VARVE_CLIENT_PUT)
-        write_put(&writer, op);
+    if (op->kind == VARVE_CLIENT_PUT || op->kind == VARVE_CLIENT_ADD)
+        write_content(&writer, op);
     if (op->kind == VARVE_CLIENT_CHECK)
         json_member_uint(&writer, "revision", op->revision);
     json_write_object_end(&writer);
@@ -45,8 +50,13 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
     return status == VARVE_OK ? buf_append_byte(body, '\n') : status;
 }
 
-/* Decodes the values of all gets into one buffer. Its size is known in advance, so it never
- * moves. */
+static bool has_result(const struct varve_client_op *op)
+{
+    return op->kind == VARVE_CLIENT_GET || op->kind == VARVE_CLIENT_ADD;
+}
+
+/* Decodes the values of all gets and adds into one buffer. Its size is known in advance, so it
+ * never moves. */
 static enum varve_status read_gets(struct buf *bytes, json_t *results, struct varve_client_op *ops,
                                    size_t count)
 {
@@ -58,11 +68,13 @@ static enum varve_status read_gets(struct buf *bytes, json_t *results, struct va
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
         json_t *result = json_array_get(results, i), *value = json_object_get(result, "value");
         size_t from = bytes->size;
-        if (ops[i].kind != VARVE_CLIENT_GET)
+        struct varve_slice text =
+            varve_slice_of(json_string_value(value), json_string_length(value));
+        if (!has_result(&ops[i]))
             continue;
         if (value != NULL)
-            status = base64_decode(
-                varve_slice_of(json_string_value(value), json_string_length(value)), bytes);
+            status = ops[i].kind == VARVE_CLIENT_ADD ? buf_append_slice(bytes, text)
+                                                     : base64_decode(text, bytes);
         ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
         ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
         ops[i].expires_at = (uint64_t)json_integer_value(json_object_get(result, "expires_at"));
@@ -96,7 +108,7 @@ static enum varve_status read_results(struct varve_client *client, struct varve_
 {
     bool has_gets = false;
     for (size_t i = 0; i < count; i++)
-        has_gets |= ops[i].kind == VARVE_CLIENT_GET;
+        has_gets |= has_result(&ops[i]);
     if (!has_gets && client->response.size > 0 &&
         count_results(buf_slice(&client->response)) == count)
         return VARVE_OK;

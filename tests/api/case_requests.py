@@ -297,6 +297,9 @@ class Documented(RequestCase):
 
     def conflict(self, operation):
         self.success(operation)
+        if operation.id == "writeBatch":
+            body = {"ops": [{"op": "add", "key": worlds.KEYS[0]}]}
+            return self.send(operation, self.plain(operation, body=encode(JSON, body)))
         query = {"query": [("ID", "nobody")]} if operation.path.startswith("/raw/") else {}
         return self.send(operation, self.plain(operation, **query))
 

@@ -203,6 +203,20 @@ class Client(harness.Case):
         expires_at = json.loads(self.varve("get", "--json", key))["expires_at"]
         self.assertAlmostEqual(expires_at, time.time() + 7200, delta=60)
 
+    def test_counters(self):
+        key = self.fresh() + "n"
+        self.assertEqual(self.varve("incr", key, "--ttl", "1h"), b"1\n")
+        self.assertEqual(self.varve("incr", key, "--by", "-3"), b"-2\n")
+        ops = [{"op": "add", "key": key, "by": 2**63 - 1, "ttl": 1}, {"op": "get", "key": key}]
+        added, read = json.loads(self.varve(
+            "batch", given="".join(json.dumps(op) + "\n" for op in ops).encode()))["results"]
+        self.assertEqual((added["value"], read["value"], added["expires_at"]),
+                         (str(2**63 - 3), harness.b64(b"%d" % (2**63 - 3)), read["expires_at"]))
+        self.assertGreater(read["expires_at"], time.time() + 3000)
+        self.varve("incr", key, "--by", "1.5", code=2)
+        self.assertIn(b"overflow", run_varve(self.url(), "incr", key, "--by", "3").stderr)
+        self.assertEqual(self.varve("get", key), b"%d" % (2**63 - 3))
+
     def test_batch(self):
         prefix = self.fresh()
         key = prefix + "k"

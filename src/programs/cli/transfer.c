@@ -10,6 +10,7 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_range.h"
+#include "json/digits.h"
 
 #define OUTPUT_BYTES ((size_t)1 << 18)
 
@@ -138,18 +139,30 @@ struct batch {
     size_t count;
 };
 
-static const char *const kinds[] = {"put",   "delete",       "get",
-                                    "check", "delete_range", "delete_range"};
+static const char *const kinds[] = {"put",          "delete",       "get", "check",
+                                    "delete_range", "delete_range", "add"};
 
 /* Detects unknown members, so that a typo such as "tll" is not silently ignored. */
 static bool has_other_members(json_t *line)
 {
-    static const char *const names[] = {"op",  "key",      "key64",      "value",  "encoding",
-                                        "ttl", "revision", "expires_at", "ttl_ms", "expires_at_ms"};
+    static const char *const names[] = {"op",       "key",           "key64",    "value",
+                                        "encoding", "ttl",           "revision", "expires_at",
+                                        "ttl_ms",   "expires_at_ms", "by"};
     size_t known = 0;
     for (size_t i = 0; i < ARRAY_COUNT(names); i++)
         known += json_object_get(line, names[i]) != NULL;
     return known != json_object_size(line);
+}
+
+/* `line` has lost the last digits of a large number, so this parses its text again. */
+static bool read_amount(struct varve_slice text, int64_t *ret_by)
+{
+    json_t *line = json_loadb((const char *)text.data, text.size, JSON_ALLOW_NUL, NULL);
+    json_int_t by = 1;
+    bool is_read = line != NULL && json_unpack(line, "{s?I}", "by", &by) == 0;
+    json_decref(line);
+    *ret_by = by;
+    return is_read;
 }
 
 /* Like read_op. The line has a prefix or both bounds, and nothing else. */
@@ -183,14 +196,18 @@ static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
     op->kind = (enum varve_client_op_kind)i;
     if (op->kind == VARVE_CLIENT_DELETE_RANGE)
         return read_range_op(batch, line);
+    const bool may_expire = op->kind == VARVE_CLIENT_PUT || op->kind == VARVE_CLIENT_ADD;
+    if (op->kind == VARVE_CLIENT_ADD ? !read_amount(text, &op->by)
+                                     : json_object_get(line, "by") != NULL)
+        return false;
     if (i == ARRAY_COUNT(kinds) || has_other_members(line) ||
         (kind == NULL && json_object_get(line, "op") != NULL) ||
         item_read(text, line, &batch->decoded[batch->count], &item) != VARVE_OK ||
         (op->kind == VARVE_CLIENT_PUT) != (json_object_get(line, "value") != NULL) ||
         (op->kind == VARVE_CLIENT_CHECK && json_object_get(line, "revision") == NULL) ||
         !item_read_number(line, "ttl", &ttl_s) || !item_read_number(line, "ttl_ms", &op->ttl_ms) ||
-        (has_ttl_ms && (op->kind != VARVE_CLIENT_PUT || has_ttl || op->ttl_ms < 1)) ||
-        (has_ttl && (op->kind != VARVE_CLIENT_PUT || ttl_s < 1)))
+        (has_ttl_ms && (!may_expire || has_ttl || op->ttl_ms < 1)) ||
+        (has_ttl && (!may_expire || ttl_s < 1)))
         return false;
     op->key = item.key;
     op->value = item.value;
@@ -246,6 +263,11 @@ static void write_result(struct json_writer *writer, const struct varve_client_o
         json_write_base64(writer, op->value);
         json_member_text(writer, "encoding", "base64");
         json_member_uint(writer, "revision", op->revision);
+        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
+    }
+    if (op->kind == VARVE_CLIENT_ADD) {
+        json_member_bytes_lossy(writer, "value", op->value);
+        json_member_text(writer, "encoding", "utf8");
         item_write_expiry(writer, op->expires_at, op->expires_at_ms);
     }
     json_write_object_end(writer);
@@ -332,4 +354,39 @@ const struct command command_batch = {
     .operands_max = 1,
     .needs = NEEDS_WRITER,
     .run = run_batch,
+};
+
+/* varve incr: a batch of one add. */
+
+static enum cli_exit incr(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_op op = {.kind = VARVE_CLIENT_ADD, .ttl_ms = NUMBER_OF(cli, ttl), .by = 1};
+    uint64_t revision = 0;
+    if (GIVEN(cli, by) && !digits_read_signed(varve_slice_str(TEXT_OF(cli, by)), &op.by))
+        return cli_fail(CLI_USAGE, "--by needs an integer, such as 5 or -1");
+    enum cli_exit result = cli_read_key(cli, operands[0], &op.key);
+    if (result != CLI_OK)
+        return result;
+    enum varve_status status = cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), &revision);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &op.key);
+    int64_t sum = 0;
+    if (!digits_read_signed(op.value, &sum))
+        return cli_fail(CLI_OTHER, "the server's sum is not a number");
+    status =
+        GIVEN(cli, json)
+            ? output_format("{\"value\":\"%" PRId64 "\",\"revision\":%" PRIu64 "}\n", sum, revision)
+            : output_format("%" PRId64 "\n", sum);
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
+const struct command command_incr = {
+    .name = "incr",
+    .operands = "KEY",
+    .summary = "add to a counter and print the sum; --ttl applies only to a new counter",
+    .options = WITH(by) | WITH(ttl) | WITH(no_sync),
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_WRITER,
+    .run = incr,
 };

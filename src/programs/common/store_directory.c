@@ -28,6 +28,7 @@ struct directory {
     struct transaction transaction;
     struct varve_value *pinned; /* values that the last get or batch returned */
     size_t pinned_count;
+    bool has_no_sum; /* an add of the last batch was refused */
     struct buf document;
     struct varve_client_failure failure;
 };
@@ -64,7 +65,7 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
 static enum varve_status begin(struct directory *dir, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
-    dir->transaction.will_write = false;
+    dir->transaction.will_write = dir->has_no_sum = false;
     for (size_t i = 0; i < dir->pinned_count; i++)
         varve_value_release(&dir->pinned[i]);
     free(dir->pinned);
@@ -111,6 +112,22 @@ static enum varve_status run_put(struct directory *dir, const struct varve_clien
                                           : item_expiry_s(op->expires_at, op->expires_at_ms));
 }
 
+static enum varve_status run_add(struct directory *dir, struct varve_client_op *op)
+{
+    const struct transaction_expiry expiry = {
+        .at = op->ttl_ms != 0  ? varve_expiry_after_ms(dir->db, op->ttl_ms)
+              : op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
+                               : 0,
+        .in_ms = op->ttl_ms != 0};
+    struct transaction_sum sum;
+    enum varve_status status = transaction_add(&dir->transaction, op->key, op->by, expiry, &sum);
+    dir->has_no_sum = sum.refusal != SUM_WRITTEN;
+    op->value = sum.text;
+    op->expires_at_ms = sum.expires_at_ms;
+    op->expires_at = item_expiry_s(0, sum.expires_at_ms);
+    return status;
+}
+
 static enum varve_status run_op(struct directory *dir, struct varve_client_op *op)
 {
     const struct varve_value *value = NULL;
@@ -118,6 +135,8 @@ static enum varve_status run_op(struct directory *dir, struct varve_client_op *o
     switch (op->kind) {
     case VARVE_CLIENT_PUT:
         return run_put(dir, op);
+    case VARVE_CLIENT_ADD:
+        return run_add(dir, op);
     case VARVE_CLIENT_DELETE_RANGE:
         return op->key.size > 0 && varve_slice_compare(op->key, op->end) < 0
                    ? transaction_delete_range(&dir->transaction, op->key, op->end)
@@ -187,7 +206,13 @@ static enum varve_status directory_batch(struct store *store, struct varve_clien
         if (status == VARVE_OK)
             status = transaction_commit(&dir->transaction, sync_of(sync), &revision);
     } while (status == VARVE_CONFLICT && !report_checks(dir, ops, count));
-    transaction_clear(&dir->transaction, SIZE_MAX);
+    if (status != VARVE_OK) /* otherwise the results may borrow from the transaction */
+        transaction_clear(&dir->transaction, SIZE_MAX);
+    if (dir->has_no_sum) {
+        (void)fail(dir, status, "the value is not a decimal integer, or the sum would overflow");
+        snprintf(dir->failure.code, sizeof dir->failure.code, "not_a_number");
+        return status;
+    }
     if (status != VARVE_OK)
         return status == VARVE_CONFLICT ? status : fail(dir, status, NULL);
     for (size_t i = 0; i < count; i++)

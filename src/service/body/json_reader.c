@@ -148,7 +148,7 @@ static const struct {
     {MEMBER(revision), false},      {MEMBER(expires_at), false}, {MEMBER(ttl_ms), true},
     {MEMBER(expires_at_ms), false}, {MEMBER(prefix), false},     {MEMBER(prefix64), false},
     {MEMBER(start), false},         {MEMBER(start64), false},    {MEMBER(end), false},
-    {MEMBER(end64), false},
+    {MEMBER(end64), false},         {MEMBER(by), false},
 };
 #undef MEMBER
 

@@ -91,7 +91,7 @@ bool json_member_is(const struct json_member *member, const char *text);
 
 /* The members of an operation, or of a PUT body. */
 struct json_members {
-    struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, expires_at,
+    struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, by, expires_at,
         expires_at_ms;
     struct json_member prefix, prefix64, start, start64, end, end64;
 };

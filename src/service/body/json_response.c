@@ -442,6 +442,16 @@ enum varve_status json_results_add_missing(struct json_results *results)
     return end_result(results, &w);
 }
 
+enum varve_status json_results_add_sum(struct json_results *results, struct varve_slice sum,
+                                       uint64_t expires_at_ms)
+{
+    struct json_writer w;
+    begin_result(results, &w, "add");
+    write_value(&w, sum, VALUE_UTF8);
+    write_expiry(&w, expires_at_ms);
+    return end_result(results, &w);
+}
+
 enum varve_status json_results_finish(const struct json_results *results, uint64_t revision,
                                       struct buf *out)
 {

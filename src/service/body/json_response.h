@@ -125,6 +125,8 @@ MUST_CHECK enum varve_status json_results_add_get(struct json_results *results,
                                                   enum value_encoding encoding,
                                                   struct json_stamp stamp);
 MUST_CHECK enum varve_status json_results_add_missing(struct json_results *results);
+MUST_CHECK enum varve_status json_results_add_sum(struct json_results *results,
+                                                  struct varve_slice sum, uint64_t expires_at_ms);
 /* Returns an upper bound of the response's size. */
 size_t json_results_bytes_max(const struct json_results *results);
 /* Appends {"revision":…,"results":[…]}. */

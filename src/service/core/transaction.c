@@ -20,6 +20,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "service/config/tokens.h"
+#include "json/digits.h"
 
 #define KEYS_WITHOUT_INDEX 8u
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
@@ -440,6 +441,41 @@ enum varve_status transaction_iterate(struct transaction *transaction,
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+}
+
+/* Counters */
+
+enum varve_status transaction_add(struct transaction *transaction, struct varve_slice key,
+                                  int64_t amount, struct transaction_expiry if_absent,
+                                  struct transaction_sum *ret_sum)
+{
+    struct transaction_write write = {
+        .key = key, .expires_at = if_absent.at, .in_ms = if_absent.in_ms};
+    struct varve_value old = {0};
+    char text[DIGITS_MAX + 1];
+    *ret_sum = (struct transaction_sum){0};
+    enum varve_status status = transaction_read(transaction, key, &old);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+    if (status == VARVE_OK) {
+        write.expires_at = old.expires_at_ms;
+        write.in_ms = true;
+        if (!digits_read_signed(old.data, &ret_sum->number))
+            ret_sum->refusal = SUM_NOT_A_NUMBER;
+        else if (amount > 0 ? ret_sum->number > INT64_MAX - amount
+                            : ret_sum->number < INT64_MIN - amount)
+            ret_sum->refusal = SUM_OVERFLOWS;
+        varve_value_release(&old);
+    }
+    if (ret_sum->refusal != SUM_WRITTEN)
+        return VARVE_INVALID;
+    ret_sum->number += amount;
+    status = transaction_copy(transaction,
+                              varve_slice_of(text, digits_write_signed(ret_sum->number, text)),
+                              &write.value);
+    ret_sum->text = write.value;
+    ret_sum->expires_at_ms = unix_expiry_ms(transaction->db, &write);
+    return status == VARVE_OK ? add_write(transaction, &write) : status;
 }
 
 /* Following */

@@ -139,6 +139,25 @@ MUST_CHECK enum varve_status transaction_put_ms(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
+/* An expiry time as transaction_put or transaction_put_ms takes it. */
+struct transaction_expiry {
+    uint64_t at; /* 0: never */
+    bool in_ms;
+};
+
+struct transaction_sum {
+    enum { SUM_WRITTEN, SUM_NOT_A_NUMBER, SUM_OVERFLOWS } refusal;
+    int64_t number;
+    struct varve_slice text; /* the new value; valid until the transaction is cleared */
+    uint64_t expires_at_ms;  /* as a read shows it */
+};
+/* Adds to the decimal value of `key`, which keeps its expiry. An absent key counts as 0, and gets
+ * `if_absent`. Fails like transaction_read, and with VARVE_INVALID if `refusal` is set. */
+MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
+                                             struct varve_slice key, int64_t amount,
+                                             struct transaction_expiry if_absent,
+                                             struct transaction_sum *ret_sum);
+
 /* Like varve_batch_delete_range: an empty bound is open, and `start` is less than any other `end`.
  * VARVE_TOO_LARGE: the transaction has VARVE_BATCH_RANGES_MAX ranges already. */
 MUST_CHECK enum varve_status transaction_delete_range(struct transaction *transaction,

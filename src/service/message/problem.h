@@ -37,6 +37,7 @@
     X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
     X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock does not have this ID")             \
+    X(NOT_A_NUMBER, "not_a_number", 409, false, 0, "The sum is not a number of 64 bits")           \
     X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
     X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position is not of this store")      \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \

@@ -7,8 +7,6 @@
 
 #include <string.h>
 
-#include "json/digits.h"
-
 static const struct command_expiry never = {0};
 
 static enum varve_status reply_key(struct call *call, size_t at)
@@ -370,35 +368,18 @@ enum varve_status string_append(struct call *call)
     return call_put(call, call_argument(call, 1), varve_slice_of(text, size + more.size), &expiry);
 }
 
-static enum varve_status put_number(struct call *call, int64_t number, uint64_t expires_at_ms)
-{
-    struct command_expiry expiry = {.at = expires_at_ms};
-    uint8_t *text = transaction_allocate(call->transaction, DIGITS_MAX + 1);
-    if (text == NULL)
-        return VARVE_NO_MEMORY;
-    bool is_negative = number < 0;
-    uint64_t amount = is_negative ? 0 - (uint64_t)number : (uint64_t)number;
-    text[0] = '-';
-    size_t size = is_negative + digits_write(amount, (char *)text + is_negative);
-    reply_integer(call->reply, number);
-    return call_put(call, call_argument(call, 1), varve_slice_of(text, size), &expiry);
-}
-
 static enum varve_status add(struct call *call, int64_t amount)
 {
-    int64_t number = 0;
-    struct varve_value old = {0};
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        return status;
-    bool is_number = status == VARVE_NOT_FOUND || command_parse_integer(old.data, &number);
-    uint64_t expires_at_ms = old.expires_at_ms;
-    varve_value_release(&old);
-    if (!is_number)
+    struct transaction_sum sum;
+    enum varve_status status = transaction_add(call->transaction, call_argument(call, 1), amount,
+                                               (struct transaction_expiry){0}, &sum);
+    if (sum.refusal == SUM_NOT_A_NUMBER)
         return call_refuse_integer(call);
-    if (__builtin_add_overflow(number, amount, &number))
+    if (sum.refusal == SUM_OVERFLOWS)
         return call_refuse(call, "ERR increment or decrement would overflow");
-    return put_number(call, number, expires_at_ms);
+    if (status == VARVE_OK)
+        reply_integer(call->reply, sum.number);
+    return status;
 }
 
 enum varve_status string_incr(struct call *call)

@@ -23,9 +23,10 @@
 
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
-    bool is_parsed, writes, reads, checks;
-    bool has_begun; /* this attempt has its snapshot and its checks */
-    size_t done;    /* operations executed in this attempt */
+    bool is_parsed, writes, reads, checks, adds;
+    bool has_no_sum; /* an add has failed, and has set the problem */
+    bool has_begun;  /* this attempt has its snapshot and its checks */
+    size_t done;     /* operations executed in this attempt */
 };
 
 static void free_batch(void *state)
@@ -64,6 +65,24 @@ static enum varve_status get(struct exchange *exchange, const struct batch_op *o
     return status;
 }
 
+static enum varve_status add(struct exchange *exchange, const struct batch_op *op)
+{
+    struct batch *batch = exchange->state;
+    struct transaction_sum sum;
+    enum varve_status status = transaction_add(&exchange->transaction, op->key, op->by,
+                                               exchange_expiry(exchange, &op->lifetime), &sum);
+    batch->has_no_sum = sum.refusal != SUM_WRITTEN;
+    if (batch->has_no_sum)
+        return problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
+                           "/ops/%zu: %s; nothing was applied", batch->done,
+                           sum.refusal == SUM_OVERFLOWS
+                               ? "the sum would overflow"
+                               : "the key's value is not a decimal integer");
+    return status == VARVE_OK
+               ? json_results_add_sum(&exchange->results, sum.text, sum.expires_at_ms)
+               : status;
+}
+
 static enum varve_status execute_op(struct exchange *exchange, const struct batch_op *op)
 {
     struct transaction *transaction = &exchange->transaction;
@@ -81,6 +100,8 @@ static enum varve_status execute_op(struct exchange *exchange, const struct batc
         return status == VARVE_OK ? json_results_add(&exchange->results, "delete_range") : status;
     case BATCH_GET:
         return get(exchange, op);
+    case BATCH_ADD:
+        return add(exchange, op);
     case BATCH_CHECK:
         break;
     }
@@ -101,7 +122,8 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
     for (size_t i = 0; i < batch->ops.count; i++) {
         enum batch_op_kind kind = batch->ops.ops[i].kind;
         batch->writes |= kind != BATCH_GET && kind != BATCH_CHECK;
-        batch->reads |= kind == BATCH_GET;
+        batch->reads |= kind == BATCH_GET || kind == BATCH_ADD;
+        batch->adds |= kind == BATCH_ADD;
         batch->checks |= kind == BATCH_CHECK;
     }
     if (status == VARVE_OK && (batch->writes || batch->ops.count == 0))
@@ -167,7 +189,7 @@ static enum varve_status execute(struct exchange *exchange)
     }
     if (status == VARVE_OK)
         status = transaction_seal(transaction);
-    if (status == VARVE_CONFLICT)
+    if (status == VARVE_CONFLICT || batch->has_no_sum)
         return status;
     if (status != VARVE_OK && status != VARVE_WOULD_BLOCK)
         return explain(exchange, status);
@@ -230,7 +252,7 @@ static enum exchange_step handle_conflict(struct exchange *exchange)
     batch->has_begun = false;
     batch->done = 0;
     json_results_deinit(&exchange->results);
-    return exchange_execute_anew(exchange, false, commit);
+    return exchange_execute_anew(exchange, batch->adds, commit);
 }
 
 static enum exchange_step finish_batch(struct exchange *exchange, enum varve_status status)

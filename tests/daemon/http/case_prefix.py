@@ -141,7 +141,7 @@ class Routes(PrefixCase):
                {"op": "delete_range", "start": "app/", "end": "b"}]
         for key in ("z", ABSENT):
             ops += [put | {"key": key}, fails | {"key": key}, {"op": "get", "key": key},
-                    {"op": "delete", "key": key}]
+                    {"op": "delete", "key": key}, {"op": "add", "key": key}]
         for op in ops:
             for others in ([], [put], [fails], [put] * 5000):
                 self.denied("POST", "/kv/batch", {"ops": others + [op]})

@@ -5,6 +5,7 @@ import os
 import signal
 import unittest
 
+from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
 from harness import budget_choose, make_request, run_varved
@@ -24,6 +25,7 @@ STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
 READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
                        ("GET", "/changes?wait=0", None, []), ("UNLOCK", "/raw/k", None, []),
                        ("POST", "/raw/k?ID=a", b"", []),
+                       ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}]}, []),
                        ("POST", "/admin/cluster/checkpoint", None, [])]
 READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
                     "randomkey", "watch k"]
@@ -105,6 +107,9 @@ class Three(ClusterCase):
 
     def test_a_lock_holds_across_nodes(self):
         self.assertEqual(count_under_lock(self.nodes, "/raw/locked", 3), 9)
+
+    def test_32_clients_add_to_a_counter(self):
+        add_at_once(self, self.nodes, "sum", budget_choose(1, 3, 100))
 
     def test_a_counter_is_exact(self):
         count = budget_choose(10, 30, 1000)
