@@ -91,7 +91,7 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
 	Print how many keys there are.
 
-*watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_]
+*watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_] [*--group* _NAME_]
 	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
 	It begins now, or after _POSITION_: the *history* of the first line, a dot, and the *revision* of
 	a line without *more*. *--initial* prints the present keys first, and then *synced*; if the
@@ -136,7 +136,26 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *cluster status*
 	Print the nodes of a cluster: their state, how many entries of the log they are behind, and when
 	they were last heard of. The exit status is 0 if all are ready, 5 if the cluster serves without
-	some of them, and 4 if none of the given nodes serves.
+	some of them, and 4 if none of the given nodes serves. For a sharded store it prints each group,
+	with its slots and its move, and the status is that of the worst.
+
+*cluster shard* _URL_...
+	Make one store of several clusters, which become its groups; each _URL_ names one. They get even
+	shares of the 16,384 slots if all are empty. If the first has keys it gets all slots, and the
+	others must be empty. Nobody may write meanwhile.
+
+*cluster add* _URL_, *cluster remove* _GROUP_
+	Add an empty cluster as a group without slots, or renew the addresses of a group. Forget a group
+	that has no slots; it need not run any more.
+
+*cluster move* _FIRST_-_LAST_ *--to* _GROUP_ [*--abort*]
+	Move slots that have one owner, while they are used. Writes to them wait only for the last steps.
+	After a failure or a kill, run it again. *--abort* undoes it instead, unless the slots have been
+	given away. A move reads all keys of its source twice, so move many slots at once.
+
+*cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
+	Move slots until all groups have even shares, and those of *--empty* have none. It first finishes
+	or aborts every move that it finds, so it can be run again after a failure.
 
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_], *backup* _NAME_ [*--salvage*]
 	Do so, and end when it is done. _NAME_ is a directory in the server's folder for backups. Without
@@ -165,6 +184,13 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 
 *completion* *bash*|*zsh*|*fish*, *help* [_COMMAND_], *version*
 	Print completion for a shell, help, or the version.
+
+# SHARDED STORES
+
+*--url* may name nodes of any group: *varve* finds the group of each key. *ls*, *count*, *export*,
+*import* and *del --prefix* cover all groups, with a snapshot or a commit in each. The keys of a
+*batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or *--group*.
+*backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its group.
 
 # EXIT STATUS
 

@@ -16,6 +16,11 @@
  *         fprintf(stderr, "%s\n", varve_client_failure(client)->text);
  *     varve_client_close(client);
  *
+ * In a sharded store any node will do: the client finds the group of each key. Atomicity, snapshots
+ * and revisions then hold within a group. Where a call concerns all groups, its revision is the sum
+ * of theirs, and the token needs the scope `read`. The calls for status and administration concern
+ * only the node in use, and its group.
+ *
  * Every call that talks to the server may also return:
  * VARVE_CLOSED: there is no server, or it did not respond in time. No write was sent.
  * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive, such as
@@ -146,10 +151,18 @@ struct varve_client_op {
 };
 /* VARVE_CONFLICT: a check does not hold. VARVE_INVALID with the failure's code "not_a_number": an
  * add has found other text, or would overflow. VARVE_TOO_LARGE: over 10,000 operations, 100 range
- * deletions or the server's limit of bytes. */
+ * deletions or the server's limit of bytes. VARVE_INVALID with the code "cross_slot" or
+ * "needs_group": the store is sharded, and the keys do not share a {tag}. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_batch(struct varve_client *client, struct varve_client_op *ops, size_t count,
                    enum varve_client_sync sync, uint64_t *ret_revision);
+/* For many keys that need no common commit. Moves the operations of the first key's group to the
+ * front, and sends them as a batch. Both parts keep their order. `ret_count` receives the size of
+ * the first, also after a failure; it is `count` unless the store is sharded. No range deletions.
+ */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_client_batch_some(struct varve_client *client, struct varve_client_op *ops, size_t count,
+                        enum varve_client_sync sync, size_t *ret_count);
 
 /*
  * Ranges, in the order of the keys.
@@ -181,7 +194,9 @@ struct varve_client_range {
 typedef enum varve_status (*varve_client_item_fn)(void *context,
                                                   const struct varve_client_item *item);
 /* VARVE_OK: `each` received the whole range, up to its limit. VARVE_CLOSED: the response was cut
- * off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read. */
+ * off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read.
+ * The groups of a sharded store are read by a thread each, and merged; `each` runs on the caller's
+ * thread. VARVE_BUSY: slots have moved in the middle of a paged range. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_range(struct varve_client *client, const struct varve_client_range *range,
                    varve_client_item_fn each, void *context, uint64_t *ret_revision);
@@ -192,7 +207,9 @@ varve_client_count(struct varve_client *client, const struct varve_client_range 
                    uint64_t *ret_count);
 
 /* Deletes the range in one commit, however many keys it has. Only its `prefix`, or both `start` and
- * `end`, are used; an empty bound is VARVE_INVALID. `ret_revision` may be NULL. */
+ * `end`, are used; an empty bound is VARVE_INVALID. `ret_revision` may be NULL. In a sharded store
+ * each group has a commit of its own. VARVE_BUSY: slots are being moved. VARVE_OUTCOME_UNKNOWN also
+ * if only some groups have deleted their part. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_delete_range(struct varve_client *client, const struct varve_client_range *range,
                           enum varve_client_sync sync, uint64_t *ret_revision);
@@ -230,6 +247,9 @@ struct varve_client_follow {
     bool initial;                  /* the present keys first; cannot be combined with `since` */
     bool keys_only;                /* the values are empty */
     uint32_t heartbeat_s;          /* time without a change until _PROGRESS: 1 to 60; 0: 15 */
+    /* In a sharded store, only one group can be followed: this one, or if it is NULL that of the
+     * {tag} in `prefix`. When its slots change, the result is VARVE_HISTORY_CHANGED. */
+    const char *group;
 };
 /* `change` is borrowed until the callback returns. The callback must not use the client. Any status
  * but VARVE_OK ends varve_client_follow, which returns that status. */

@@ -1,10 +1,12 @@
 /* Operations are sent one per line, so that the server can parse them one by one. A put with an
  * absolute expiry time is sent in the format of an exported item, without "op". */
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/slice.h"
+#include "client/groups.h"
 #include "client/item.h"
-#include "client/request.h"
 #include "json/base64.h"
 #include "json/digits.h"
 #include "json/json_cursor.h"
@@ -165,7 +167,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     if (status == VARVE_OK)
         status = target_add_sync(client, sync);
     if (status == VARVE_OK)
-        status = request_perform(client, &request);
+        status = groups_perform(client, &request, count > 0 ? ops[0].key : varve_slice_str(""));
     if (status == VARVE_CONFLICT)
         read_failed_checks(client, ops, count);
     if (status == VARVE_OK)
@@ -173,6 +175,94 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = request.revision;
     return status;
+}
+
+struct spread {
+    struct varve_client_op *ops, *others; /* `others` has room for all */
+    size_t count, sent;
+    enum varve_client_sync sync;
+};
+
+static enum varve_status send_first_group(struct varve_client *client, void *context,
+                                          bool *ret_is_final)
+{
+    struct spread *spread = context;
+    const uint8_t *owners = client->groups->owners, owner = owners[slot_of_key(spread->ops[0].key)];
+    size_t other_count = 0;
+    spread->sent = 0;
+    for (size_t i = 0; i < spread->count; i++) {
+        if (owners[slot_of_key(spread->ops[i].key)] == owner)
+            spread->ops[spread->sent++] = spread->ops[i];
+        else
+            spread->others[other_count++] = spread->ops[i];
+    }
+    memcpy(spread->ops + spread->sent, spread->others, other_count * sizeof *spread->others);
+    groups_enter(client, &client->groups->at[owner], NULL);
+    return varve_client_batch(client, spread->ops, spread->sent, spread->sync, NULL);
+}
+
+enum varve_status varve_client_batch_some(struct varve_client *client, struct varve_client_op *ops,
+                                          size_t count, enum varve_client_sync sync,
+                                          size_t *ret_count)
+{
+    *ret_count = count;
+    for (size_t i = 0; i < count; i++)
+        if (ops[i].kind == VARVE_CLIENT_DELETE_RANGE || ops[i].kind == VARVE_CLIENT_DELETE_PREFIX)
+            return request_fail(client, VARVE_INVALID, "a range deletion belongs to no one group");
+    if (client->groups == NULL || count < 2) {
+        enum varve_status status = varve_client_batch(client, ops, count, sync, NULL);
+        if (status == VARVE_OK || !request_failed_with(client, "cross_slot"))
+            return status;
+    }
+    struct spread spread = {ops, calloc(count, sizeof *ops), count, count, sync};
+    if (spread.others == NULL)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    enum varve_status status = groups_run(client, send_first_group, &spread);
+    free(spread.others);
+    *ret_count = spread.sent;
+    return status;
+}
+
+struct deletion {
+    const struct varve_client_range *range;
+    enum varve_client_sync sync;
+    uint64_t revision;
+};
+
+/* A group that takes part in a move would refuse, so no group begins then. */
+static enum varve_status delete_in_groups(struct varve_client *client, void *context,
+                                          bool *ret_is_final)
+{
+    struct deletion *deletion = context;
+    struct group *const first = client->groups->at, *const end = first + client->groups->count;
+    for (struct group *group = first; group < end; group++) {
+        if (group->is_read && group->map->move.phase != SLOT_NO_MOVE) {
+            snprintf(client->failure.code, sizeof client->failure.code, "slot_moving");
+            return request_fail(client, VARVE_BUSY,
+                                "no range can be deleted while group %s takes part in a move",
+                                group->listed.name);
+        }
+    }
+    for (struct group *group = first; group < end; group++) {
+        struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
+        if (slot_set_count(&group->slots) == 0)
+            continue;
+        groups_enter(client, group, &group->slots);
+        enum varve_status status = target_begin_range(client, "/kv", deletion->range);
+        if (status == VARVE_OK)
+            status = target_add_sync(client, deletion->sync);
+        if (status == VARVE_OK)
+            status = request_perform(client, &request);
+        *ret_is_final |= client->failure.http_status / 100 == 2;
+        const struct varve_client_failure cause = client->failure;
+        if (status != VARVE_OK && *ret_is_final)
+            return request_fail(client, VARVE_OUTCOME_UNKNOWN,
+                                "the range is deleted in only some groups: %s", cause.text);
+        if (status != VARVE_OK)
+            return status;
+        deletion->revision += request.revision;
+    }
+    return VARVE_OK;
 }
 
 enum varve_status varve_client_delete_range(struct varve_client *client,
@@ -186,5 +276,14 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
                             "a range can have a prefix or bounds, but not both");
     if (range->prefix.size > 0)
         op = (struct varve_client_op){.kind = VARVE_CLIENT_DELETE_PREFIX, .key = range->prefix};
-    return varve_client_batch(client, &op, 1, sync, ret_revision);
+    enum varve_status status = varve_client_batch(client, &op, 1, sync, ret_revision);
+    if (status == VARVE_OK || !request_failed_with(client, "needs_group"))
+        return status;
+    struct deletion deletion = {.range = range, .sync = sync};
+    if (client->groups != NULL)
+        client->groups->is_surveyed = false; /* only new maps show a move */
+    status = groups_run(client, delete_in_groups, &deletion);
+    if (status == VARVE_OK && ret_revision != NULL)
+        *ret_revision = deletion.revision;
+    return status;
 }

@@ -7,8 +7,8 @@
 
 #include <varve/client.h>
 
+#include "client/groups.h"
 #include "client/item.h"
-#include "client/request.h"
 #include "os/secret_file.h"
 #include "json/base64.h"
 
@@ -97,10 +97,29 @@ enum varve_status varve_client_open(const struct varve_client_options *options,
     return status;
 }
 
+enum varve_status client_copy(struct varve_client *client, struct varve_client **ret_copy)
+{
+    const struct varve_client_options options = {.url = nodes_url(&client->named),
+                                                 .ca_file = client->ca_file,
+                                                 .timeout_ms = client->timeout_ms,
+                                                 .retry = client->retry};
+    struct varve_client *copy = NULL;
+    if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
+        (client->authorization.size > 0 &&
+         buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
+             VARVE_OK)) {
+        varve_client_close(copy);
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    }
+    *ret_copy = copy;
+    return VARVE_OK;
+}
+
 void varve_client_close(struct varve_client *client)
 {
     if (client == NULL)
         return;
+    groups_free(client->groups);
     curl_easy_cleanup(client->curl);
     curl_global_cleanup();
     buf_deinit(&client->authorization);
@@ -134,7 +153,7 @@ enum varve_status varve_client_get(struct varve_client *client, struct varve_sli
     struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
     enum varve_status status = begin_key(client, key);
     if (status == VARVE_OK)
-        status = request_perform(client, &request);
+        status = groups_perform(client, &request, key);
     if (status != VARVE_OK)
         return status;
     *ret_value = buf_slice(&client->response);
@@ -165,7 +184,7 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
     if (how->if_absent || how->if_revision != 0)
         request->headers[REQUEST_HEADERS_MAX - 1] = how->if_absent ? "If-None-Match: *" : condition;
     if (status == VARVE_OK)
-        status = request_perform(client, request);
+        status = groups_perform(client, request, key);
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = request->revision;
     return status;

@@ -8,8 +8,8 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "client/groups.h"
 #include "client/item.h"
-#include "client/request.h"
 #include "os/sync.h"
 
 #define HISTORY_DIGITS 16u
@@ -171,7 +171,7 @@ static enum varve_status read_feed(struct follower *follower,
     if (status == VARVE_OK && follow->keys_only)
         status = target_add_bytes(client, "keys_only", varve_slice_str("true"));
     if (status == VARVE_OK)
-        status = request_perform(client, &request);
+        status = groups_perform(client, &request, follow->prefix);
     return status == VARVE_OK ? explain_end(follower) : status;
 }
 
@@ -179,6 +179,17 @@ static bool may_pass(const struct varve_client_failure *failure)
 {
     return failure->status == VARVE_CLOSED || failure->status == VARVE_BUSY ||
            failure->http_status == 502 || failure->http_status == 504;
+}
+
+static enum varve_status enter_group(struct varve_client *client, const char *name)
+{
+    struct group *group = NULL;
+    enum varve_status status = groups_read(client, &client->named, &group);
+    if (status == VARVE_OK && (group = groups_find(client, name)) == NULL)
+        return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
+    if (status == VARVE_OK)
+        groups_enter(client, group, NULL);
+    return status;
 }
 
 enum varve_status varve_client_follow(struct varve_client *client,
@@ -190,7 +201,10 @@ enum varve_status varve_client_follow(struct varve_client *client,
     follower.lines = (struct request_lines){.each = take_line, .context = &follower};
     if (follow->since != NULL && follow->since[0] == '\0')
         return request_fail(client, VARVE_INVALID, "the position is empty");
-    enum varve_status status = read_feed(&follower, follow);
+    enum varve_status status =
+        follow->group != NULL ? enter_group(client, follow->group) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = read_feed(&follower, follow);
     while (follower.stopped == VARVE_OK && follower.has_connected && may_pass(&client->failure) &&
            tell(&follower, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
                VARVE_OK) {
@@ -198,6 +212,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
         follower.pause_ms = min_u64(2 * follower.pause_ms, PAUSE_MS_MAX);
         status = read_feed(&follower, follow);
     }
+    groups_enter(client, NULL, NULL);
     buf_deinit(&follower.lines.rest);
     buf_deinit(&follower.held);
     return follower.stopped != VARVE_OK

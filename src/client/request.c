@@ -21,6 +21,8 @@
 #include "os/sync.h"
 #include "json/base64.h"
 
+#define CONNECTIONS_MAX 64L /* that stay open: there is one for each group */
+
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...)
 {
@@ -61,14 +63,14 @@ enum varve_status nodes_add(struct nodes *nodes, const char *text, struct varve_
     return VARVE_OK;
 }
 
-static const char *node_url(const struct varve_client *client)
+const char *nodes_url(const struct nodes *nodes)
 {
-    return (const char *)client->nodes->urls.data + client->nodes->at;
+    return (const char *)nodes->urls.data + nodes->at;
 }
 
 void nodes_advance(struct nodes *nodes)
 {
-    nodes->at += strlen((const char *)nodes->urls.data + nodes->at) + 1;
+    nodes->at += strlen(nodes_url(nodes)) + 1;
     nodes->at %= nodes->urls.size;
 }
 
@@ -78,6 +80,7 @@ struct attempt {
     unsigned begun_count;
     curl_off_t moved; /* bytes transferred in both directions, and when that number last changed */
     uint64_t moved_ms;
+    bool has_other_slots;
     char own_error[64]; /* why a callback has ended the request */
     char error[CURL_ERROR_SIZE];
 };
@@ -93,7 +96,7 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
     return CURL_PREREQFUNC_ABORT;
 }
 
-static uint64_t now_ms(void)
+uint64_t request_now_ms(void)
 {
     return env_mono_us(env_posix()) / 1000;
 }
@@ -108,17 +111,42 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
     (void)down_total, (void)up_total;
     if (down + up != attempt->moved) {
         attempt->moved = down + up;
-        attempt->moved_ms = now_ms();
+        attempt->moved_ms = request_now_ms();
     }
     const struct request *request = attempt->request;
     const uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
     if (request->stops != NULL && atomic_load(request->stops))
         return 1;
-    if (request->may_take_long || now_ms() - attempt->moved_ms < timeout_ms)
+    if (request->may_take_long || request_now_ms() - attempt->moved_ms < timeout_ms)
         return 0;
     snprintf(attempt->own_error, sizeof attempt->own_error, "no data was transferred for %u ms",
              timeout_ms);
     return 1;
+}
+
+const char *request_header(const struct varve_client *client, const char *name)
+{
+    struct curl_header *header = NULL;
+    return curl_easy_header(client->curl, name, 0, CURLH_HEADER, -1, &header) == CURLHE_OK
+               ? header->value
+               : NULL;
+}
+
+static bool covers_other_slots(const struct varve_client *client)
+{
+    struct slot_set covered;
+    if (client->slots == NULL)
+        return false;
+    const char *text = request_header(client, "X-Varve-Slots");
+    return text == NULL || !slot_set_parse(varve_slice_str(text), &covered) ||
+           memcmp(&covered, client->slots, sizeof covered) != 0;
+}
+
+static enum varve_status fail_other_slots(struct varve_client *client)
+{
+    snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
+    return request_fail(client, VARVE_BUSY, "slots of group %s have moved meanwhile; try again",
+                        client->group);
 }
 
 static size_t on_body(char *data, size_t one, size_t size, void *context)
@@ -129,6 +157,9 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     long http_status = 0;
     (void)one;
     curl_easy_getinfo(attempt->client->curl, CURLINFO_RESPONSE_CODE, &http_status);
+    if (http_status == 200 && !request->has_part && response->size == 0 &&
+        (attempt->has_other_slots = covers_other_slots(attempt->client)))
+        return 0;
     request->has_part = request->part != NULL && http_status == 200;
     if (request->has_part)
         request->part_status = request->part(request->context, varve_slice_of(data, size));
@@ -137,13 +168,6 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     else
         request->part_status = buf_append(response, data, size);
     return request->part_status == VARVE_OK ? size : 0;
-}
-
-static const char *header_text(CURL *curl, const char *name)
-{
-    struct curl_header *header = NULL;
-    return curl_easy_header(curl, name, 0, CURLH_HEADER, -1, &header) == CURLHE_OK ? header->value
-                                                                                   : NULL;
 }
 
 static enum varve_status status_of(int http_status, const char *code, bool try_again)
@@ -210,14 +234,14 @@ static enum varve_status read_response(struct varve_client *client, struct reque
                                        uint64_t *ret_wait_ms)
 {
     struct varve_client_failure *failure = &client->failure;
-    const char *revision = header_text(client->curl, "X-Varve-Revision");
-    const char *wait = header_text(client->curl, "Retry-After");
+    const char *revision = request_header(client, "X-Varve-Revision");
+    const char *wait = request_header(client, "Retry-After");
     long http_status = 0;
     curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &http_status);
     failure->http_status = (int)http_status;
     request->revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (http_status >= 200 && http_status < 300)
-        return VARVE_OK;
+        return covers_other_slots(client) ? fail_other_slots(client) : VARVE_OK;
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
     read_problem(client);
@@ -225,7 +249,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "%s: HTTP status %ld did not come from varved, so the write may or may "
                             "not have happened",
-                            node_url(client), http_status);
+                            nodes_url(client->nodes), http_status);
     const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
     *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
     failure->status = status_of(failure->http_status, failure->code, wait != NULL);
@@ -240,29 +264,31 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
     const char *reason = attempt->own_error[0] != '\0' ? attempt->own_error
                          : attempt->error[0] != '\0'   ? attempt->error
                                                        : curl_easy_strerror(result);
+    if (attempt->has_other_slots)
+        return fail_other_slots(client);
     if (request->part_status != VARVE_OK)
         return request_fail(client, request->part_status, "%s",
                             varve_status_text(request->part_status));
     if (result == CURLE_OUT_OF_MEMORY)
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
-        return request_fail(client, VARVE_INVALID, "%s: %s", node_url(client), reason);
+        return request_fail(client, VARVE_INVALID, "%s: %s", nodes_url(client->nodes), reason);
     if (request->writes && request->begun)
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
-                            node_url(client), reason);
-    const char *revision = header_text(client->curl, "X-Varve-Revision");
+                            nodes_url(client->nodes), reason);
+    const char *revision = request_header(client, "X-Varve-Revision");
     client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
         return request_fail(
             client, VARVE_CLOSED,
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its health and its log",
-            node_url(client));
-    const bool is_plain = strncmp(node_url(client), "http://", 7) == 0;
+            nodes_url(client->nodes));
+    const bool is_plain = strncmp(nodes_url(client->nodes), "http://", 7) == 0;
     return request_fail(
-        client, VARVE_CLOSED, "%s: %s%s", node_url(client), reason,
+        client, VARVE_CLOSED, "%s: %s%s", nodes_url(client->nodes), reason,
         result == CURLE_GOT_NOTHING && is_plain          ? " (is this an https:// or Redis port?)"
         : result == CURLE_SSL_CONNECT_ERROR && !is_plain ? " (is this an http:// port?)"
                                                          : "");
@@ -294,11 +320,12 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_reset(curl); /* keeps the connection open */
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
-    if (host_is_loopback(strstr(node_url(client), "//") + 2))
+    if (host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(curl, CURLOPT_TCP_KEEPALIVE, 1L);
+    curl_easy_setopt(curl, CURLOPT_MAXCONNECTS, CONNECTIONS_MAX);
     curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
     curl_easy_setopt(curl, CURLOPT_USERAGENT, "varve/" VARVE_VERSION_TEXT);
     curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
@@ -321,19 +348,29 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method);
 }
 
+static enum varve_status make_url(struct varve_client *client)
+{
+    const char *target = (const char *)client->target.data;
+    buf_clear(&client->url);
+    enum varve_status status =
+        buf_append_format(&client->url, "%s%s", nodes_url(client->nodes), target);
+    if (status == VARVE_OK && client->group != NULL)
+        status = buf_append_format(&client->url, "%cgroup=%s",
+                                   strchr(target, '?') != NULL ? '&' : '?', client->group);
+    return status;
+}
+
 static enum varve_status try_once(struct varve_client *client, struct request *request,
                                   uint64_t left_ms, uint64_t *ret_wait_ms)
 {
-    struct attempt attempt = {.client = client, .request = request, .moved_ms = now_ms()};
+    struct attempt attempt = {.client = client, .request = request, .moved_ms = request_now_ms()};
     struct curl_slist *headers = make_headers(client, request);
     struct pipe_guard guard;
     client->failure = (struct varve_client_failure){0};
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
-    buf_clear(&client->url);
-    if (headers == NULL || buf_append_format(&client->url, "%s%s", node_url(client),
-                                             (const char *)client->target.data) != VARVE_OK) {
+    if (headers == NULL || make_url(client) != VARVE_OK) {
         curl_slist_free_all(headers);
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     }
@@ -384,13 +421,13 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
 
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
-    uint64_t end_ms = now_ms() + client->timeout_ms;
+    uint64_t end_ms = request_now_ms() + client->timeout_ms;
     for (;;) {
-        uint64_t begun_ms = now_ms(), wait_ms = 0;
+        uint64_t begun_ms = request_now_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
         enum varve_status status = try_nodes(client, request, left_ms, &wait_ms);
         if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || request->has_part ||
-            wait_ms == 0 || !client->retry || now_ms() + wait_ms >= end_ms)
+            wait_ms == 0 || !client->retry || request_now_ms() + wait_ms >= end_ms)
             return status;
         sleep_us(wait_ms * 1000);
     }

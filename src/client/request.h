@@ -14,6 +14,7 @@
 #include <varve/client.h>
 
 #include "base/buf.h"
+#include "base/slot.h"
 #include "base/status.h"
 
 #define REQUEST_HEADERS_MAX 4u
@@ -29,14 +30,18 @@ struct nodes {
 /* Adds the URLs in `text`, which commas separate. VARVE_INVALID, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const char *text,
                                        struct varve_error *ret_error);
+const char *nodes_url(const struct nodes *nodes); /* the one in use */
 /* Goes on to the next node, and after the last to the first. */
 void nodes_advance(struct nodes *nodes);
 
 struct varve_client {
     CURL *curl;
-    struct nodes named;  /* those of the options */
-    struct nodes *nodes; /* those that get the next request */
-    struct buf url;      /* of the last attempt, with the target */
+    struct nodes named;           /* those of the options */
+    struct nodes *nodes;          /* those that get the next request */
+    struct buf url;               /* of the last attempt, with the target */
+    struct groups *groups;        /* NULL until the store proves to be sharded; see groups.h */
+    const char *group;            /* if not NULL, each request names this group */
+    const struct slot_set *slots; /* if not NULL, each response must cover exactly these */
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
@@ -46,6 +51,11 @@ struct varve_client {
     struct buf bytes;        /* decoded values; results borrow from it */
     struct varve_client_failure failure;
 };
+
+/* Creates a client with the same options and a connection of its own, for another thread.
+ * VARVE_NO_MEMORY, which is stored in `client`. */
+MUST_CHECK enum varve_status client_copy(struct varve_client *client,
+                                         struct varve_client **ret_copy);
 
 /* Receives the next piece of the body of an HTTP 200 response. Returning anything but VARVE_OK
  * aborts the request. */
@@ -71,6 +81,14 @@ struct request {
 /* Sends client->target to client->nodes. VARVE_OK: the HTTP status is 2xx. Failures are stored in
  * client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
+
+/* A header field of the last response, or NULL. */
+const char *request_header(const struct varve_client *client, const char *name);
+static inline bool request_failed_with(const struct varve_client *client, const char *code)
+{
+    return strcmp(client->failure.code, code) == 0;
+}
+uint64_t request_now_ms(void); /* monotonic */
 
 /* With this as its `context`, request_split_lines is a request_part_fn that passes each whole line
  * to `each`, without its line feed. The caller frees `rest`. */

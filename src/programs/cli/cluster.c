@@ -1,20 +1,13 @@
-/* varve cluster: shows the nodes of a cluster. */
-#include <jansson.h>
+/* varve cluster: its subcommands, and `status`, which shows nodes, groups and slots. */
+#include "programs/cli/cluster.h"
+
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/request.h"
-#include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 
 #define SILENT_MS 10000 /* a node renews its record each second */
-
-static const char *text_of(json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text != NULL ? text : "";
-}
 
 static uint64_t number_of(json_t *object, const char *name)
 {
@@ -23,35 +16,13 @@ static uint64_t number_of(json_t *object, const char *name)
 
 static bool is_ready(json_t *node)
 {
-    return strcmp(text_of(node, "state"), "ready") == 0;
-}
-
-/* Reads GET /cluster from a node that is ready, if there is one: the others know only the past.
- * The caller releases `*ret_view`. */
-static enum varve_status read_view(struct varve_client *client, json_t **ret_view)
-{
-    *ret_view = NULL;
-    for (size_t i = 0; i < client->nodes->count && !is_ready(*ret_view); i++) {
-        struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-        if (i > 0)
-            nodes_advance(client->nodes);
-        enum varve_status status = target_begin(client, "/cluster");
-        if (status == VARVE_OK)
-            status = request_perform(client, &request);
-        if (status != VARVE_OK)
-            return *ret_view != NULL ? VARVE_OK : status;
-        json_decref(*ret_view);
-        *ret_view = json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
-    }
-    if (json_is_array(json_object_get(*ret_view, "nodes")))
-        return VARVE_OK;
-    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    return strcmp(member_text(node, "state"), "ready") == 0;
 }
 
 /* The record of a node that has died still says that it is ready. */
 static const char *state_of(json_t *node)
 {
-    return number_of(node, "seen_ms") > SILENT_MS ? "silent" : text_of(node, "state");
+    return number_of(node, "seen_ms") > SILENT_MS ? "silent" : member_text(node, "state");
 }
 
 static enum cli_exit health_of(json_t *view)
@@ -63,7 +34,7 @@ static enum cli_exit health_of(json_t *view)
     return is_ready(view) ? CLI_OK : CLI_REFUSED;
 }
 
-static void print_view(json_t *view)
+static void print_view(json_t *view, const char *kind)
 {
     json_t *nodes = json_object_get(view, "nodes"), *node = NULL;
     uint64_t newest = 0;
@@ -71,17 +42,17 @@ static void print_view(json_t *view)
     json_array_foreach(nodes, i, node)
     {
         newest = max_u64(newest, number_of(node, "version"));
-        width = max_u64(width, strlen(text_of(node, "name")));
+        width = max_u64(width, strlen(member_text(node, "name")));
     }
-    print_line(stdout, "cluster %s at revision %" PRIu64 ", says node %s, which is %s",
-               text_of(view, "cluster"), number_of(view, "revision"), text_of(view, "node"),
-               text_of(view, "state"));
+    print_line(stdout, "%s %s at revision %" PRIu64 ", says node %s, which is %s", kind,
+               member_text(view, "cluster"), number_of(view, "revision"), member_text(view, "node"),
+               member_text(view, "state"));
     printf("  %-*s  %-11s %8s %10s  URL\n", (int)width, "NODE", "STATE", "BEHIND", "SEEN");
     json_array_foreach(nodes, i, node)
     {
         print_line(stdout, "  %-*s  %-11s %8" PRIu64 " %8.1f s  %s", (int)width,
-                   text_of(node, "name"), state_of(node), newest - number_of(node, "version"),
-                   (double)number_of(node, "seen_ms") / 1000, text_of(node, "url"));
+                   member_text(node, "name"), state_of(node), newest - number_of(node, "version"),
+                   (double)number_of(node, "seen_ms") / 1000, member_text(node, "url"));
     }
 }
 
@@ -93,35 +64,178 @@ static enum varve_status print_document(json_t *document)
     return status == VARVE_OK ? output_text("\n") : status;
 }
 
+static enum varve_status print_slots(const struct group *group, const struct slot_set *slots)
+{
+    const struct slot_move *move = &group->map->move;
+    struct buf text = {0};
+    enum varve_status status = slot_set_format(slots, &text);
+    if (status == VARVE_OK)
+        printf("  %u slots%s%s\n", slot_set_count(slots), text.size > 0 ? ": " : "",
+               text.size > 0 ? (const char *)text.data : "");
+    if (move->phase != SLOT_NO_MOVE)
+        printf("  moving %u-%u from %s to %s: %s\n", move->first, move->last,
+               group->map->groups[move->from].name, group->map->groups[move->to].name,
+               slot_phase_name(move->phase));
+    buf_deinit(&text);
+    return status;
+}
+
+/* Adds "slots", and "move" if there is one. */
+static enum varve_status add_slots(json_t *view, const struct group *group,
+                                   const struct slot_set *slots)
+{
+    const struct slot_move *move = &group->map->move;
+    json_t *runs = json_array();
+    int failed = json_object_set_new(view, "slots", runs);
+    for (unsigned first, last, from = 0; !failed && slot_set_next(slots, from, &first, &last);
+         from = last + 1)
+        failed = json_array_append_new(runs, json_pack("[i, i]", first, last));
+    if (!failed && move->phase != SLOT_NO_MOVE)
+        failed = json_object_set_new(
+            view, "move",
+            json_pack("{s:[i, i], s:s, s:s, s:s}", "slots", move->first, move->last, "from",
+                      group->map->groups[move->from].name, "to", group->map->groups[move->to].name,
+                      "phase", slot_phase_name(move->phase)));
+    return failed ? VARVE_NO_MEMORY : VARVE_OK;
+}
+
+/* Prints the group, or with --json adds it to `views`. Only a group itself knows its slots. */
+static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *views)
+{
+    struct varve_client *client = store_client(cli->store);
+    struct slot_set slots;
+    json_t *view = NULL;
+    if (cluster_read_view(client, &group->nodes, &view) != VARVE_OK) {
+        json_decref(view);
+        (void)cli_fail(CLI_OK, "group %s: %s", group->listed.name, client->failure.text);
+        return json_object_set_new(views, group->listed.name, json_null()) == 0 ? CLI_REFUSED
+                                                                                : CLI_OTHER;
+    }
+    enum cli_exit result = group->is_read ? health_of(view) : CLI_REFUSED;
+    if (!GIVEN(cli, json))
+        print_view(view, "group");
+    if (group->is_read) {
+        slot_map_slots_of(group->map, group->self, &slots);
+        if (client->groups->is_surveyed && group->map->move.phase == SLOT_NO_MOVE &&
+            memcmp(&slots, &group->slots, sizeof slots) != 0)
+            result = cli_fail(CLI_REFUSED,
+                              "group %s claims slots of another; was it restored from a backup "
+                              "that is older than a move?",
+                              group->listed.name);
+        if ((GIVEN(cli, json) ? add_slots(view, group, &slots) : print_slots(group, &slots)) !=
+            VARVE_OK)
+            result = CLI_OTHER;
+    }
+    return json_object_set_new(views, group->listed.name, view) == 0 ? result : CLI_OTHER;
+}
+
+static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t *document)
+{
+    json_t *views = json_object();
+    enum cli_exit worst = json_object_set_new(document, "groups", views) == 0 ? CLI_OK : CLI_OTHER;
+    for (unsigned i = 0; worst != CLI_OTHER && i < groups->count; i++) {
+        const enum cli_exit result = show_group(cli, &groups->at[i], views);
+        if (result != CLI_OK && (result != CLI_CONDITION || worst == CLI_OK))
+            worst = result;
+    }
+    return worst == CLI_OTHER ? cli_fail(worst, "out of memory") : worst;
+}
+
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 {
+    const bool retry = client->retry;
     json_t *view = NULL;
-    enum varve_status status = read_view(client, &view);
-    enum cli_exit result = status == VARVE_OK ? health_of(view) : cli_fail_store(cli, status, NULL);
-    if (status == VARVE_OK && !GIVEN(cli, json))
-        print_view(view);
-    else if (status == VARVE_OK && print_document(view) != VARVE_OK)
-        result = CLI_OTHER;
+    client->retry = false;
+    enum varve_status status = cluster_read_view(client, &client->named, &view);
+    if (status == VARVE_OK && is_ready(view) && groups_survey(client, true) != VARVE_OK &&
+        client->groups == NULL && client->failure.http_status != 404)
+        status = client->failure.status; /* other failures show with their groups */
+    enum cli_exit result = status != VARVE_OK       ? cli_fail_store(cli, status, NULL)
+                           : client->groups != NULL ? show_groups(cli, client->groups, view)
+                                                    : health_of(view);
+    if (status == VARVE_OK && GIVEN(cli, json))
+        result = print_document(view) == VARVE_OK ? result : CLI_OTHER;
+    else if (status == VARVE_OK && client->groups == NULL)
+        print_view(view, "cluster");
+    client->retry = retry;
     json_decref(view);
     return result;
+}
+
+static bool read_run(const char *text, unsigned *ret_first, unsigned *ret_last)
+{
+    struct slot_set slots;
+    return slot_set_parse(varve_slice_str(text), &slots) &&
+           slot_set_next(&slots, 0, ret_first, ret_last) &&
+           slot_set_count(&slots) == *ret_last - *ret_first + 1;
+}
+
+#define OPTIONS (WITH(to) | WITH(abort) | WITH(empty) | WITH(dry_run))
+
+enum subcommand { STATUS, SHARD, ADD, REMOVE, MOVE, REBALANCE };
+static const struct {
+    const char *name, *usage;
+    int operands_min, operands_max;
+    uint64_t options;
+} subcommands[] = {
+    [STATUS] = {"status", " [--json]", 0, 0, WITH(json)},
+    [SHARD] = {"shard", " URL...", 1, SLOT_GROUPS_MAX, 0},
+    [ADD] = {"add", " URL", 1, 1, 0},
+    [REMOVE] = {"remove", " GROUP", 1, 1, 0},
+    [MOVE] = {"move", " FIRST-LAST --to GROUP [--abort] [--json]", 1, 1,
+              WITH(to) | WITH(abort) | WITH(json)},
+    [REBALANCE] = {"rebalance", " [--empty GROUP] [--dry-run] [--json]", 0, 0,
+                   WITH(empty) | WITH(dry_run) | WITH(json)},
+};
+
+static enum cli_exit fail_usage(size_t which)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
+        if (i == which || which == ARRAY_COUNT(subcommands))
+            (void)cli_fail(CLI_USAGE, "usage: varve cluster %s%s", subcommands[i].name,
+                           subcommands[i].usage);
+    return CLI_USAGE;
 }
 
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = store_client(cli->store);
+    unsigned first = 0, last = 0;
+    uint64_t given = 0;
+    size_t which = 0;
+    while (which < ARRAY_COUNT(subcommands) &&
+           (count == 0 || strcmp(subcommands[which].name, operands[0]) != 0))
+        which++;
+    for (size_t i = 0; i < OPTION_COUNT; i++)
+        given |= (uint64_t)cli->options[i].given << i;
+    if (which == ARRAY_COUNT(subcommands) || count - 1 < subcommands[which].operands_min ||
+        count - 1 > subcommands[which].operands_max ||
+        (given & (OPTIONS | WITH(json)) & ~subcommands[which].options) != 0 ||
+        (which == MOVE && !GIVEN(cli, to)))
+        return fail_usage(which);
+    if (which == MOVE && !read_run(operands[1], &first, &last))
+        return cli_fail(CLI_USAGE, "%s: expected one run of slots within 0-%u", operands[1],
+                        SLOT_COUNT - 1);
     if (client == NULL)
         return cli_fail(CLI_USAGE, "a directory belongs to no cluster; give the URL of a node");
-    if (strcmp(operands[0], "status") != 0)
-        return cli_fail(CLI_USAGE, "usage: varve cluster status");
-    return run_status(cli, client);
+    groups_free(client->groups); /* in a shell, it may list groups that have been removed */
+    client->groups = NULL;
+    if (which == STATUS)
+        return run_status(cli, client);
+    const enum varve_status status = which == SHARD ? cluster_shard(client, count - 1, operands + 1)
+                                     : which == ADD ? cluster_add(client, operands[1])
+                                     : which == REMOVE ? cluster_remove(client, operands[1])
+                                     : which == MOVE   ? cluster_move(cli, first, last)
+                                                       : cluster_rebalance(cli);
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
 const struct command command_cluster = {
     .name = "cluster",
-    .operands = "status",
-    .summary = "print the nodes of a cluster",
-    .operands_min = 1,
-    .operands_max = 1,
-    .needs = NEEDS_STORE,
+    .operands = "SUBCOMMAND ...",
+    .summary = "status, shard, add, remove, move or rebalance: nodes, groups and slots",
+    .options = OPTIONS,
+    .operands_max = OPERANDS_MANY,
+    .needs = NEEDS_SERVER,
     .run = run_cluster,
 };

@@ -206,7 +206,8 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
             return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
     }
     struct cli *opener = cli->shell != NULL ? cli->shell : cli;
-    const bool needs_store = command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run);
+    const bool needs_store =
+        command->needs == NEEDS_SERVER || (command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run));
     enum cli_exit result = needs_store ? cli_open(opener, command->needs) : CLI_OK;
     cli->store = opener->store;
     return result == CLI_OK ? command->run(cli, count, arguments) : result;
@@ -320,8 +321,10 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             bytes += op_bytes(&ops[part - 1]);
         } while (part < count && (bulk->max_bytes == 0 ||
                                   bytes + op_bytes(&ops[part + step - 1]) <= bulk->max_bytes));
+        struct varve_client *client = store_client(cli->store);
         enum varve_status status =
-            cli->store->ops->batch(cli->store, ops, part, cli_sync(cli), NULL);
+            client != NULL ? varve_client_batch_some(client, ops, part, cli_sync(cli), &part)
+                           : cli->store->ops->batch(cli->store, ops, part, cli_sync(cli), NULL);
         if (status == VARVE_TOO_LARGE && part > step) {
             bulk->max_bytes = bytes / 2;
             continue;

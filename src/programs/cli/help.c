@@ -54,6 +54,8 @@ const struct command command_help = {
     .run = help,
 };
 
+#define CLUSTER_WORDS "status shard add remove move rebalance"
+
 static void print_names(void)
 {
     for (size_t i = 0; commands[i] != NULL; i++)
@@ -78,6 +80,10 @@ static void print_bash(void)
            "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
            "        ;;\n"
+           "    cluster)\n"
+           "        [ \"$COMP_CWORD\" -ne 2 ] ||\n"
+           "            mapfile -t COMPREPLY < <(compgen -W '" CLUSTER_WORDS "' -- \"$word\")\n"
+           "        ;;\n"
            "    help)\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
     print_names();
@@ -101,6 +107,7 @@ static void print_zsh(void)
         "        case ${words[2]} in\n"
         "        get | put | set | del | rm | delete | ls | list | keys | count | export | watch)\n"
         "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
+        "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
         "        *) _files ;;\n"
         "        esac\n"
         "    fi\n"
@@ -118,6 +125,8 @@ static void print_fish(void)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
     }
+    printf("complete -c varve -n 'test (commandline -opc)[-1] = cluster' -f -a '" CLUSTER_WORDS
+           "'\n");
     printf("complete -c varve -n '__fish_seen_subcommand_from get put set del rm delete ls list "
            "keys count export watch' "
            "-f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");

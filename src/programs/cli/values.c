@@ -170,6 +170,18 @@ static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t co
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
 
+/* Unlike a batch, this reaches all groups of a sharded store. */
+static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
+{
+    struct varve_client *client = store_client(cli->store);
+    const struct varve_client_range range =
+        op.kind == VARVE_CLIENT_DELETE_PREFIX
+            ? (struct varve_client_range){.prefix = op.key}
+            : (struct varve_client_range){.start = op.key, .end = op.end};
+    return client != NULL ? varve_client_delete_range(client, &range, cli_sync(cli), NULL)
+                          : cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), NULL);
+}
+
 /* No bound may be open, so all keys are those from the least to the greatest, and the greatest. */
 static enum varve_status delete_all(struct cli *cli)
 {
@@ -180,7 +192,13 @@ static enum varve_status delete_all(struct cli *cli)
         {.kind = VARVE_CLIENT_DELETE_RANGE, .key = varve_slice_of("", 1), .end = greatest},
         {.kind = VARVE_CLIENT_DELETE, .key = greatest},
     };
-    return cli->store->ops->batch(cli->store, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+    const struct store_ops *store = cli->store->ops;
+    enum varve_status status = store->batch(cli->store, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+    const char *code = store->failure(cli->store)->code;
+    if (status == VARVE_OK || (strcmp(code, "needs_group") != 0 && strcmp(code, "cross_slot") != 0))
+        return status;
+    status = delete_range(cli, ops[0]);
+    return status == VARVE_OK ? store->batch(cli->store, &ops[1], 1, cli_sync(cli), NULL) : status;
 }
 
 static enum cli_exit delete_prefix(struct cli *cli)
@@ -205,8 +223,7 @@ static enum cli_exit delete_prefix(struct cli *cli)
     }
     if (result != CLI_OK)
         return result;
-    status = GIVEN(cli, all) ? delete_all(cli)
-                             : cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), NULL);
+    status = GIVEN(cli, all) ? delete_all(cli) : delete_range(cli, op);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 

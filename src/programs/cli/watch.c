@@ -117,6 +117,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
         .prefix = range.prefix,
         .start = range.start,
         .end = range.end,
+        .group = TEXT_OF(cli, group),
         .since = TEXT_OF(cli, since),
         .initial = GIVEN(cli, initial),
         .heartbeat_s = cli->in_shell ? 1 : 0, /* the shell's Ctrl-C is noticed at the next line */
@@ -124,6 +125,8 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
     enum varve_status status = cli->store->ops->follow(cli->store, &follow, take_change, &watch);
     drop_input(&watch);
     result = watch.result != CLI_OK ? watch.result : cli_fail_store(cli, status, NULL);
+    if (strcmp(cli->store->ops->failure(cli->store)->code, "needs_group") == 0)
+        (void)cli_fail(result, "each group has changes of its own; choose one with --group");
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
         (void)cli_fail(result, "changes were missed; --initial begins anew with the present keys");
     return result;
@@ -133,7 +136,8 @@ const struct command command_watch = {
     .name = "watch",
     .operands = "[PREFIX]",
     .summary = "print changes as they happen, or run a command for each commit",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(since) | WITH(initial) | WITH(exec),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(since) | WITH(initial) | WITH(exec) |
+               WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_watch,

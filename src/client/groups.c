@@ -1,0 +1,344 @@
+/*
+ * A group's map is the truth about its own slots, and a hint about the others. A request for one
+ * key needs no truth: it follows the hints, and a group refuses what is not its own. A request for
+ * many keys needs a survey, in which each slot is claimed by its owner, and each response must then
+ * cover just the slots that the survey has found.
+ */
+#include "client/groups.h"
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "os/sync.h"
+
+#define HOPS_WITHOUT_PAUSE 4u
+#define PAUSE_US 50000u
+
+void groups_free(struct groups *groups)
+{
+    for (unsigned i = 0; groups != NULL && i < groups->count; i++) {
+        buf_deinit(&groups->at[i].nodes.urls);
+        free(groups->at[i].map);
+        varve_client_close(groups->at[i].reader);
+    }
+    free(groups);
+}
+
+struct group *groups_find(const struct varve_client *client, const char *name)
+{
+    for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++)
+        if (strcmp(client->groups->at[i].listed.name, name) == 0)
+            return &client->groups->at[i];
+    return NULL;
+}
+
+static uint8_t index_of(const struct varve_client *client, const struct group *group)
+{
+    return (uint8_t)(group - client->groups->at);
+}
+
+/* Begins with the node that the user has named. Otherwise clients spread over the nodes. */
+static enum varve_status make_nodes(struct varve_client *client, const struct slot_group *listed,
+                                    struct nodes *nodes)
+{
+    const char *named = nodes_url(&client->named);
+    struct varve_error error = {0};
+    size_t first = request_now_ms() % listed->node_count;
+    for (size_t i = 0; i < listed->node_count; i++) {
+        const char *url = listed->nodes[i].url;
+        if (strncmp(named, "https://", 8) == 0 && strstr(url, "http://") != NULL)
+            return request_fail(client, VARVE_INVALID,
+                                "group %s is at %s, and a client that began with https:// does "
+                                "not go on unencrypted",
+                                listed->name, url);
+        if (nodes_add(nodes, url, &error) != VARVE_OK)
+            return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);
+        first = strcmp(url, named) == 0 ? i : first;
+    }
+    while (first-- > 0)
+        nodes_advance(nodes);
+    return VARVE_OK;
+}
+
+enum varve_status groups_set(struct varve_client *client, const struct slot_group *listed,
+                             struct group **ret_group)
+{
+    if (client->groups == NULL) {
+        if ((client->groups = calloc(1, sizeof *client->groups)) == NULL)
+            return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        memset(client->groups->owners, GROUP_UNKNOWN, SLOT_COUNT);
+    }
+    struct group *group = groups_find(client, listed->name);
+    struct nodes nodes = {0};
+    if (group == NULL && client->groups->count == SLOT_GROUPS_MAX)
+        return request_fail(client, VARVE_TOO_LARGE, "a store has at most %u groups",
+                            SLOT_GROUPS_MAX);
+    enum varve_status status = make_nodes(client, listed, &nodes);
+    if (status != VARVE_OK) {
+        buf_deinit(&nodes.urls);
+        return status;
+    }
+    if (group == NULL)
+        group = &client->groups->at[client->groups->count++];
+    if (varve_slice_compare(buf_slice(&nodes.urls), buf_slice(&group->nodes.urls)) == 0)
+        nodes.at = group->nodes.at;
+    buf_deinit(&group->nodes.urls);
+    group->nodes = nodes;
+    group->listed = *listed;
+    *ret_group = group;
+    return VARVE_OK;
+}
+
+/* Takes the claims of a group's map, and its hints where the client has none that is better. */
+static enum varve_status learn(struct varve_client *client, const struct slot_map *map,
+                               unsigned self)
+{
+    uint8_t indexes[SLOT_GROUPS_MAX] = {0};
+    for (unsigned i = 0; i < map->group_count; i++) {
+        struct group *group = groups_find(client, map->groups[i].name);
+        enum varve_status status =
+            group == NULL || (!group->is_pinned && (!group->is_read || i == self))
+                ? groups_set(client, &map->groups[i], &group)
+                : VARVE_OK;
+        if (status != VARVE_OK)
+            return status;
+        indexes[i] = index_of(client, group);
+    }
+    uint8_t *owners = client->groups->owners;
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
+        if (map->owners[slot] == self || owners[slot] == indexes[self] ||
+            owners[slot] == GROUP_UNKNOWN)
+            owners[slot] = indexes[map->owners[slot]];
+    client->groups->is_surveyed = false;
+    return VARVE_OK;
+}
+
+/* Leaves client->target as it is, because a request may be waiting to be sent again. */
+static enum varve_status request_map(struct varve_client *client, struct nodes *nodes)
+{
+    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    const struct buf waiting = client->target;
+    client->target = (struct buf){0};
+    groups_enter(client, NULL, NULL);
+    client->nodes = nodes;
+    enum varve_status status = target_begin(client, "/cluster/slots");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    client->nodes = &client->named;
+    buf_deinit(&client->target);
+    client->target = waiting;
+    return status;
+}
+
+enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
+                              struct group **ret_group)
+{
+    enum varve_status status = request_map(client, nodes);
+    if (status != VARVE_OK && client->failure.http_status == 404)
+        return request_fail(client, VARVE_INVALID, "%s is not sharded", nodes_url(nodes));
+    if (status != VARVE_OK)
+        return status;
+    const char *name = request_header(client, "X-Varve-Group"),
+               *tag = request_header(client, "ETag");
+    struct slot_map *map = malloc(sizeof *map);
+    int self = -1;
+    if (map == NULL)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    if (name != NULL && tag != NULL && tag[0] == '"' &&
+        slot_map_parse(buf_slice(&client->response), map, NULL) == VARVE_OK)
+        self = slot_map_find(map, varve_slice_str(name));
+    status = self >= 0 ? learn(client, map, (unsigned)self)
+                       : request_fail(client, VARVE_CORRUPT, "%s has sent a malformed map of slots",
+                                      nodes_url(nodes));
+    if (status != VARVE_OK) {
+        free(map);
+        return status;
+    }
+    struct group *group = *ret_group = groups_find(client, name);
+    free(group->map);
+    group->map = map;
+    group->self = (unsigned)self;
+    group->map_revision = strtoull(tag + 1, NULL, 10);
+    group->is_asked = group->is_read = true;
+    return VARVE_OK;
+}
+
+enum varve_status group_read(struct varve_client *client, struct group *group)
+{
+    struct group *found = NULL;
+    group->is_asked = true;
+    enum varve_status status = groups_read(client, &group->nodes, &found);
+    if (status == VARVE_OK && found != group)
+        return request_fail(client, VARVE_CORRUPT, "group %s responds at the address of group %s",
+                            found->listed.name, group->listed.name);
+    return status;
+}
+
+/* Returns the first slot that its owner has not claimed in this survey, or SLOT_COUNT. */
+static unsigned find_unclaimed(const struct groups *groups)
+{
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        if (groups->owners[slot] == GROUP_UNKNOWN)
+            return slot;
+        const struct group *owner = &groups->at[groups->owners[slot]];
+        if (!owner->is_read || owner->map->owners[slot] != owner->self)
+            return slot;
+    }
+    return SLOT_COUNT;
+}
+
+/* Groups that are said to have slots come first: an emptied one may have been shut down. */
+static struct group *find_unasked(struct groups *groups)
+{
+    struct group *found = NULL;
+    for (unsigned i = 0; i < groups->count; i++) {
+        if (groups->at[i].is_asked)
+            continue;
+        found = &groups->at[i];
+        if (memchr(groups->owners, (int)i, SLOT_COUNT) != NULL)
+            break;
+    }
+    return found;
+}
+
+enum varve_status groups_survey(struct varve_client *client, bool asks_all)
+{
+    struct varve_client_failure failure = {0};
+    struct group *group = NULL;
+    for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++)
+        client->groups->at[i].is_asked = client->groups->at[i].is_read = false;
+    if (groups_read(client, &client->named, &group) != VARVE_OK)
+        failure = client->failure;
+    struct groups *groups = client->groups;
+    if (groups == NULL)
+        return failure.status;
+    while ((asks_all || find_unclaimed(groups) < SLOT_COUNT) &&
+           (group = find_unasked(groups)) != NULL)
+        if (group_read(client, group) != VARVE_OK)
+            failure = client->failure;
+    const unsigned slot = find_unclaimed(groups);
+    if (slot < SLOT_COUNT && failure.status != VARVE_OK) {
+        client->failure = failure;
+        return failure.status;
+    }
+    if (slot < SLOT_COUNT) {
+        snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
+        return request_fail(client, VARVE_BUSY, "no group has slot %u; a move may be under way",
+                            slot);
+    }
+    for (unsigned i = 0; i < groups->count; i++)
+        groups->at[i].slots = (struct slot_set){0};
+    for (unsigned i = 0; i < SLOT_COUNT; i++)
+        slot_set_add(&groups->at[groups->owners[i]].slots, i, i);
+    groups->is_surveyed = true;
+    return VARVE_OK;
+}
+
+void groups_enter(struct varve_client *client, struct group *group, const struct slot_set *slots)
+{
+    client->nodes = group != NULL ? &group->nodes : &client->named;
+    client->group = group != NULL ? group->listed.name : NULL;
+    client->slots = slots;
+}
+
+/* Reads the problem of a 421. Returns false if it is malformed. */
+static bool read_hint(struct varve_slice text, unsigned *ret_slot, struct slot_group *ret_listed)
+{
+    json_t *problem = json_loadb((const char *)text.data, text.size, 0, NULL), *urls = NULL;
+    json_int_t slot = -1;
+    const char *name = "";
+    bool is_read = json_unpack(problem, "{s:I, s:s, s:o}", "slot", &slot, "group", &name, "urls",
+                               &urls) == 0 &&
+                   slot >= 0 && slot < SLOT_COUNT && json_array_size(urls) > 0 &&
+                   snprintf(ret_listed->name, SLOT_NAME_BYTES, "%s", name) < (int)SLOT_NAME_BYTES;
+    for (size_t i = 0; is_read && i < json_array_size(urls) && i < SLOT_NODES_MAX; i++) {
+        const char *url = json_string_value(json_array_get(urls, ret_listed->node_count++));
+        is_read = url != NULL && snprintf(ret_listed->nodes[i].url, SLOT_ADDRESS_BYTES, "%s", url) <
+                                     (int)SLOT_ADDRESS_BYTES;
+    }
+    json_decref(problem);
+    *ret_slot = (unsigned)slot;
+    return is_read;
+}
+
+/* The new owner's map saves a 421 for each of its other slots. A token may lack the scope for it.
+ */
+static enum varve_status follow_hint(struct varve_client *client, unsigned *ret_slot)
+{
+    struct slot_group listed = {0};
+    struct group *group = NULL;
+    if (!read_hint(buf_slice(&client->response), ret_slot, &listed))
+        return request_fail(client, VARVE_CORRUPT, "the server names no group for the key");
+    enum varve_status status = groups_set(client, &listed, &group);
+    if (status != VARVE_OK)
+        return status;
+    status = group_read(client, group);
+    client->groups->owners[*ret_slot] = index_of(client, group);
+    client->groups->is_surveyed = false;
+    return client->failure.http_status == 403 ? VARVE_OK : status;
+}
+
+/* A group that is gone may have given its slots away, or have other addresses now. */
+static void forget(struct groups *groups, uint8_t index)
+{
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
+        if (groups->owners[slot] == index)
+            groups->owners[slot] = GROUP_UNKNOWN;
+    groups->is_surveyed = false;
+}
+
+enum varve_status groups_perform(struct varve_client *client, struct request *request,
+                                 struct varve_slice key)
+{
+    if (client->group != NULL)
+        return request_perform(client, request);
+    const uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    unsigned slot = client->groups != NULL ? slot_of_key(key) : 0;
+    for (unsigned hops = 0;; hops++) {
+        const uint8_t owner = client->groups != NULL ? client->groups->owners[slot] : GROUP_UNKNOWN;
+        if (owner != GROUP_UNKNOWN)
+            client->nodes = &client->groups->at[owner].nodes;
+        enum varve_status status = request_perform(client, request);
+        client->nodes = &client->named;
+        if (status == VARVE_CLOSED && owner != GROUP_UNKNOWN && hops == 0 && !request->has_part) {
+            forget(client->groups, owner);
+            continue;
+        }
+        if (!request_failed_with(client, "wrong_group") ||
+            (hops >= HOPS_WITHOUT_PAUSE && request_now_ms() >= end_ms))
+            return status;
+        if ((status = follow_hint(client, &slot)) != VARVE_OK)
+            return status;
+        if (hops >= HOPS_WITHOUT_PAUSE)
+            sleep_us(PAUSE_US);
+    }
+}
+
+bool groups_are_spanned(const struct varve_client *client, struct varve_slice prefix)
+{
+    unsigned slot;
+    return client->groups != NULL && !slot_of_prefix(prefix, &slot);
+}
+
+enum varve_status groups_run(struct varve_client *client, groups_work_fn work, void *context)
+{
+    const uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    for (bool is_final = false;;) {
+        const bool is_cached = client->groups != NULL && client->groups->is_surveyed;
+        enum varve_status status = is_cached ? VARVE_OK : groups_survey(client, false);
+        if (status == VARVE_OK)
+            status = work(client, context, &is_final);
+        groups_enter(client, NULL, NULL);
+        if (status == VARVE_OK ||
+            !(request_failed_with(client, "wrong_group") || (status == VARVE_CLOSED && is_cached)))
+            return status;
+        if (client->groups != NULL)
+            client->groups->is_surveyed = false;
+        if (is_final || (!is_cached && request_now_ms() >= end_ms))
+            return status;
+        if (!is_cached)
+            sleep_us(PAUSE_US);
+    }
+}

@@ -1,0 +1,68 @@
+/*
+ * client/groups.h: what a client knows of a sharded store, and how a request finds its group. The
+ * client learns that a store is sharded from its first refusal, so other stores cost nothing.
+ * Failures are stored in the client. Not thread safe.
+ */
+#ifndef CLIENT_GROUPS_H
+#define CLIENT_GROUPS_H
+
+#include "client/request.h"
+#include "json/slot_map.h"
+
+#define GROUP_UNKNOWN 0xffu
+
+struct group {
+    struct slot_group listed; /* its name and addresses */
+    struct nodes nodes;
+    bool is_pinned;         /* no map replaces these addresses */
+    struct slot_set slots;  /* after groups_survey: those that it has */
+    bool is_asked, is_read; /* in the last survey */
+    /* Its own map as it was last read, its index there, and that map's ETag. */
+    struct slot_map *map;
+    unsigned self;
+    uint64_t map_revision;
+    struct varve_client *reader; /* for a thread that reads a range of it; NULL: none yet */
+};
+
+struct groups {
+    unsigned count;
+    struct group at[SLOT_GROUPS_MAX];
+    uint8_t owners[SLOT_COUNT]; /* indexes into `at`, or GROUP_UNKNOWN */
+    bool is_surveyed;           /* and no response has contradicted the survey */
+};
+void groups_free(struct groups *groups); /* accepts NULL */
+
+/* Returns NULL if the client knows no such group. */
+struct group *groups_find(const struct varve_client *client, const char *name);
+/* Adds a group, or renews its addresses. */
+MUST_CHECK enum varve_status groups_set(struct varve_client *client,
+                                        const struct slot_group *listed, struct group **ret_group);
+/* Reads the map of the group that these nodes belong to. The failure has HTTP status 404 if their
+ * store is not sharded. */
+MUST_CHECK enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
+                                         struct group **ret_group);
+/* Like groups_read for a known group. VARVE_CORRUPT: another group responds at its address. */
+MUST_CHECK enum varve_status group_read(struct varve_client *client, struct group *group);
+/* Reads the groups' maps until each slot has been claimed by its owner; with `asks_all`, those of
+ * the other groups too, as far as they respond. VARVE_BUSY: a slot is on its way to a new owner. */
+MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);
+
+/* Sends all further requests to this group, with its name. If `slots` is not NULL, a response that
+ * covers others fails with VARVE_BUSY. NULL for the group ends that. */
+void groups_enter(struct varve_client *client, struct group *group, const struct slot_set *slots);
+
+/* Like request_perform, at the group that has `key`, or at the one that was entered. */
+MUST_CHECK enum varve_status groups_perform(struct varve_client *client, struct request *request,
+                                            struct varve_slice key);
+
+/* Whether a request for keys with this prefix is known to concern several groups. */
+bool groups_are_spanned(const struct varve_client *client, struct varve_slice prefix);
+
+/* Works with the result of a survey. It sets `*ret_is_final` once it cannot be repeated. */
+typedef enum varve_status (*groups_work_fn)(struct varve_client *client, void *context,
+                                            bool *ret_is_final);
+/* Calls `work`, and again after a new survey if the last one proves to be out of date. */
+MUST_CHECK enum varve_status groups_run(struct varve_client *client, groups_work_fn work,
+                                        void *context);
+
+#endif

@@ -1,0 +1,42 @@
+/*
+ * programs/cli/cluster.h: the parts of varve cluster. Failures are stored in the client.
+ */
+#ifndef PROGRAMS_CLI_CLUSTER_H
+#define PROGRAMS_CLI_CLUSTER_H
+
+#include <jansson.h>
+
+#include "client/groups.h"
+#include "programs/cli/command.h"
+
+static inline const char *member_text(json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text != NULL ? text : "";
+}
+
+/* cluster_groups.c: which groups a store has. */
+
+/* Reads GET /cluster from a node that is ready, if there is one: the others know only the past.
+ * The caller releases `*ret_view`, also after a failure. */
+MUST_CHECK enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
+                                               json_t **ret_view);
+/* Replaces the group's map by group->map, if it still has group->map_revision, or with 0 if there
+ * is none. Updates that revision. VARVE_CONFLICT: it has changed. */
+MUST_CHECK enum varve_status cluster_write_map(struct varve_client *client, struct group *group);
+/* Reads the maps of all groups. Fails unless each slot has an owner and all groups respond, except
+ * perhaps the one named `spared`. */
+MUST_CHECK enum varve_status cluster_read_maps(struct varve_client *client, const char *spared);
+
+/* Each of `urls` names the nodes of one group. */
+MUST_CHECK enum varve_status cluster_shard(struct varve_client *client, int count, char **urls);
+MUST_CHECK enum varve_status cluster_add(struct varve_client *client, const char *urls);
+MUST_CHECK enum varve_status cluster_remove(struct varve_client *client, const char *name);
+
+/* cluster_move.c: which slots they have. These print what they have done. */
+
+/* Moves the slots, or with --abort undoes their move. */
+MUST_CHECK enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last);
+MUST_CHECK enum varve_status cluster_rebalance(struct cli *cli);
+
+#endif

@@ -1,0 +1,301 @@
+/*
+ * varve cluster shard, add and remove. They change no group's own slots once it has a map, and each
+ * can be run again after it has failed halfway.
+ */
+#include "programs/cli/cluster.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#define HEADER_BYTES 48u
+
+enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
+                                    json_t **ret_view)
+{
+    enum varve_status status = VARVE_OK;
+    *ret_view = NULL;
+    client->nodes = nodes;
+    for (size_t i = 0; status == VARVE_OK && i < nodes->count &&
+                       strcmp(member_text(*ret_view, "state"), "ready") != 0;
+         i++) {
+        struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+        if (i > 0)
+            nodes_advance(nodes);
+        if ((status = target_begin(client, "/cluster")) == VARVE_OK &&
+            (status = request_perform(client, &request)) == VARVE_OK) {
+            json_decref(*ret_view);
+            *ret_view =
+                json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+        }
+    }
+    client->nodes = &client->named;
+    if (json_is_array(json_object_get(*ret_view, "nodes")))
+        return VARVE_OK;
+    return status != VARVE_OK
+               ? status
+               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+}
+
+enum varve_status cluster_write_map(struct varve_client *client, struct group *group)
+{
+    char condition[HEADER_BYTES] = "If-None-Match: *";
+    struct request request = {.method = "PUT",
+                              .writes = true,
+                              .has_body = true,
+                              .headers = {"Content-Type: application/json", condition}};
+    if (group->map_revision != 0)
+        snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
+    buf_clear(&client->body);
+    if (slot_map_write(group->map, &client->body) != VARVE_OK)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    client->nodes = &group->nodes;
+    enum varve_status status = target_begin(client, "/admin/cluster/slots");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    client->nodes = &client->named;
+    if (status == VARVE_CONFLICT)
+        return request_fail(client, status, "the map of group %s has changed meanwhile",
+                            group->listed.name);
+    if (status != VARVE_OK)
+        return status;
+    const char *tag = request_header(client, "ETag");
+    group->map_revision = tag != NULL && tag[0] == '"' ? strtoull(tag + 1, NULL, 10) : 0;
+    return group->map_revision != 0
+               ? VARVE_OK
+               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+}
+
+enum varve_status cluster_read_maps(struct varve_client *client, const char *spared)
+{
+    enum varve_status status = groups_survey(client, true);
+    for (unsigned i = 0; status == VARVE_OK && i < client->groups->count; i++) {
+        struct group *group = &client->groups->at[i];
+        if (!group->is_read && strcmp(group->listed.name, spared) != 0)
+            status = group_read(client, group); /* says why */
+    }
+    return status;
+}
+
+static bool copy_text(char *to, size_t size, json_t *object, const char *name)
+{
+    return (size_t)snprintf(to, size, "%s", member_text(object, name)) < size;
+}
+
+/* Asks the nodes at `urls` for the name and the addresses of their group. */
+static enum varve_status introduce(struct varve_client *client, const char *urls,
+                                   struct slot_group *ret_listed)
+{
+    struct varve_error error = {0};
+    struct nodes nodes = {0};
+    json_t *view = NULL;
+    enum varve_status status = nodes_add(&nodes, urls, &error);
+    status = status == VARVE_OK ? cluster_read_view(client, &nodes, &view)
+                                : request_fail(client, status, "%s", error.text);
+    json_t *list = json_object_get(view, "nodes");
+    *ret_listed = (struct slot_group){.node_count = (unsigned)json_array_size(list)};
+    bool fits = json_array_size(list) <= SLOT_NODES_MAX &&
+                copy_text(ret_listed->name, SLOT_NAME_BYTES, view, "cluster");
+    for (unsigned i = 0; fits && i < ret_listed->node_count; i++) {
+        struct slot_node *node = &ret_listed->nodes[i];
+        fits = copy_text(node->url, sizeof node->url, json_array_get(list, i), "url") &&
+               copy_text(node->resp, sizeof node->resp, json_array_get(list, i), "resp");
+    }
+    if (status == VARVE_OK &&
+        (strcmp(member_text(view, "state"), "ready") != 0 || ret_listed->node_count == 0))
+        status = request_fail(client, VARVE_BUSY, "%s is not ready", urls);
+    else if (status == VARVE_OK && !fits)
+        status = request_fail(client, VARVE_TOO_LARGE,
+                              "%s: a group has at most %u nodes, with URLs of at most %u bytes",
+                              urls, SLOT_NODES_MAX, SLOT_ADDRESS_BYTES - 1);
+    json_decref(view);
+    buf_deinit(&nodes.urls);
+    return status;
+}
+
+static enum varve_status note_key(void *context, const struct varve_client_item *item)
+{
+    *(bool *)context = true;
+    return VARVE_OK;
+}
+
+/* Reads the group's map. If it has none, looks for a key instead. */
+static enum varve_status inspect(struct varve_client *client, struct group *group,
+                                 bool *ret_has_keys)
+{
+    const struct varve_client_range first = {.limit = 1, .keys_only = true, .paged = true};
+    struct groups *groups = client->groups;
+    *ret_has_keys = false;
+    enum varve_status status = group_read(client, group);
+    if (status == VARVE_OK || client->failure.http_status != 404)
+        return status;
+    group->map_revision = 0;
+    client->groups = NULL; /* this group is a store of its own */
+    client->nodes = &group->nodes;
+    status = varve_client_range(client, &first, note_key, ret_has_keys, NULL);
+    groups_free(client->groups);
+    client->groups = groups;
+    client->nodes = &client->named;
+    return status;
+}
+
+static enum varve_status give_map(struct varve_client *client, struct group *group,
+                                  const struct slot_map *map)
+{
+    if (group->map == NULL && (group->map = malloc(sizeof *map)) == NULL)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    *group->map = *map;
+    return cluster_write_map(client, group);
+}
+
+/* varve cluster shard */
+
+static void share_out(struct slot_map *map, bool is_even)
+{
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
+        map->owners[slot] = (uint8_t)(is_even ? slot * map->group_count / SLOT_COUNT : 0);
+}
+
+/* Whether the group's map may be from an earlier run that wanted `map`. */
+static bool is_first_map(const struct slot_map *map, const struct slot_map *found)
+{
+    bool is_same = found->group_count == map->group_count && found->move.phase == SLOT_NO_MOVE &&
+                   memcmp(found->owners, map->owners, SLOT_COUNT) == 0;
+    for (unsigned i = 0; is_same && i < map->group_count; i++)
+        is_same = strcmp(found->groups[i].name, map->groups[i].name) == 0;
+    return is_same;
+}
+
+/* The first group gets its map first, and so decides how the slots are shared. */
+static enum varve_status plan_shares(struct varve_client *client, struct slot_map *map)
+{
+    for (unsigned i = 0; i < map->group_count; i++) {
+        struct group *group = groups_find(client, map->groups[i].name);
+        bool has_keys = false;
+        enum varve_status status = inspect(client, group, &has_keys);
+        if (status != VARVE_OK)
+            return status;
+        if (i == 0)
+            share_out(map, group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys);
+        if (i > 0 && has_keys)
+            return request_fail(client, VARVE_INVALID, "group %s has keys; only the first may",
+                                group->listed.name);
+        if (group->is_read && !is_first_map(map, group->map))
+            return request_fail(client, VARVE_EXISTS,
+                                "group %s is sharded already; varve cluster add adds a group",
+                                group->listed.name);
+    }
+    return VARVE_OK;
+}
+
+enum varve_status cluster_shard(struct varve_client *client, int count, char **urls)
+{
+    struct slot_map *map = calloc(1, sizeof *map);
+    enum varve_status status =
+        map != NULL ? VARVE_OK : request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    for (int i = 0; status == VARVE_OK && i < count; i++) {
+        struct slot_group listed;
+        struct group *group = NULL;
+        status = introduce(client, urls[i], &listed);
+        if (status == VARVE_OK && slot_map_find(map, varve_slice_str(listed.name)) >= 0)
+            status = request_fail(client, VARVE_INVALID,
+                                  "two of the URLs belong to a group named %s", listed.name);
+        if (status == VARVE_OK && (status = groups_set(client, &listed, &group)) == VARVE_OK)
+            map->groups[map->group_count++] = listed; /* groups_set limits their number */
+    }
+    if (status == VARVE_OK)
+        status = plan_shares(client, map);
+    for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
+        struct group *group = groups_find(client, map->groups[i].name);
+        if (!group->is_read)
+            status = give_map(client, group, map);
+    }
+    for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
+        struct slot_set slots;
+        slot_map_slots_of(map, i, &slots);
+        printf("group %s has %u slots\n", map->groups[i].name, slot_set_count(&slots));
+    }
+    free(map);
+    return status;
+}
+
+/* varve cluster add and remove */
+
+/* Adds the group and the slots that it claims. So the result leaves each group its own slots. */
+static enum varve_status add_claims(struct varve_client *client, const struct group *group,
+                                    struct slot_map *map)
+{
+    if (group->is_read && group->map->move.phase != SLOT_NO_MOVE)
+        return request_fail(client, VARVE_BUSY, "group %s takes part in a move; finish or abort it",
+                            group->listed.name);
+    for (unsigned slot = 0; group->is_read && slot < SLOT_COUNT; slot++) {
+        if (group->map->owners[slot] != group->self)
+            continue;
+        if (map->owners[slot] != GROUP_UNKNOWN)
+            return request_fail(client, VARVE_INVALID, "groups %s and %s both claim slot %u",
+                                map->groups[map->owners[slot]].name, group->listed.name, slot);
+        map->owners[slot] = (uint8_t)map->group_count;
+    }
+    map->groups[map->group_count++] = group->listed;
+    return VARVE_OK;
+}
+
+/* Gives all groups the same map, which lists all but `removed`. */
+static enum varve_status publish(struct varve_client *client, const struct group *removed)
+{
+    struct group *const first = client->groups->at, *const end = first + client->groups->count;
+    struct slot_map *map = calloc(1, sizeof *map);
+    if (map == NULL)
+        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    memset(map->owners, GROUP_UNKNOWN, SLOT_COUNT);
+    enum varve_status status = VARVE_OK;
+    for (struct group *group = first; status == VARVE_OK && group < end; group++)
+        if (group != removed)
+            status = add_claims(client, group, map);
+    if (status == VARVE_OK && memchr(map->owners, GROUP_UNKNOWN, SLOT_COUNT) != NULL)
+        status = request_fail(client, VARVE_BUSY, "slots have moved meanwhile; try again");
+    for (struct group *group = first; status == VARVE_OK && group < end; group++)
+        if (group != removed)
+            status = give_map(client, group, map);
+    free(map);
+    return status;
+}
+
+enum varve_status cluster_add(struct varve_client *client, const char *urls)
+{
+    struct slot_group listed;
+    struct group *group = NULL;
+    bool has_keys = false;
+    enum varve_status status = introduce(client, urls, &listed);
+    if (status == VARVE_OK)
+        status = groups_read(client, &client->named, &group);
+    if (status == VARVE_OK)
+        status = groups_set(client, &listed, &group);
+    if (status != VARVE_OK)
+        return status;
+    group->is_pinned = true;
+    status = cluster_read_maps(client, listed.name);
+    if (status == VARVE_OK && !group->is_read)
+        status = inspect(client, group, &has_keys);
+    if (status == VARVE_OK && has_keys)
+        return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
+                            listed.name);
+    if (status == VARVE_OK && (status = publish(client, NULL)) == VARVE_OK)
+        printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
+    return status;
+}
+
+enum varve_status cluster_remove(struct varve_client *client, const char *name)
+{
+    enum varve_status status = cluster_read_maps(client, name);
+    const struct group *group = groups_find(client, name);
+    if (status != VARVE_OK)
+        return status;
+    if (group == NULL)
+        return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
+    if (slot_set_count(&group->slots) > 0 ||
+        (group->is_read && group->map->move.phase != SLOT_NO_MOVE))
+        return request_fail(client, VARVE_INVALID,
+                            "group %s is in use; run varve cluster rebalance --empty %s", name,
+                            name);
+    return publish(client, group);
+}
