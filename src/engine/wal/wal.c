@@ -429,20 +429,15 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
     return status;
 }
 
+/* The seal comes first, because later frames of the active segment record its sync. */
 enum varve_status wal_sync_all(struct wal_set *wal)
-{
-    enum varve_status status = wal_sync_active(wal);
-    return status == VARVE_OK ? wal_seal(wal) : status; /* last, in case of a rotation meanwhile */
-}
-
-enum varve_status wal_sync_active(struct wal_set *wal)
 {
     mutex_lock(&wal->lock);
     struct wal_writer *writer = &wal->writer;
-    enum varve_status status = VARVE_OK;
-    if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed)
-        status = status_raise(VARVE_READ_ONLY);
-    else if (writer->synced_offset < writer->offset)
+    enum varve_status status = core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed
+                                   ? status_raise(VARVE_READ_ONLY)
+                                   : wal_seal_locked(wal);
+    if (status == VARVE_OK && writer->synced_offset < writer->offset)
         status = wal_sync_segment(wal->core, writer);
     mutex_unlock(&wal->lock);
     return status;

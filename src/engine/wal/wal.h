@@ -155,12 +155,9 @@ MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
  * `writer`. A failure makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
 
-/* Syncs the active segment. To make all visible entries survive a power failure, call wal_seal
- * afterwards. Do not hold wal.lock. Fails with VARVE_READ_ONLY, or with the sync's error, which
- * makes the store read-only. */
-MUST_CHECK enum varve_status wal_sync_active(struct wal_set *wal);
-
-/* Makes all visible entries survive a power failure: wal_sync_active, then wal_seal. */
+/* Makes all visible entries survive a power failure: seals, and then syncs the active segment. Do
+ * not hold wal.lock. Fails like wal_seal, or with the sync's error, which makes the store
+ * read-only. */
 MUST_CHECK enum varve_status wal_sync_all(struct wal_set *wal);
 
 /* Syncs and seals the whole log, and marks the store as cleanly shut down. If `must_rotate` is

@@ -259,7 +259,7 @@ TEST(work_is_bounded_in_a_long_log)
     for (int i = 0; i < COMMITS; i++) {
         sized_put(&w, "a", i % 1000 == 500 ? 100000 : 1000);
         if (i % 7 == 0) { /* adds a sync marker */
-            must_ok(wal_sync_active(&w.db->wal));
+            must_ok(wal_sync_all(&w.db->wal));
             commit_idle(&w.db->commit);
         }
     }

@@ -312,7 +312,7 @@ static void restart(struct history *h)
         die(&h->f);
         break;
     default:
-        must_ok(wal_sync_active(&h->f.db->wal));
+        must_ok(env_file_sync(h->f.db->wal.writer.file));
         must(wal_seal(&h->f.db->wal) != VARVE_READ_ONLY); /* syncs, even without space to seal */
         crash_env_set_cut_after(h->f.crash,
                                 crash_env_operations(h->f.crash) + prng_below(&h->prng, 60));

@@ -273,6 +273,34 @@ TEST(failed_sync_of_the_full_segment)
     crash_env_free(crash);
 }
 
+/* A sweep syncs the log, but there is no space for the seal. A frame that is written afterwards
+ * must not claim a sync, because the open would take the missing seal for damage. */
+TEST(next_segment_is_not_synced_before_the_seal)
+{
+    struct crash_env *crash = crash_env_new(1);
+    struct fault_env *fault = fault_env_new(crash_env_env(crash));
+    struct varve_db *db = rig_open(fault_env_env(fault), NULL);
+    uint64_t full = 0;
+    must_ok(try_put(db, "a"));
+    must_ok(manual_flush_begin(&db->manual, &full));
+    must_ok(try_put(db, "b"));
+    const struct fault_rule rule = {
+        .operations = FAULT_WRITE, .pattern = "manifest-*", .at = 1, .status = VARVE_NO_SPACE};
+    fault_env_set_rule(fault, &rule);
+    ck_assert_int_eq(wal_sync_all(&db->wal), VARVE_NO_SPACE);
+    must_ok(varve_delete(db, varve_slice_str("a"), VARVE_SYNC_OFF, NULL));
+
+    struct crash_env *image = crash_env_cut(crash, 1, CRASH_CUT_ALL);
+    db_abandon(db);
+    fault_env_free(fault);
+    crash_env_free(crash);
+    db = rig_open(crash_env_env(image), NULL);
+    rig_expect(db, "a", NULL);
+    rig_expect(db, "b", "value");
+    db_abandon(db);
+    crash_env_free(image);
+}
+
 /*
  * The disk fills up in the middle of a frame, and manifest writes fail too. No further frame is
  * written until a seal records where the segment ends.
