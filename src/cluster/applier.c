@@ -5,6 +5,7 @@
  * 3. If it falls behind, it ends the watch and begins again.
  * There is no queue between etcd and the store: the connection's flow control is one.
  */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/hash.h"
@@ -18,6 +19,14 @@
 #define RETRY_MS 100u
 #define KEPT_BATCH_BYTES 4096u /* larger decoded batches are freed after use */
 #define LARGE_BATCH_BYTES_MAX ((uint64_t)1 << 32)
+#define UPLOAD_IDLE_MS 60000u /* then its node has probably ended */
+
+/* What has arrived of a node's large batch. */
+struct upload {
+    char node[CLUSTER_NAME_BYTES];
+    struct buf bytes;
+    uint64_t used_ms;
+};
 
 struct applier {
     struct link link;
@@ -29,6 +38,9 @@ struct applier {
     uint64_t head;                   /* the newest revision that it knows of */
     struct buf batches;              /* an array of struct varve_applied, which own their batches */
     enum varve_status event_status;  /* of the last entry that the watch has brought */
+    struct upload uploads[CLUSTER_NODES_MAX];
+    size_t upload_count;
+    uint64_t part_bytes; /* read since the last entry was published */
 };
 
 static struct varve_applied *batches_of(struct applier *applier, size_t *ret_count)
@@ -52,24 +64,71 @@ static enum varve_status give_up(struct applier *applier, const struct log_entry
                     status_reason(status));
 }
 
-/* Decoding */
+/* Large batches. Each part is read when the entry beside it is applied, so that the last entry does
+ * not hold up all nodes. That is only a cache: what an upload lacks is read from etcd. */
 
-/* Reads the parts of a large batch. Its entry has deleted them, so they are read as of before. */
-static enum varve_status read_large(struct applier *applier, const struct log_entry *entry,
-                                    const char *node, const Record__Batch *batch, struct buf *out)
+static struct upload *upload_of(struct applier *applier, const char *node)
 {
-    if (batch->parts_bytes > LARGE_BATCH_BYTES_MAX)
+    size_t at = 0;
+    while (at < applier->upload_count && strcmp(applier->uploads[at].node, node) != 0)
+        at++;
+    if (at == ARRAY_COUNT(applier->uploads))
+        buf_deinit(&applier->uploads[--at].bytes);
+    applier->upload_count = max_u64(applier->upload_count, at + 1);
+    struct upload *upload = &applier->uploads[at];
+    snprintf(upload->node, sizeof upload->node, "%s", node);
+    upload->used_ms = grpc_now_ms();
+    return upload;
+}
+
+/* Frees the upload of `node`, and those that were last used before `before_ms`. */
+static void free_uploads(struct applier *applier, const char *node, uint64_t before_ms)
+{
+    for (size_t i = applier->upload_count; i-- > 0;) {
+        struct upload *upload = &applier->uploads[i];
+        if (upload->used_ms >= before_ms && strcmp(upload->node, node) != 0)
+            continue;
+        buf_deinit(&upload->bytes);
+        *upload = applier->uploads[--applier->upload_count];
+        applier->uploads[applier->upload_count] = (struct upload){0};
+    }
+}
+
+/* Returns the first `bytes` of the node's parts as of `revision`, borrowed from its upload. */
+static enum varve_status read_parts(struct applier *applier, const struct log_entry *entry,
+                                    const char *node, uint64_t revision, uint64_t bytes,
+                                    struct varve_slice *ret_bytes)
+{
+    if (bytes > LARGE_BATCH_BYTES_MAX)
         return give_up(applier, entry, VARVE_TOO_LARGE, "decode");
-    enum varve_status status = log_read_parts(&applier->link.channel, node, entry->revision - 1,
-                                              batch->parts_bytes, NODE_CALL_MS, out);
+    struct buf *out = &upload_of(applier, node)->bytes;
+    if (bytes <= LOG_ENTRY_BYTES || bytes < out->size) /* another batch begins */
+        buf_clear(out);
+    const size_t before = out->size;
+    enum varve_status status =
+        log_read_parts(&applier->link.channel, node, revision, bytes, NODE_CALL_MS, out);
+    applier->part_bytes += out->size - before;
+    *ret_bytes = buf_slice(out);
+    return status;
+}
+
+/* The entry of a large batch has deleted its parts, so they are read as of before. */
+static enum varve_status read_large(struct applier *applier, const struct log_entry *entry,
+                                    const char *node, const Record__Batch *batch,
+                                    struct varve_slice *ret_bytes)
+{
+    enum varve_status status =
+        read_parts(applier, entry, node, entry->revision - 1, batch->parts_bytes, ret_bytes);
     uint64_t hash = 0;
-    for (size_t at = 0; status == VARVE_OK && at < out->size; at += LOG_ENTRY_BYTES)
-        hash = log_hash_part(
-            hash, varve_slice_of(out->data + at, min_u64(LOG_ENTRY_BYTES, out->size - at)));
+    for (size_t at = 0; status == VARVE_OK && at < ret_bytes->size; at += LOG_ENTRY_BYTES)
+        hash = log_hash_part(hash, varve_slice_of(ret_bytes->data + at,
+                                                  min_u64(LOG_ENTRY_BYTES, ret_bytes->size - at)));
     if (status == VARVE_OK && hash != batch->parts_hash)
         return give_up(applier, entry, VARVE_CORRUPT, "assemble");
     return status;
 }
+
+/* Decoding */
 
 static enum varve_status decode_batch(struct applier *applier, const struct log_entry *entry,
                                       size_t index, struct varve_slice bytes)
@@ -101,15 +160,17 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
         struct varve_slice bytes = varve_slice_of(batch->encoded.data, batch->encoded.len);
-        struct buf large = {0};
-        if (i == 0 && batch->parts_bytes > 0) {
-            status = read_large(applier, entry, record->node, batch, &large);
-            bytes = buf_slice(&large);
-        }
+        if (i == 0 && batch->parts_bytes > 0)
+            status = read_large(applier, entry, record->node, batch, &bytes);
         if (status == VARVE_OK)
             status = decode_batch(applier, entry, i, bytes);
-        buf_deinit(&large);
     }
+    struct varve_slice parts = {0};
+    if (status == VARVE_OK && record->parts_bytes > 0)
+        return read_parts(applier, entry, record->node, entry->revision, record->parts_bytes,
+                          &parts);
+    if (status == VARVE_OK)
+        free_uploads(applier, record->node, left_of(applier->progress_ms, UPLOAD_IDLE_MS));
     return status;
 }
 
@@ -189,8 +250,8 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
     cluster->mu.stats.entries_applied++;
     cluster->mu.stats.batches_applied += record->n_batches;
-    cluster->mu.stats.bytes_applied +=
-        entry->bytes.size + (record->n_batches > 0 ? record->batches[0]->parts_bytes : 0);
+    cluster->mu.stats.bytes_applied += entry->bytes.size + applier->part_bytes;
+    applier->part_bytes = 0;
     applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
@@ -362,6 +423,7 @@ void *applier_main(void *context)
             link_failed(&applier.link, status);
     }
     grpc_close(&applier.link.channel);
+    free_uploads(&applier, "", UINT64_MAX);
     free_batches(&applier, SIZE_MAX, 0);
     buf_deinit(&applier.batches);
     return NULL;

@@ -375,7 +375,7 @@ struct parts {
     struct series series;
     struct grpc_channel *channel;
     const char *node;
-    uint64_t revision;
+    uint64_t revision, first;
     size_t bytes;
     struct buf *out;
 };
@@ -383,7 +383,7 @@ struct parts {
 static uint64_t locate_part(struct series *series, uint64_t index, char ret_key[KEY_BYTES])
 {
     struct parts *parts = container_of(series, struct parts, series);
-    snprintf(ret_key, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64, parts->node, index);
+    snprintf(ret_key, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64, parts->node, parts->first + index);
     return parts->revision;
 }
 
@@ -400,10 +400,13 @@ static enum varve_status take_part(struct series *series, const Etcd__KeyValue *
 enum varve_status log_read_parts(struct grpc_channel *channel, const char *node, uint64_t revision,
                                  size_t bytes, uint64_t wait_ms, struct buf *out)
 {
-    uint64_t count = bytes / LOG_ENTRY_BYTES + (bytes % LOG_ENTRY_BYTES != 0);
+    if (out->size == bytes)
+        return VARVE_OK;
+    uint64_t first = min_u64(out->size, bytes) / LOG_ENTRY_BYTES;
+    uint64_t count = bytes / LOG_ENTRY_BYTES + (bytes % LOG_ENTRY_BYTES != 0) - first;
     struct parts parts = {
-        {count, wait_ms, locate_part, take_part}, channel, node, revision, bytes, out};
-    buf_clear(out);
+        {count, wait_ms, locate_part, take_part}, channel, node, revision, first, bytes, out};
+    out->size = first * LOG_ENTRY_BYTES;
     return read_series(channel, &parts.series);
 }
 

@@ -65,7 +65,8 @@ MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t unt
 MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
                                       uint64_t wait_ms, log_entry_fn each, void *context);
 
-/* Puts the first `bytes` of the node's parts, as of `revision`, into `out`. */
+/* Makes `out` the first `bytes` of the node's parts, as of `revision`. Reads only what follows the
+ * parts that are in it already. */
 MUST_CHECK enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
                                             uint64_t revision, size_t bytes, uint64_t wait_ms,
                                             struct buf *out);

@@ -132,6 +132,9 @@ static enum varve_status encode(struct proposer *proposer)
     entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.lead_ms) : 0;
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
+    if (proposer->cargo.part.size > 0)
+        entry.parts_bytes =
+            proposer->cargo.part_index * LOG_ENTRY_BYTES + proposer->cargo.part.size;
     record.url = (char *)cluster->options.peer_url;
     record.state = cluster_state(cluster);
     record.version = applied.version;
