@@ -23,6 +23,7 @@
 #include "json/digits.h"
 
 #define KEYS_WITHOUT_INDEX 8u
+#define CONDITIONS_OF_A_KEY 2u /* If-Match and If-None-Match; its write never needs a slice */
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
  * command such as APPEND copies a whole value. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to max_value_bytes */
@@ -30,6 +31,7 @@
 struct transaction_condition {
     struct varve_check check; /* `revisions` is NULL if `revision` is the only one */
     uint64_t revision;
+    bool was_read;     /* it stands for a read, which the request has been charged for */
     bool is_evaluated; /* on the snapshot, where the key has the revision `found` */
     uint64_t found;
 };
@@ -422,6 +424,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     struct transaction_condition condition = {
         .check = {.key = key, .kind = VARVE_CHECK_IS, .revision_count = 1},
         .revision = revision,
+        .was_read = true,
         .is_evaluated = transaction->snapshot != NULL,
         .found = revision};
     if (buf_append(&transaction->conditions, &condition, sizeof condition) == VARVE_OK)
@@ -567,16 +570,36 @@ static enum varve_status evaluate_next(struct transaction *transaction)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-static enum varve_status validate(struct transaction *transaction)
+static enum varve_status evaluate_all(struct transaction *transaction)
 {
-    size_t count = condition_count(transaction);
-    uint64_t revision = 0;
     enum varve_status status = transaction_snapshot(transaction);
-    while (status == VARVE_OK && transaction->validated < count) {
+    while (status == VARVE_OK && transaction->validated < condition_count(transaction)) {
         if (!conditions_of(transaction)[transaction->validated].is_evaluated)
             status = evaluate_next(transaction);
         transaction->validated += status == VARVE_OK;
     }
+    return status;
+}
+
+/* Every node reads the keys of an entry's conditions, and none can refuse that any more. So if they
+ * could exceed the limit of a request, they are read here first. What is found decides nothing. */
+static enum varve_status admit_conditions(struct transaction *transaction)
+{
+    size_t unread = 0;
+    if (!varve_replica_position(transaction->db, NULL, NULL))
+        return VARVE_OK;
+    for (size_t i = 0; i < condition_count(transaction); i++)
+        unread += !conditions_of(transaction)[i].was_read;
+    const bool are_few = unread <= CONDITIONS_OF_A_KEY ||
+                         transaction->max_value_bytes <= WORK_READ_BYTES / (unread - 1);
+    return are_few ? VARVE_OK : evaluate_all(transaction);
+}
+
+static enum varve_status validate(struct transaction *transaction)
+{
+    size_t count = condition_count(transaction);
+    uint64_t revision = 0;
+    enum varve_status status = evaluate_all(transaction);
     for (size_t i = 0; status == VARVE_OK && i < count; i++)
         status = transaction_condition_held(transaction, i, &revision) ? VARVE_OK : VARVE_CONFLICT;
     return status;
@@ -615,10 +638,10 @@ enum varve_status transaction_fill(const struct transaction *transaction,
 enum varve_status transaction_seal(struct transaction *transaction)
 {
     bool writes = transaction->writes.size > 0;
-    enum varve_status status =
-        writes ? transaction_fill(transaction, (struct transaction_mark){0},
-                                  transaction_mark(transaction), &transaction->batch)
-               : validate(transaction);
+    enum varve_status status = writes ? admit_conditions(transaction) : validate(transaction);
+    if (writes && status == VARVE_OK)
+        status = transaction_fill(transaction, (struct transaction_mark){0},
+                                  transaction_mark(transaction), &transaction->batch);
     if (writes && status == VARVE_OK)
         varve_batch_set_check_fn(transaction->batch, may_read_on, transaction->work);
     if (status != VARVE_WOULD_BLOCK)
