@@ -229,11 +229,13 @@ static void run_due(struct thread_job *job)
     struct tm date = {0};
     gmtime_r(&now, &date);
     strftime(name, sizeof name, OWN_NAME, &date);
-    if (folder_lock(service) && backup_folder_make(service, name, false, &info) == VARVE_OK) {
+    enum varve_status status =
+        folder_lock(service) ? backup_folder_make(service, name, false, &info) : VARVE_LOCKED;
+    if (status == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
         remove_oldest(service, name, &info, settings->config.backup_keep);
         settings_unref(settings);
-    } else {
+    } else if (status != VARVE_NO_QUORUM) { /* then the next one waits until the node is ready */
         service->backups.rest_until_ms = service_clock_ms() + RETRY_MS;
     }
     atomic_store(&service->backups.is_busy, false);

@@ -35,6 +35,21 @@ static enum varve_status prepare(struct exchange *exchange)
     return status;
 }
 
+/* Decodes what follows the route's prefix in the path, into the target's `key`. */
+static enum varve_status prepare_name(struct exchange *exchange, const char *prefix)
+{
+    struct target *target = &exchange->target;
+    enum varve_status status = prepare(exchange);
+    if (status != VARVE_OK)
+        return status;
+    status = percent_decode(slice_skip(target->path, strlen(prefix)), false, &target->decoded,
+                            &target->key);
+    if (status == VARVE_INVALID)
+        return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
+                           "the path has an invalid percent escape");
+    return status == VARVE_OK ? status : problem_set_status(&exchange->problem, status);
+}
+
 static enum exchange_step respond_json(struct exchange *exchange, enum varve_status status)
 {
     return status == VARVE_OK
@@ -106,11 +121,15 @@ const struct route cluster_route = {
 
 /* DELETE /admin/cluster/nodes/NAME */
 
+static enum varve_status prepare_forget(struct exchange *exchange)
+{
+    return prepare_name(exchange, CLUSTER_FORGET_PATH);
+}
+
 static void run_forget(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
-    struct varve_slice name = slice_skip(exchange->target.path, sizeof CLUSTER_FORGET_PATH - 1);
-    exchange_job_done(exchange, cluster_forget(cluster_of(exchange), name));
+    exchange_job_done(exchange, cluster_forget(cluster_of(exchange), exchange->target.key));
 }
 
 static enum exchange_step finish_forget(struct exchange *exchange, enum varve_status status)
@@ -134,7 +153,7 @@ const struct route cluster_forget_route = {
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_forget,
     .handle = handle_forget,
 };
 
@@ -175,6 +194,11 @@ struct download {
     uint64_t left_bytes;
 };
 
+static enum varve_status prepare_file(struct exchange *exchange)
+{
+    return prepare_name(exchange, CLUSTER_FILE_PATH);
+}
+
 static void free_download(void *state)
 {
     struct download *download = state;
@@ -187,8 +211,7 @@ static void run_open(struct thread_job *job)
 {
     struct exchange *exchange = exchange_of_job(job);
     struct download *download = exchange->state;
-    struct varve_slice id = {0};
-    struct varve_slice name = slice_skip(exchange->target.path, sizeof CLUSTER_FILE_PATH - 1);
+    struct varve_slice id = {0}, name = exchange->target.key;
     (void)slice_take_part(&name, '/', &id);
     exchange_job_done(exchange, checkpoints_open_file(cluster_checkpoints(cluster_of(exchange)), id,
                                                       name, &download->fd, &download->left_bytes));
@@ -241,6 +264,6 @@ const struct route cluster_file_route = {
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_file,
     .handle = handle_file,
 };
