@@ -34,7 +34,7 @@ OUT_OF_REACH = {
         reserve-too-small-to-sweep sweep-without-the-reserve expiry-starts-no-sweep
         sweep-keeps-scattered-tombstones no-sweep-is-thorough deletes-use-up-the-reserve
         floor-stays-lowered level0-stops-a-crowded-disk compaction-that-cannot-fit
-        flush-that-cannot-fit refused-put-fills-the-disk""",
+        flush-that-cannot-fit refused-put-fills-the-disk synced-before-the-seal""",
     "needs a copy of the store": """
         copy-taken-for-its-origin linked-segment-reused copied-files-overlooked""",
     "needs a wall clock that is set": """
@@ -42,6 +42,11 @@ OUT_OF_REACH = {
     "needs range deletions or milliseconds": """
         range-retired-too-early range-applied-below-a-snapshot small-range-misses-a-run
         condition-overlooks-a-range repair-forgets-ranges milliseconds-come-back""",
+    "needs a cluster": """
+        node-reads-without-a-barrier node-shares-an-earlier-barrier node-calls-a-sent-write-refused
+        node-takes-results-of-an-older-entry node-trims-what-one-disk-has node-keeps-a-wrong-file
+        node-writes-without-a-fence node-reads-after-a-failed-barrier
+        replica-drops-by-unsynced-time replica-position-not-with-data""",
     "needs a follower": """
         follower-skips-a-dropped-segment lost-commit-not-noticed feed-use-not-recorded
         wake-up-misses-a-subtree kept-segments-fill-the-disk""",

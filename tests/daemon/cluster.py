@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import unittest
 
-from harness import Daemon, ProtocolError, free_port, make_certificate
+from harness import Daemon, ProtocolError, b64, free_port, make_certificate
 from resp import Resp
 
 
@@ -36,14 +36,23 @@ class Etcd:
             env={name: value for name, value in os.environ.items() if not name.startswith("ETCD")},
             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
-    def read(self, revision=0):
-        """The response to a read as of this revision, by default the newest."""
+    def _ask(self, path, request):
         conn = http.client.HTTPSConnection(self.url.removeprefix("https://"), context=self.tls)
         try:
-            conn.request("POST", "/v3/kv/range", json.dumps({"key": "AA==", "revision": revision}))
+            conn.request("POST", path, json.dumps(request))
             return json.load(conn.getresponse())
         finally:
             conn.close()
+
+    def read(self, revision=0):
+        """The response to a read as of this revision, by default the newest."""
+        return self._ask("/v3/kv/range", {"key": "AA==", "revision": revision})
+
+    def forge_node(self, name, version):
+        """Lists a node that has the running hash 0 at this version; see record.proto."""
+        url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])
+        record = b"\x08\x01\x22%c%s\x30%s" % (len(url), url, varint)
+        self._ask("/v3/kv/put", {"key": b64(b"varve/nodes/" + name.encode()), "value": b64(record)})
 
     def remove(self):
         self.process.kill()

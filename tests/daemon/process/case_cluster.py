@@ -1,14 +1,19 @@
 """varved as a node: the same data everywhere, no read without a barrier, and how a node ends."""
 
 import concurrent.futures
+import contextlib
+import glob
 import os
 import signal
+import subprocess
+import tempfile
 import unittest
 
 from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
-from harness import budget_choose, make_request, run_varved
+from harness import (BUDGET, Daemon, ProtocolError, budget_choose, make_request, percent,
+                     run_varved)
 from resp import ReplyError
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -138,9 +143,50 @@ class Three(ClusterCase):
         self.assertEqual(barriers_of(conn.pipeline, [["set", "x", 1], ["mset", "x", 1]]), 0)
         self.assertEqual(barriers_of(self.put, self.b, "k"), 0)
 
+    def test_parts_are_read_as_they_arrive(self):
+        """Else the last entry of a large value holds up all nodes."""
+        sender = self.node("sender").start()
+        read, sent = self.b.figures()["bytes_applied"], sender.figures()["entries_proposed"]
+        with sender.connect() as conn:
+            conn.send(make_request("PUT", "/kv/large", bytes(16 << 20), RAW))
+            sender.until(lambda: sender.figures()["entries_proposed"] > sent + 80)
+            sender.kill()
+        self.b.until(lambda: self.b.figures()["bytes_applied"] > read + (1 << 20))
+        value = os.urandom(300 << 10)
+        self.put(sender.start(), "large", value)
+        self.assertEqual(self.b.request("GET", "/kv/large?raw").body, value)
+        self.assertEqual(self.b.request("DELETE", "/kv/large").status, 204)
+        sender.stop()
+
+    def test_names_in_paths_are_decoded(self):
+        self.a.until(lambda: self.a.request("GET", "/cluster").json()["nodes"])
+        self.assertEqual([self.a.request("DELETE", "/admin/cluster/nodes/" + name).status
+                          for name in ("%61", "%61%00", "%6")], [409, 404, 404])
+        made = self.a.until(
+            lambda: self.a.request("POST", "/admin/cluster/checkpoint").json().get("id"))
+        folder = "/admin/cluster/checkpoint/%s/" % percent(made.encode())
+        self.assertEqual([self.a.request("GET", folder + percent(name)).status
+                          for name in (b"CURRENT", b"../../CURRENT", b"CURRENT\0")],
+                         [200, 404, 404])
+
+    def test_scheduled_backups_are_plain_stores(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.put(self.a, "saved")
+        node = self.node("saver", backup_dir=folder, backup_interval_ms="1s", backup_keep="1")
+        node.start().log_lines("removed backup")
+        node.stop()
+        restored = Daemon()
+        self.addCleanup(restored.remove)
+        subprocess.run([os.environ["VARVE_TOOL"], "restore", max(glob.glob(folder + "/auto-*Z")),
+                        restored.data_dir], check=True, capture_output=True)
+        self.assertEqual(restored.start().request("GET", "/kv/saved?raw").body, b"text")
+        self.put(restored, "saved")
+
     def test_a_name_that_is_used_twice_ends_the_older_process(self):
         first = self.node("d").start()
         second = self.node("d").start()
+        with contextlib.suppress(OSError, ProtocolError):
+            self.assertNotEqual(first.request("PUT", "/kv/fenced", b"", RAW).status, 200)
         self.assertEqual(first.wait_end(), 2)
         self.assertIn("another process has claimed", first.log())
         second.stop()
@@ -205,6 +251,38 @@ class Trimmed(ClusterCase):
         self.assertIn("discards its store", c.log())
         for node in (a, b, c):
             node.stop()
+
+
+class Differs(ClusterCase):
+    def test_a_node_ends_if_two_others_have_another_hash(self):
+        node = self.node("a").start()
+        version = node.figures()["version"]
+        self.etcd.forge_node("b", version)
+        node.log_lines("the store of b differs")
+        self.put(node, "k")
+        self.etcd.forge_node("c", version)
+        self.assertEqual(node.wait_end(), 4)
+        self.assertIn("differs from those of 2 other nodes", node.log())
+
+
+@unittest.skipIf(BUDGET == "small", "it needs 288 MiB of values")
+class Limits(ClusterCase):
+    def test_the_checks_of_a_write_are_limited(self):
+        """The values are there before the cluster is, which is much faster."""
+        node, plain = self.node("a"), Daemon(["--compression=lz4"])
+        self.addCleanup(plain.remove)
+        plain.data_dir = node.data_dir
+        plain.start()
+        checks = [{"op": "check", "key": key, "revision": self.put(plain, key, bytes(16 << 20))
+                   .json()["revision"]} for key in "abcdefghijklmnopqr"]
+        plain.stop()
+        answer = node.start().request("POST", "/kv/batch", {"ops": checks + [PUT]})
+        self.assertEqual((answer.status, answer.json().get("code")), (413, "reads_too_large"))
+        self.assertEqual(node.request("GET", "/kv/other").status, 404)
+        for check, status in ((checks[0], 200), (checks[0] | {"revision": 0}, 412)):
+            answer = node.request("POST", "/kv/batch", {"ops": [check] * 100 + [PUT]})
+            self.assertEqual(answer.status, status, answer)
+        node.stop()
 
 
 class Settings(unittest.TestCase):

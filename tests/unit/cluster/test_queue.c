@@ -105,6 +105,7 @@ TEST(an_entry_takes_all_that_waits)
 
 TEST(a_barrier_waits_for_an_entry_that_is_sent_after_it)
 {
+    add(0, 0, false);
     take();
     struct varve_write_request *barrier = add(0, 0, false);
     apply(queue.node, number, 0, 0, VARVE_OK);
