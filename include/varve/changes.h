@@ -58,12 +58,17 @@ struct varve_changes_options {
     uint64_t since;
     uint64_t history;   /* the history of `since`; 0: whichever the store has */
     bool must_not_wait; /* for an event loop; see varve_changes_open */
+    /* May be NULL. Leaves out the puts and deletes of keys for which it returns false. Called by
+     * varve_changes_next and _next_cached, with `selection`. */
+    bool (*selects)(void *selection, struct varve_slice key);
+    void *selection;
 };
 
 /* The caller frees the follower with varve_changes_close. The first follower after a time without
  * any waits for a sync of the manifest; with `must_not_wait` it gets VARVE_WOULD_BLOCK instead.
  * VARVE_HISTORY_CHANGED: the caller has seen commits that this store does not have. `history` is
  * another one, or `since` is above the store's revision or among those that a crash has skipped.
+ * Also if `since` is before the epoch of the label (varve/replica.h).
  * VARVE_HISTORY_GONE: `since` is below oldest_revision. After either, begin again with a snapshot.
  * VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
@@ -73,7 +78,7 @@ VARVE_API void varve_changes_close(struct varve_changes *changes); /* accepts NU
 
 /* For a follower that begins empty: takes a snapshot and moves the follower to its revision. The
  * caller copies the snapshot's keys, frees it with varve_snapshot_release, and follows from there.
- * Never waits for the disk. VARVE_NO_MEMORY. */
+ * Never waits for the disk. VARVE_NO_MEMORY, VARVE_HISTORY_CHANGED (as for varve_changes_next). */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_changes_snapshot(struct varve_changes *changes, const struct varve_snapshot **ret_snapshot);
 
@@ -103,6 +108,7 @@ struct varve_change {
  * from the disk, but never waits for a commit.
  * VARVE_END: there is none up to the revision that the store had when the call began. `wake` is now
  * armed: it is called once when there may be more. Each call disarms it.
+ * VARVE_HISTORY_CHANGED: a new epoch has begun since the follower was opened (varve/replica.h).
  * VARVE_HISTORY_GONE: the follower has fallen behind what is kept. VARVE_BUSY: other followers hold
  * too many large commits in memory; try again later, for `wake` is not armed. VARVE_IO,
  * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can be
@@ -129,8 +135,8 @@ VARVE_API uint64_t varve_changes_position(struct varve_changes *changes);
 struct varve_watch;
 
 /* Returns an armed watch: `wake` is called once, after the next commit in the range. Commits to
- * other keys wake it only if the log cannot be read. The caller frees it with varve_watch_close.
- * VARVE_INVALID, VARVE_NO_MEMORY. */
+ * other keys wake it only if the log cannot be read; a new label does. The caller frees it with
+ * varve_watch_close. VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_watch_open(struct varve_db *db,
                                                               const struct varve_interest *interest,
                                                               struct varve_watch **ret_watch);

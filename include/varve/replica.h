@@ -5,9 +5,9 @@
  * itself is the caller's; src/cluster/README.md describes varved's.
  *
  * A replica opens only with the option `replica`, which needs the recovery mode tail or strict. It
- * never skips revisions or changes its history, and refuses all writes but varve_apply with
- * VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and backups
- * are plain stores, except with VARVE_BACKUP_REPLICA. Thread safe, except where noted.
+ * never skips revisions by itself or changes its history, and refuses all writes but varve_apply
+ * with VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and
+ * backups are plain stores, except with VARVE_BACKUP_REPLICA. Thread safe, except where noted.
  */
 #ifndef VARVE_REPLICA_H
 #define VARVE_REPLICA_H
@@ -58,11 +58,49 @@ VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_lead
  * only if no other node knows the time. */
 VARVE_API void varve_replica_clock_resume(struct varve_db *db);
 
+/*
+ * The label: a few bytes that are replicated beside the keys, and say which keys belong here. The
+ * store does not interpret them. Every batch names the revision of the label for which it was made,
+ * and is applied only while the store has that label. Checkpoints and backups keep it.
+ */
+
+#define VARVE_LABEL_BYTES_MAX (60u << 10)
+
+struct varve_label {
+    uint64_t revision; /* of the commit that set it */
+    uint64_t epoch;    /* of the last such commit with `begins_epoch`; 0: none */
+    struct varve_slice bytes;
+};
+
+/* The revision of the label; 0: there is none. If it is the same before and after a read, the read
+ * has seen a state with that label. */
+VARVE_API uint64_t varve_label_revision(struct varve_db *db);
+/* NULL: there is none. Later reads see at least its revision. Never waits for the disk. The caller
+ * frees it with varve_label_release, which accepts NULL. */
+VARVE_API const struct varve_label *varve_label_acquire(struct varve_db *db);
+VARVE_API void varve_label_release(const struct varve_label *label);
+
+/* Names the label for which the batch is made. An empty batch is for a store without one. */
+VARVE_API void varve_batch_require_label(struct varve_batch *batch, uint64_t revision);
+
+struct varve_relabel {
+    struct varve_slice bytes; /* copied; 1 to VARVE_LABEL_BYTES_MAX */
+    uint64_t above;           /* the commit's revision exceeds this one; below 2^52 */
+    /* Open followers, and positions before this commit, get VARVE_HISTORY_CHANGED. */
+    bool begins_epoch;
+};
+/* Makes the batch replace the label. It must get neither operations nor checks. Its commit is
+ * durable when it has been applied, and wakes all followers and watches. VARVE_INVALID,
+ * VARVE_NO_MEMORY. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_batch_relabel(struct varve_batch *batch, const struct varve_relabel *relabel);
+
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
     struct varve_slice bytes; /* borrowed until the batch changes or is freed */
     bool has_puts;
-    bool ends_entry; /* no batch may follow it in its entry */
+    bool ends_entry;   /* no batch may follow it in its entry */
+    bool begins_entry; /* no batch may precede it there */
 };
 
 /* Checks the batch against this node's limits, converts its expiries, and encodes it. Never waits
@@ -83,8 +121,9 @@ VARVE_API void varve_batch_copy_results(struct varve_batch *batch,
 
 struct varve_applied {
     struct varve_batch *batch; /* from varve_batch_decode; borrowed during the call */
-    enum varve_status status;  /* result: VARVE_OK or VARVE_CONFLICT */
-    uint64_t revision;         /* result: 0 after a conflict */
+    enum varve_status
+        status;        /* result: VARVE_OK, VARVE_CONFLICT, or VARVE_MOVED for another label */
+    uint64_t revision; /* result: 0 unless it is accepted */
 };
 
 /*
@@ -98,7 +137,7 @@ struct varve_applied {
  * After a failure nothing is applied. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
  * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CLOSED: see varve_interrupt.
  * After any other failure the replica cannot follow; VARVE_INVALID: the version is not the next
- * one, or a batch follows one that ends an entry.
+ * one, or a batch is not at the beginning or end of the entry as its proposal says.
  */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_apply(struct varve_db *db,
                                                          struct varve_position *position,

@@ -42,7 +42,8 @@ extern "C" {
     X(HISTORY_CHANGED, -14, "that revision is not part of the store's history")                    \
     X(NO_THREADS, -15, "cannot start a thread")                                                    \
     X(DENIED, -16, "the token does not allow this")                                                \
-    X(NO_QUORUM, -17, "the cluster cannot be reached")
+    X(NO_QUORUM, -17, "the cluster cannot be reached")                                             \
+    X(MOVED, -18, "the keys are not here, or are being moved")
 
 enum varve_status {
 #define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),

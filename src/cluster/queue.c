@@ -178,7 +178,8 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct cargo *carg
             push(&held, pop(&queue->writes));
             continue;
         }
-        if (used + proposal->bytes.size > LOG_ENTRY_BYTES)
+        if (used + proposal->bytes.size > LOG_ENTRY_BYTES ||
+            (proposal->begins_entry && cargo->batches.size > 0))
             break;
         uint8_t *copy = cargo->bytes.data + cargo->bytes.size;
         slice_copy(copy, proposal->bytes);

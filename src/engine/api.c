@@ -198,7 +198,8 @@ void varve_history_read(struct varve_db *db, struct varve_history *ret_history)
     if (core_is_forked(&db->core))
         return;
     const struct wal_bounds bounds = wal_segments_bounds(&db->wal.segments);
-    ret_history->oldest_revision = bounds.first.before;
+    ret_history->oldest_revision =
+        max_u64(bounds.first.before, atomic_load(&db->versions.label.epoch));
     ret_history->revision = bounds.last.last;
 }
 
@@ -269,6 +270,27 @@ void varve_replica_clock_resume(struct varve_db *db)
 {
     if (replica_check(db) == VARVE_OK)
         replica_clock_resume(&db->core.clock, core_store_time_ms(&db->core));
+}
+
+uint64_t varve_label_revision(struct varve_db *db)
+{
+    return atomic_load(&db->versions.label.revision);
+}
+
+const struct varve_label *varve_label_acquire(struct varve_db *db)
+{
+    if (core_is_forked(&db->core))
+        return NULL;
+    mutex_lock(&db->versions.label.mu.lock);
+    const struct manifest_label *label = manifest_label_ref(db->versions.label.mu.label);
+    mutex_unlock(&db->versions.label.mu.lock);
+    return label != NULL ? &label->shown : NULL;
+}
+
+void varve_label_release(const struct varve_label *label)
+{
+    if (label != NULL)
+        manifest_label_unref(container_of((uintptr_t)label, struct manifest_label, shown));
 }
 
 enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,

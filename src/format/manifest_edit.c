@@ -8,6 +8,8 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
+
 #define ID_MAX ((uint64_t)INT64_MAX)
 
 /* On disk; never renumber. */
@@ -37,6 +39,7 @@ enum edit_tag {
     TAG_NEEDED_SEQUENCE = 23,
     TAG_REPLICA = 24,
     TAG_POSITION = 25,
+    TAG_LABEL = 26,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
@@ -53,6 +56,34 @@ void manifest_table_deinit(struct manifest_table *table)
     buf_deinit(&table->largest);
 }
 
+enum varve_status manifest_label_new(const struct varve_label *content,
+                                     struct manifest_label **ret_label)
+{
+    struct manifest_label *label = malloc(sizeof *label + content->bytes.size);
+    if (label == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    slice_copy(label->bytes, content->bytes);
+    label->shown = *content;
+    label->shown.bytes.data = label->bytes;
+    atomic_init(&label->references, 1);
+    *ret_label = label;
+    return VARVE_OK;
+}
+
+struct manifest_label *manifest_label_ref(struct manifest_label *label)
+{
+    if (label != NULL)
+        atomic_fetch_add_explicit(&label->references, 1, memory_order_relaxed);
+    return label;
+}
+
+void manifest_label_unref(struct manifest_label *label)
+{
+    if (label != NULL &&
+        atomic_fetch_sub_explicit(&label->references, 1, memory_order_acq_rel) == 1)
+        free(label);
+}
+
 void manifest_edit_deinit(struct manifest_edit *edit)
 {
     if (edit == NULL)
@@ -65,6 +96,7 @@ void manifest_edit_deinit(struct manifest_edit *edit)
     free(edit->kept);
     buf_deinit(&edit->ranges_added);
     buf_deinit(&edit->ranges_retired);
+    manifest_label_unref(edit->label);
     *edit = (struct manifest_edit){0};
 }
 
@@ -256,6 +288,11 @@ static enum varve_status replica_encode(const struct manifest_edit *edit, struct
     if (edit->has_position && status == VARVE_OK)
         status = NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
                                 p->entry_hash, p->running_hash, (uint64_t)p->lead_ms);
+    if (edit->label != NULL && status == VARVE_OK)
+        status =
+            NUMBERS_ENCODE(out, TAG_LABEL, edit->label->shown.revision, edit->label->shown.epoch);
+    if (edit->label != NULL && status == VARVE_OK)
+        status = buf_append_prefixed(out, edit->label->shown.bytes);
     return status;
 }
 
@@ -442,6 +479,17 @@ static enum varve_status position_decode(struct varve_slice *in, struct manifest
     return VARVE_OK;
 }
 
+static enum varve_status label_decode(struct varve_slice *in, struct manifest_edit *edit)
+{
+    struct varve_label label = {0};
+    if (!slice_take_varint(in, &label.revision) || !slice_take_varint(in, &label.epoch) ||
+        !slice_take_prefixed(in, &label.bytes) || label.revision == 0 ||
+        label.revision > edit->last_sequence || label.epoch > label.revision ||
+        label.bytes.size == 0 || label.bytes.size > VARVE_LABEL_BYTES_MAX)
+        return status_raise(VARVE_CORRUPT);
+    return manifest_label_new(&label, &edit->label);
+}
+
 static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
                                        struct manifest_edit *edit)
 {
@@ -513,6 +561,8 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return flag_decode(in, &edit->has_replica, &edit->replica);
     case TAG_POSITION:
         return position_decode(in, edit);
+    case TAG_LABEL:
+        return label_decode(in, edit);
     default:
         return status_raise(VARVE_UNSUPPORTED);
     }

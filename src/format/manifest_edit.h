@@ -23,11 +23,14 @@
  *    22 first kept segment
  *    23 needed sequence   24 the store is a replica (1 byte, 0 or 1)
  *    25 position:         version, log revision, log time ms, entry hash, running hash, lead ms
+ *    26 label:            revision, epoch, its bytes (varint length, bytes)
  *   Numbers are varints. All fields of an edit take effect together, in one step.
  *   Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H
 #define FORMAT_MANIFEST_EDIT_H
+
+#include <stdatomic.h>
 
 #include <varve/replica.h>
 
@@ -77,6 +80,19 @@ struct manifest_segment {
     uint64_t time_ms; /* the store time at which it was flushed */
 };
 
+/* A label of varve/replica.h. Immutable, so threads may share it. */
+struct manifest_label {
+    struct varve_label shown;
+    _Atomic uint32_t references;
+    uint8_t bytes[];
+};
+/* Copies the bytes. The caller owns the one reference. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status manifest_label_new(const struct varve_label *content,
+                                                struct manifest_label **ret_label);
+/* Both accept NULL. */
+struct manifest_label *manifest_label_ref(struct manifest_label *label);
+void manifest_label_unref(struct manifest_label *label);
+
 /* Every field is optional: it is absent if its has_* flag is false or its count is 0. A zeroed
  * struct is an empty edit. */
 struct manifest_edit {
@@ -113,6 +129,7 @@ struct manifest_edit {
     bool has_replica, has_position;
     bool replica;
     struct varve_position position; /* all commits up to it are in tables and sealed segments */
+    struct manifest_label *label;   /* holds a reference; NULL: absent */
 };
 void manifest_edit_deinit(struct manifest_edit *edit); /* a zeroed edit is allowed */
 /* VARVE_NO_MEMORY leaves the edit unchanged. */

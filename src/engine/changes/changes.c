@@ -30,6 +30,9 @@ struct varve_changes {
     struct follower follower;
     bool one_key;
     uint64_t opened_revision;
+    uint64_t epoch; /* of the label, when it was opened */
+    bool (*selects)(void *selection, struct varve_slice key);
+    void *selection;
     struct varve_slice rest;    /* the batches of the chunk that are still to be read */
     uint64_t revision;          /* of the batch before `rest` */
     struct batch_reader reader; /* in that batch */
@@ -102,6 +105,13 @@ static uint64_t store_revision(const struct varve_changes *changes)
     return atomic_load(&changes->iterators->versions->read_state.visible);
 }
 
+/* The epoch is set before its revision is visible. So read it after anything that may have shown a
+ * later revision. */
+static uint64_t store_epoch(const struct varve_changes *changes)
+{
+    return atomic_load(&changes->iterators->versions->label.epoch);
+}
+
 enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
                                const struct varve_changes_options *options,
                                struct varve_changes **ret_changes)
@@ -116,7 +126,13 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
     changes->follower.listener = listener_of(&options->interest, changes->bounds);
     changes->one_key = options->interest.one_key;
     changes->opened_revision = store_revision(changes);
+    changes->selects = options->selects;
+    changes->selection = options->selection;
     enum varve_status status = feed_join(feed, &changes->follower, options);
+    changes->epoch = store_epoch(changes);
+    if (status == VARVE_OK || status == VARVE_HISTORY_GONE)
+        status = changes->follower.position < changes->epoch ? status_raise(VARVE_HISTORY_CHANGED)
+                                                             : status;
     if (status == VARVE_OK)
         *ret_changes = changes;
     else
@@ -140,6 +156,11 @@ enum varve_status varve_changes_snapshot(struct varve_changes *changes,
     enum varve_status status = iterators_snapshot(changes->iterators, ret_snapshot);
     if (status != VARVE_OK)
         return status;
+    if (store_epoch(changes) != changes->epoch) {
+        iterators_snapshot_release(changes->iterators, *ret_snapshot);
+        *ret_snapshot = NULL;
+        return status_raise(VARVE_HISTORY_CHANGED);
+    }
     changes->follower.position = (*ret_snapshot)->sequence;
     changes->rest = (struct varve_slice){0};
     changes->has_ahead = false;
@@ -150,7 +171,16 @@ uint64_t varve_changes_position(struct varve_changes *changes)
 {
     if (changes->follower.chunk == NULL && !core_is_forked(changes->feed->core))
         feed_catch_up(changes->feed, &changes->follower);
-    return changes->follower.position;
+    /* Nobody may resume in an epoch without having been told of it. */
+    const uint64_t epoch = store_epoch(changes);
+    return min_u64(changes->follower.position, epoch == changes->epoch ? UINT64_MAX : epoch - 1);
+}
+
+static bool is_concerned(const struct varve_changes *changes, const struct batch_op *op)
+{
+    return interval_is_touched(&changes->follower.listener.interval, op) &&
+           (changes->selects == NULL || op->kind == ENTRY_DELETE_RANGE ||
+            changes->selects(changes->selection, op->key));
 }
 
 /* Finds the batch's next operation that concerns the follower. If there is none, the follower is
@@ -159,8 +189,7 @@ static void ahead_find(struct varve_changes *changes)
 {
     do
         changes->has_ahead = batch_reader_next(&changes->reader, &changes->ahead) == VARVE_OK;
-    while (changes->has_ahead &&
-           !interval_is_touched(&changes->follower.listener.interval, &changes->ahead));
+    while (changes->has_ahead && !is_concerned(changes, &changes->ahead));
     if (!changes->has_ahead)
         changes->follower.position = changes->revision;
 }
@@ -197,7 +226,7 @@ static bool is_in_large_chunk(const struct varve_changes *changes)
            changes->follower.chunk->batches.size > CACHED_CHUNK_BYTES_MAX;
 }
 
-static enum varve_status changes_next(struct varve_changes *changes, bool must_not_wait,
+static enum varve_status changes_find(struct varve_changes *changes, bool must_not_wait,
                                       struct varve_change *ret_change)
 {
     struct follower *follower = &changes->follower;
@@ -239,6 +268,14 @@ static enum varve_status changes_next(struct varve_changes *changes, bool must_n
     ret_change->more = changes->has_ahead;
     ret_change->read_bytes = searched;
     return VARVE_OK;
+}
+
+/* A follower that is armed after a new epoch has woken the others learns of it here. */
+static enum varve_status changes_next(struct varve_changes *changes, bool must_not_wait,
+                                      struct varve_change *ret_change)
+{
+    const enum varve_status status = changes_find(changes, must_not_wait, ret_change);
+    return store_epoch(changes) == changes->epoch ? status : status_raise(VARVE_HISTORY_CHANGED);
 }
 
 enum varve_status varve_changes_next(struct varve_changes *changes, struct varve_change *ret_change)

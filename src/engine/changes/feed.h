@@ -68,6 +68,9 @@ void feed_open(struct feed *feed);
 /* Wakes the reader. For wal_segments.grew. */
 void feed_grew(struct feed *feed);
 
+/* Wakes all who are armed. Call it after a commit without a frame. */
+void feed_wake_all(struct feed *feed);
+
 /* Arms a watch for the commits from now on, or disarms it. */
 void feed_watch(struct feed *feed, struct listener *listener, bool arms);
 

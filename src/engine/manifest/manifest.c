@@ -33,6 +33,7 @@ void manifest_state_deinit(struct manifest_state *state)
     version_unref(state->version);
     free(state->sealed);
     free(state->kept);
+    manifest_label_unref(state->label);
     *state = (struct manifest_state){0};
 }
 
@@ -125,6 +126,10 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         state->replica = edit->replica;
     if (edit->has_position)
         state->position = edit->position;
+    if (edit->label != NULL) {
+        manifest_label_unref(state->label);
+        state->label = manifest_label_ref(edit->label);
+    }
 
     for (size_t i = 0; i < edit->sealed_count; i++)
         state->sealed[state->sealed_count++] = edit->sealed[i];
@@ -185,6 +190,7 @@ enum varve_status manifest_state_copy(const struct manifest_state *state,
         return status_raise(VARVE_NO_MEMORY);
     }
     version_ref(copy.version);
+    manifest_label_ref(copy.label);
     *ret_copy = copy;
     return VARVE_OK;
 }
@@ -215,6 +221,7 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->has_feed_in_use = edit->feed_in_use = state->feed_in_use;
     edit->has_replica = edit->has_position = edit->replica = state->replica;
     edit->position = state->position;
+    edit->label = manifest_label_ref(state->label);
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
         status =

@@ -29,6 +29,7 @@ struct manifest_state {
     bool feed_in_use;
     bool replica;
     struct varve_position position; /* of a replica, at its last seal */
+    struct manifest_label *label;   /* holds a reference; NULL: none */
     /* Kept segments, sorted by id. Any of them may have been removed since: see store_check_kept.
      */
     struct manifest_segment *kept;

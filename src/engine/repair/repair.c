@@ -145,6 +145,7 @@ static enum varve_status state_write(struct repair_job *job)
         .first_live_segment = segment + 1,
         .last_segment = segment + 1,
         .history = max_u64(random[1], 1),
+        .label = manifest_label_ref(state->label),
     };
     if (status == VARVE_OK)
         status = version_new_empty(&next.version);

@@ -8,6 +8,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/slice.h"
 #include "engine/changes/feed.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
@@ -17,9 +18,13 @@
 #include "engine/write/conditions.h"
 #include "engine/write/room.h"
 #include "engine/write/stall.h"
+#include "format/batch_codec.h"
 
 /* Of a batch with its conditions. No setting allows as much. */
 #define ENCODED_BYTES_MAX ((size_t)1 << 31)
+
+/* Revisions stay below 2^53, and the store needs room for its own. */
+#define ABOVE_END ((uint64_t)1 << 52)
 
 /* After this many sync markers the segment is rotated, so that an idle replica's log is short. */
 #define SEGMENT_MARKERS_MAX 2048u
@@ -76,6 +81,62 @@ enum varve_status replica_begin(struct replication *replica)
  * Batches in the log.
  */
 
+void varve_batch_require_label(struct varve_batch *batch, uint64_t revision)
+{
+    batch->label.required = revision;
+}
+
+enum varve_status varve_batch_relabel(struct varve_batch *batch,
+                                      const struct varve_relabel *relabel)
+{
+    if (relabel->bytes.size == 0 || relabel->bytes.size > VARVE_LABEL_BYTES_MAX ||
+        relabel->above >= ABOVE_END)
+        return status_raise(VARVE_INVALID);
+    batch->label.above = relabel->above;
+    batch->label.begins_epoch = relabel->begins_epoch;
+    return buf_assign(&batch->label.bytes, relabel->bytes);
+}
+
+static bool relabels(const struct varve_batch *batch)
+{
+    return batch->label.bytes.size > 0;
+}
+
+/* What stands in place of the operations begins with a count of 0, which no batch has. */
+static enum varve_status relabel_encode(struct varve_batch *batch,
+                                        struct varve_proposal *ret_proposal)
+{
+    struct buf *out = &batch->scratch;
+    if (batch->count > 0 || batch->conditions.count > 0)
+        return status_raise(VARVE_INVALID);
+    buf_clear(out);
+    enum varve_status status = conditions_encode(batch, out);
+    if (status == VARVE_OK)
+        status = buf_append_zeros(out, BATCH_HEADER_BYTES);
+    if (status == VARVE_OK)
+        status = buf_append_byte(out, batch->label.begins_epoch);
+    if (status == VARVE_OK)
+        status = buf_append_varint(out, batch->label.above);
+    if (status == VARVE_OK)
+        status = buf_append_slice(out, buf_slice(&batch->label.bytes));
+    *ret_proposal =
+        (struct varve_proposal){.bytes = buf_slice(out), .ends_entry = true, .begins_entry = true};
+    return status;
+}
+
+static enum varve_status relabel_decode(struct varve_batch *batch, struct varve_slice in)
+{
+    struct varve_relabel relabel = {0};
+    uint8_t begins_epoch = 0;
+    if (batch->conditions.count > 0 || !slice_take_byte(&in, &begins_epoch) || begins_epoch > 1 ||
+        !slice_take_varint(&in, &relabel.above))
+        return status_raise(VARVE_CORRUPT);
+    relabel.bytes = in;
+    relabel.begins_epoch = begins_epoch;
+    const enum varve_status status = varve_batch_relabel(batch, &relabel);
+    return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
+}
+
 static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
 {
     uint64_t sequence = 0;
@@ -92,6 +153,8 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
                                  struct varve_proposal *ret_proposal)
 {
     struct batch_sealed sealed = {0};
+    if (relabels(batch))
+        return relabel_encode(batch, ret_proposal);
     enum varve_status status = batch_check_limits(batch, &replica->core->options);
     if (status == VARVE_OK && batch->has_given_expiries)
         batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
@@ -120,7 +183,9 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
     enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
                                                                : status_raise(VARVE_CORRUPT);
     if (status == VARVE_OK)
-        status = batch_assign(batch, bytes);
+        status = bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0
+                     ? relabel_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
+                     : batch_assign(batch, bytes);
     if (status != VARVE_OK)
         varve_batch_clear(batch);
     return status;
@@ -149,6 +214,11 @@ struct entry {
 static void hash_add(struct entry *entry, uint64_t number)
 {
     entry->position.running_hash = hash_mix(entry->position.running_hash + 1) ^ hash_mix(number);
+}
+
+static bool has_label(const struct commit_write *write, const struct varve_batch *batch)
+{
+    return batch->label.required == atomic_load(&write->wal->versions->label.revision);
 }
 
 /* Validates a batch as if those in `pending` were committed. */
@@ -195,9 +265,10 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         bool holds = false;
         request->batch = applied->batch;
         status = batch_seal(applied->batch, &pending_of(request)->sealed);
-        if (status == VARVE_OK)
+        const bool belongs = has_label(write, applied->batch);
+        if (status == VARVE_OK && belongs)
             status = batch_validate(write, entry, applied->batch, &pending, &holds);
-        applied->status = holds ? VARVE_OK : VARVE_CONFLICT;
+        applied->status = holds ? VARVE_OK : belongs ? VARVE_CONFLICT : VARVE_MOVED;
         applied->revision = holds ? ++revision : 0;
         hash_add(entry, applied->revision);
         if (status != VARVE_OK || !holds)
@@ -247,6 +318,78 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
     return failure_resolve(env->core, status);
 }
 
+/* Commits a label by an edit of the manifest; README.md has the steps. */
+static enum varve_status label_commit_locked(struct commit_write *write, struct manifest_edit *edit)
+{
+    struct core *core = write->env.core;
+    struct wal_set *wal = write->wal;
+    struct version_set *versions = wal->versions;
+    const struct varve_position before = core_position(core);
+
+    enum varve_status status = commit_write_position_locked(write, &before);
+    if (status == VARVE_OK)
+        status = write_room_rotate_locked(write->room);
+    if (status == VARVE_OK)
+        status = wal_seal_locked(wal);
+    if (status == VARVE_OK)
+        status = version_set_install(versions, edit, NULL);
+    if (status != VARVE_OK)
+        return failure_resolve(core, status);
+    snapshots_raise_time(&versions->snapshots, edit->position.time_ms);
+    core_position_applied(core, &edit->position);
+    core_position_synced(core, &edit->position);
+    wal->last_sequence = edit->last_sequence;
+    mutex_lock(&versions->label.mu.lock);
+    label_slot_set_locked(&versions->label, edit->label);
+    wal_segments_skip(&wal->segments, edit->last_sequence, &versions->read_state.visible);
+    mutex_unlock(&versions->label.mu.lock);
+    return VARVE_OK;
+}
+
+static enum varve_status entry_relabel(struct replication *replica, struct entry *entry)
+{
+    struct commit_write *write = replica->write;
+    struct varve_applied *applied = entry->batches;
+    const struct varve_batch *batch = applied->batch;
+    const uint64_t before = atomic_load(&write->env.read_state->visible);
+    const bool holds = has_label(write, batch);
+
+    applied->status = holds ? VARVE_OK : VARVE_MOVED;
+    applied->revision = holds ? max_u64(before, batch->label.above) + 1 : 0;
+    hash_add(entry, entry->position.entry_hash);
+    hash_add(entry, before);
+    hash_add(entry, applied->revision);
+    struct manifest_edit edit = {.has_last_sequence = true,
+                                 .last_sequence = applied->revision,
+                                 .has_position = true,
+                                 .position = entry->position};
+    const struct varve_label label = {
+        .revision = applied->revision,
+        .epoch = batch->label.begins_epoch ? applied->revision
+                                           : atomic_load(&write->wal->versions->label.epoch),
+        .bytes = buf_slice(&batch->label.bytes)};
+    enum varve_status status = holds ? manifest_label_new(&label, &edit.label) : VARVE_OK;
+    mutex_lock(write->env.lock);
+    if (status == VARVE_OK)
+        status = holds ? label_commit_locked(write, &edit) : entry_commit_locked(write, entry);
+    mutex_unlock(write->env.lock);
+    manifest_edit_deinit(&edit);
+    if (status == VARVE_OK && holds)
+        feed_wake_all(replica->feed);
+    return status;
+}
+
+static enum varve_status entry_write(struct commit_write *write, struct entry *entry)
+{
+    enum varve_status status = entry_validate(write, entry);
+    if (status != VARVE_OK)
+        return status;
+    mutex_lock(write->env.lock);
+    status = entry_commit_locked(write, entry);
+    mutex_unlock(write->env.lock);
+    return status;
+}
+
 enum varve_status replica_apply(struct replication *replica, struct varve_position *position,
                                 struct varve_applied *batches, size_t count)
 {
@@ -266,12 +409,9 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
     entry.position.lead_ms = store_clock_lead_ms(&core->clock);
 
     atomic_store(&env->stall->busy_since_us, entry.group.began_us);
-    enum varve_status status = entry_validate(replica->write, &entry);
-    if (status == VARVE_OK) {
-        mutex_lock(env->lock);
-        status = entry_commit_locked(replica->write, &entry);
-        mutex_unlock(env->lock);
-    }
+    const enum varve_status status = count == 1 && relabels(batches->batch)
+                                         ? entry_relabel(replica, &entry)
+                                         : entry_write(replica->write, &entry);
     atomic_store(&env->stall->busy_since_us, 0);
     free(entry.requests);
     if (status == VARVE_OK)

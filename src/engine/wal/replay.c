@@ -89,8 +89,8 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
 
-    if (behind_unsealed && replay->next_sequence == 0) /* the previous segment has no frames */
-        replay->next_sequence = replay->state->last_sequence + 1;
+    if (behind_unsealed) /* the previous segment may have no frames, and begin after a skip */
+        replay->next_sequence = log_replay_last_sequence(replay) + 1;
     while ((status = wal_reader_next(reader, &frame)) == VARVE_OK) {
         if (behind_unsealed && reader->frames == 1 && !replay->has_gap)
             *continues = frame.first_sequence == replay->next_sequence;

@@ -88,6 +88,15 @@ void wal_segments_publish(struct wal_segments *segments, uint64_t length, uint64
         segments->grew(segments);
 }
 
+void wal_segments_skip(struct wal_segments *segments, uint64_t revision, _Atomic uint64_t *visible)
+{
+    mutex_lock(&segments->mu.lock);
+    assert(last_locked(segments)->length == WAL_HEADER_BLOCK_BYTES);
+    last_locked(segments)->before = last_locked(segments)->last = revision;
+    atomic_store_explicit(visible, revision, memory_order_release);
+    mutex_unlock(&segments->mu.lock);
+}
+
 struct wal_bounds wal_segments_bounds(struct wal_segments *segments)
 {
     mutex_lock(&segments->mu.lock);

@@ -46,6 +46,9 @@ void wal_segments_begin(struct wal_segments *segments, uint64_t id, uint64_t rev
  * `*visible` for all other readers, in one step. */
 void wal_segments_publish(struct wal_segments *segments, uint64_t length, uint64_t revision,
                           _Atomic uint64_t *visible);
+/* The same for a commit without a frame: the last segment, which is empty, now follows `revision`.
+ * The caller holds wal.lock, and wakes the followers. */
+void wal_segments_skip(struct wal_segments *segments, uint64_t revision, _Atomic uint64_t *visible);
 
 /* The first and the last segment, at one moment. */
 struct wal_bounds {

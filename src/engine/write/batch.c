@@ -27,6 +27,7 @@ void batch_deinit(struct varve_batch *batch)
     buf_deinit(&batch->scratch);
     buf_deinit(&batch->conditions.bytes);
     buf_deinit(&batch->conditions.checks);
+    buf_deinit(&batch->label.bytes);
     *batch = (struct varve_batch){0};
 }
 
@@ -53,6 +54,8 @@ void varve_batch_clear(struct varve_batch *batch)
     buf_clear(&batch->conditions.checks);
     batch->conditions.count = 0;
     batch->conditions.may_go_on = NULL;
+    batch->label.required = 0;
+    buf_clear(&batch->label.bytes);
 }
 
 size_t varve_batch_count(const struct varve_batch *batch)

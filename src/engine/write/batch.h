@@ -30,6 +30,12 @@ struct varve_batch {
         varve_check_fn may_go_on; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
+    struct {               /* for a replica */
+        uint64_t required; /* the revision of the label for which the batch is made */
+        struct buf bytes;  /* the next label; empty: it stays */
+        uint64_t above;
+        bool begins_epoch;
+    } label;
     struct buf scratch; /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
 

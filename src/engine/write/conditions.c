@@ -99,6 +99,8 @@ static const struct key_state *key_index_find(const struct key_index *index, str
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
+#define KIND_LABEL 2u /* of an encoded condition */
+
 static struct varve_slice condition_key(const struct varve_batch *batch,
                                         const struct condition *condition)
 {
@@ -136,7 +138,12 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
 
 enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
 {
-    enum varve_status status = buf_append_varint(out, batch->conditions.count);
+    const bool has_label = batch->label.required != 0;
+    enum varve_status status = buf_append_varint(out, batch->conditions.count + has_label);
+    if (status == VARVE_OK && has_label)
+        status = buf_append_byte(out, KIND_LABEL);
+    if (status == VARVE_OK && has_label)
+        status = buf_append_varint(out, batch->label.required);
     for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
         const struct condition *condition = condition_at(batch, i);
         const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
@@ -158,8 +165,13 @@ static enum varve_status condition_decode(struct varve_batch *batch, struct varv
     uint64_t count = 0, revision = 0;
     uint8_t kind = 0;
 
-    if (slice_take_byte(in, &kind) && kind > 1)
+    if (slice_take_byte(in, &kind) && kind > KIND_LABEL)
         return status_raise(VARVE_UNSUPPORTED);
+    if (kind == KIND_LABEL)
+        return batch->label.required == 0 && slice_take_varint(in, &batch->label.required) &&
+                       batch->label.required != 0
+                   ? VARVE_OK
+                   : status_raise(VARVE_CORRUPT);
     if (!slice_take_prefixed(in, &check.key) || !slice_take_varint(in, &count))
         return status_raise(VARVE_CORRUPT);
     enum varve_status status = VARVE_OK;

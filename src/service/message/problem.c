@@ -39,6 +39,7 @@ void problem_deinit(struct problem *problem)
 {
     free(problem->errors);
     buf_deinit(&problem->failed_ops);
+    buf_deinit(&problem->members);
     *problem = (struct problem){0};
 }
 
@@ -130,6 +131,8 @@ enum problem_code problem_code_of(enum varve_status status)
         return PROBLEM_HISTORY_GONE;
     case VARVE_HISTORY_CHANGED:
         return PROBLEM_HISTORY_CHANGED;
+    case VARVE_MOVED:
+        return PROBLEM_SLOT_MOVING;
     case VARVE_OK:
     case VARVE_END:
     case VARVE_UNSUPPORTED:
@@ -289,6 +292,8 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
     }
     if (problem->failed_ops.size > 0)
         write_failed_ops(&w, problem);
+    if (problem->members.size > 0)
+        json_write_raw(&w, buf_slice(&problem->members));
     json_write_object_end(&w);
     return json_writer_status(&w);
 }

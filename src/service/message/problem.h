@@ -26,6 +26,8 @@
     X(BAD_FRAMING, "bad_framing", 400, true, 0, "The request's header violates HTTP")              \
     X(UNSUPPORTED_HEADER, "unsupported_header", 400, false, 0, "A header field is not supported")  \
     X(DIGEST_MISMATCH, "digest_mismatch", 400, false, 0, "The body does not match its digest")     \
+    X(CROSS_SLOT, "cross_slot", 400, false, 0, "The keys belong to several slots")                 \
+    X(NEEDS_GROUP, "needs_group", 400, false, 0, "The range spans several groups")                 \
     X(UNAUTHORIZED, "unauthorized", 401, false, 0, "A token is needed")                            \
     X(INVALID_TOKEN, "invalid_token", 401, false, 0, "The token is unknown")                       \
     X(INSUFFICIENT_SCOPE, "insufficient_scope", 403, false, 0, "The token does not allow this")    \
@@ -38,6 +40,7 @@
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
     X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock does not have this ID")             \
     X(NOT_A_NUMBER, "not_a_number", 409, false, 0, "The sum is not a number of 64 bits")           \
+    X(WRONG_MOVE, "wrong_move", 409, false, 0, "The request is not part of this group's move")     \
     X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
     X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position is not of this store")      \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \
@@ -56,6 +59,8 @@
       "The range is outside the value")                                                            \
     X(EXPECTATION_FAILED, "expectation_failed", 417, false, 0, "The expectation is not met")       \
     X(UNKNOWN_HOST, "unknown_host", 421, false, 0, "The request is for another server")            \
+    X(WRONG_GROUP, "wrong_group", 421, false, 0, "The request is for another group")               \
+    X(CONDITION_REQUIRED, "precondition_required", 428, false, 0, "A condition is missing")        \
     X(HEADER_TOO_LARGE, "header_too_large", 431, true, 0, "The header is too large")               \
     X(INTERNAL, "internal", 500, false, 0, "The request failed inside the server")                 \
     X(IO_ERROR, "io_error", 500, false, 0, "Reading or writing the store failed")                  \
@@ -66,6 +71,7 @@
     X(TOO_MANY_CONNECTIONS, "too_many_connections", 503, true, 1, "Too many connections")          \
     X(RECOVERING, "recovering", 503, false, 1, "The store is being recovered")                     \
     X(NO_QUORUM, "no_quorum", 503, false, 1, "The node cannot reach its cluster")                  \
+    X(SLOT_MOVING, "slot_moving", 503, false, 1, "The slot is being moved")                        \
     X(DRAINING, "draining", 503, true, 1, "The server is shutting down")                           \
     X(READ_ONLY, "read_only", 503, false, 0, "The store is read-only")                             \
     X(OUTCOME_UNKNOWN, "outcome_unknown", 503, false, 0, "The write may or may not have happened") \
@@ -103,6 +109,7 @@ struct problem {
     uint64_t current_revision;         /* 0: the key is absent */
     uint64_t history, oldest_revision; /* of a 410; `history` is 0 otherwise */
     struct buf failed_ops;             /* owned: an array of struct problem_failed_op */
+    struct buf members;                /* owned: further members of the body, as JSON */
 };
 
 /* Accepts a zeroed struct. */
