@@ -26,6 +26,7 @@ struct cluster_options {
     const char *ca_file, *cert_file, *key_file;
     bool insecure;        /* plain HTTP is allowed to other machines */
     const char *peer_url; /* where other nodes reach this one */
+    const char *resp; /* where Redis clients reach it, as host:port; read from cluster_open on */
     const char *peer_ca_file, *peer_token_file;
     uint64_t timeout_ms; /* how long a request waits for the log */
     uint64_t keep_bytes; /* how much log is kept for a node that is behind */
@@ -108,6 +109,7 @@ struct checkpoints *cluster_checkpoints(struct cluster *cluster);
 /* A node, as its record in etcd said at most about a second ago. */
 struct cluster_node {
     char name[CLUSTER_NAME_BYTES], url[CLUSTER_URL_BYTES];
+    char resp[CLUSTER_URL_BYTES]; /* empty: it has no Redis port */
     enum cluster_state state;
     uint64_t version, synced_version; /* of its applied and its durable position */
     uint64_t seen_ms;                 /* how long this node has seen no change of the record */
@@ -125,6 +127,9 @@ struct cluster_stats {
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
     uint64_t trims, fetched_bytes;
+    /* Of shards_stats_read. */
+    uint64_t groups, groups_down, slots, slots_moving; /* now */
+    uint64_t redirects, holds;
 };
 void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats);
 

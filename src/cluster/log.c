@@ -502,7 +502,8 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
         return false;
     Record__Node *record = record__node__unpack(NULL, kv->value.len, kv->value.data);
     bool is_sound = record != NULL && record->state < CLUSTER_STATES &&
-                    log_url_is_valid(record->url) && record->needed_revision <= INT64_MAX;
+                    log_url_is_valid(record->url) && strlen(record->resp) < CLUSTER_URL_BYTES &&
+                    record->needed_revision <= INT64_MAX;
     if (is_sound) {
         *ret_node = (struct log_node){.listed = {.state = (enum cluster_state)record->state,
                                                  .version = record->version,
@@ -512,6 +513,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .needed_revision = record->needed_revision};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
+        slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
     }
     grpc_message_free(record);
     return is_sound;

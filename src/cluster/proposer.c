@@ -136,6 +136,8 @@ static enum varve_status encode(struct proposer *proposer)
         entry.parts_bytes =
             proposer->cargo.part_index * LOG_ENTRY_BYTES + proposer->cargo.part.size;
     record.url = (char *)cluster->options.peer_url;
+    if (cluster->options.resp != NULL)
+        record.resp = (char *)cluster->options.resp;
     record.state = cluster_state(cluster);
     record.version = applied.version;
     record.running_hash = applied.running_hash;

@@ -13,6 +13,7 @@
 #include <time.h>
 
 #include "cluster/cluster.h"
+#include "cluster/shards.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
@@ -45,9 +46,10 @@ struct service {
     struct thread_pool *scanners;      /* runs scans, one step per job */
     /* File descriptor budget for connections (config/shares.h); 0: unlimited. */
     size_t connection_files;
-    uint64_t random;      /* identifies this process */
-    bool on_local_socket; /* the server listens on a Unix socket */
-    time_t started_at;    /* wall clock */
+    uint64_t random;                      /* identifies this process */
+    bool on_local_socket;                 /* the server listens on a Unix socket */
+    time_t started_at;                    /* wall clock */
+    char resp_address[CLUSTER_URL_BYTES]; /* of a node, for its clients; empty: it has none */
 
     struct {
         struct mutex lock;
@@ -58,6 +60,7 @@ struct service {
     _Atomic size_t max_body_bytes, request_timeout_ms;
 
     struct cluster *cluster;       /* NULL: a single node; outlives the event loops */
+    struct shards *shards;         /* the same */
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
 
@@ -126,6 +129,15 @@ void service_submit(struct service *service, struct varve_write_request *list,
                     enum work_place place);
 /* Waits for a barrier, if this is a node. Not for an event loop. Fails like cluster_submit. */
 MUST_CHECK enum varve_status service_wait_for_barrier(struct service *service);
+
+/* Begins an attempt of a request with the group's map, like routing_begin. The store is open. */
+MUST_CHECK static inline enum varve_status service_route(struct service *service, struct work *work)
+{
+    return service->shards != NULL
+               ? routing_begin(&work->routing, shards_placements(service->shards),
+                               service_db(service))
+               : VARVE_OK;
+}
 
 /* What one request or session holds of a memory budget. A zeroed one holds nothing. */
 struct share {

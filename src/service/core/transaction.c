@@ -1,7 +1,7 @@
 /*
  * The way of a request:
  *
- *   1. transaction_admit sees each key and range, before anything is read or written.
+ *   1. admit sees each key and range, before anything is read or written.
  *   2. A read looks among the transaction's writes, and then in the store (read_store).
  *   3. transaction_seal encodes conditions and writes as a batch.
  *   4. transaction_submit hands the batch to the store, which validates the conditions.
@@ -217,6 +217,48 @@ enum varve_status transaction_admit(struct work *work, struct varve_slice start,
     return work_is_cancelled(work) ? VARVE_CLOSED : VARVE_OK;
 }
 
+/* Like transaction_admit, and checks that the keys are this group's. Commands of many clients may
+ * share a transaction; it is committed only if the oldest of their maps still holds. */
+static enum varve_status admit(struct transaction *transaction, struct varve_slice start,
+                               const struct varve_slice *end, bool writes)
+{
+    struct routing *routing = &transaction->work->routing;
+    const enum varve_status status = transaction_admit(transaction->work, start, end);
+    if (status != VARVE_OK || !routing->is_node)
+        return status;
+    if (transaction->writes.size == 0 && transaction->conditions.size == 0)
+        transaction->map_revision = placement_revision(routing->placement);
+    return end != NULL ? routing_check_range(routing, start, *end, writes)
+                       : routing_check_key(routing, start, writes);
+}
+
+static enum varve_status confirm_map(struct transaction *transaction)
+{
+    struct routing *routing = &transaction->work->routing;
+    return routing->is_node ? routing_confirm(routing, transaction->db) : VARVE_OK;
+}
+
+enum varve_status transaction_reroute(struct varve_db *db, struct work *work)
+{
+    struct routing *routing = &work->routing;
+    if (routing->refusal == REFUSAL_OUTDATED)
+        return VARVE_OK;
+    if (routing->refusal == REFUSAL_CROSS_SLOT || routing->refusal == REFUSAL_NEEDS_GROUP)
+        return VARVE_MOVED;
+    if (routing->refusal != REFUSAL_FROZEN) {
+        const enum varve_status status = transaction_check_barrier(db, work);
+        if (status != VARVE_OK)
+            return status;
+        if (routing->refusal != REFUSAL_WRONG_GROUP || !routing_is_incoming(routing) ||
+            routing->has_asked)
+            return VARVE_MOVED;
+    }
+    if (!routing->is_overdue)
+        return VARVE_BUSY;
+    routing->refusal = REFUSAL_FROZEN;
+    return VARVE_MOVED;
+}
+
 /* Returns whether a request that has looked up `bytes` may read one more key. The store calls it
  * too, while it reads the keys of conditions. */
 static bool may_read_on(void *context, size_t bytes)
@@ -234,7 +276,7 @@ static enum varve_status add_write(struct transaction *transaction,
     if (!write->is_range && write->value.size > transaction->max_value_bytes)
         return VARVE_TOO_LARGE;
     enum varve_status status =
-        transaction_admit(transaction->work, write->key, write->is_range ? &write->value : NULL);
+        admit(transaction, write->key, write->is_range ? &write->value : NULL, true);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
     if (status == VARVE_OK)
@@ -291,7 +333,7 @@ enum varve_status transaction_require(struct transaction *transaction,
 {
     struct transaction_condition condition = {.check = *check, .revision = check->revisions[0]};
     struct varve_slice copy = {0};
-    enum varve_status status = transaction_admit(transaction->work, check->key, NULL);
+    enum varve_status status = admit(transaction, check->key, NULL, false);
     if (status == VARVE_OK && check->revision_count > 1)
         status = transaction_copy(
             transaction, varve_slice_of(check->revisions, check->revision_count * sizeof(uint64_t)),
@@ -334,6 +376,8 @@ enum varve_status transaction_snapshot(struct transaction *transaction)
     enum varve_status status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_snapshot_acquire(transaction->db, &transaction->snapshot);
+    if (status == VARVE_OK && (status = confirm_map(transaction)) != VARVE_OK)
+        release_snapshot(transaction);
     if (status == VARVE_OK)
         transaction->revision = varve_snapshot_revision(transaction->snapshot);
     return status;
@@ -353,7 +397,10 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
     work->read_bytes += bytes;
     work_charge(work, max_u64(bytes, ret_value->read_bytes));
-    return status;
+    if (transaction->snapshot != NULL || confirm_map(transaction) == VARVE_OK)
+        return status;
+    varve_value_release(ret_value);
+    return VARVE_MOVED;
 }
 
 /* Returns the 1-based position of the last write that affects `key`. `position` is that of the last
@@ -407,7 +454,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     size_t position = 0;
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
         return VARVE_WOULD_BLOCK;
-    enum varve_status status = transaction_admit(transaction->work, key, NULL);
+    enum varve_status status = admit(transaction, key, NULL, false);
     if (status == VARVE_OK)
         status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK && written.count > 0)
@@ -438,12 +485,33 @@ enum varve_status transaction_iterate(struct transaction *transaction,
                                       const struct varve_iterator_options *options,
                                       struct varve_iterator **ret_iterator)
 {
-    enum varve_status status = transaction_admit(transaction->work, options->start, &options->end);
+    enum varve_status status = admit(transaction, options->start, &options->end, false);
     if (status == VARVE_OK)
         status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
+    if (status == VARVE_OK && options->snapshot == NULL &&
+        (status = confirm_map(transaction)) != VARVE_OK) {
+        varve_iterator_free(*ret_iterator);
+        *ret_iterator = NULL;
+    }
     return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+}
+
+enum varve_status transaction_pass_foreign(struct work *work, struct varve_iterator *iterator,
+                                           bool reverse, enum varve_status status)
+{
+    const struct slot_set *cover = routing_cover(&work->routing);
+    while (cover != NULL && status == VARVE_OK &&
+           !slot_set_has(cover, slot_of_key(varve_iterator_key(iterator)))) {
+        work_charge_entry(work, iterator);
+        status = reverse ? varve_iterator_prev(iterator) : varve_iterator_next(iterator);
+        if (status == VARVE_OK && work_is_spent(work)) {
+            varve_iterator_pause(iterator);
+            status = VARVE_BUSY;
+        }
+    }
+    return status;
 }
 
 /* Counters */
@@ -483,20 +551,37 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
 
 /* Following */
 
-static enum varve_status admit_interest(struct work *work, const struct varve_interest *interest)
+static enum varve_status admit_interest(struct transaction *transaction,
+                                        const struct varve_interest *interest)
 {
-    return transaction_admit(work, interest->start, interest->one_key ? NULL : &interest->end);
+    return admit(transaction, interest->start, interest->one_key ? NULL : &interest->end, false);
+}
+
+/* A group's slots stay the same as long as the store lets a follower go on. */
+static bool is_covered(void *routing, struct varve_slice key)
+{
+    return slot_set_has(routing_cover(routing), slot_of_key(key));
 }
 
 enum varve_status transaction_follow(struct transaction *transaction,
                                      struct varve_changes_options options,
                                      struct varve_changes **ret_changes)
 {
-    enum varve_status status = admit_interest(transaction->work, &options.interest);
+    enum varve_status status = admit_interest(transaction, &options.interest);
     if (status == VARVE_OK)
         status = transaction_check_barrier(transaction->db, transaction->work);
     options.must_not_wait = transaction->work->place == WORK_ON_LOOP;
-    return status == VARVE_OK ? varve_changes_open(transaction->db, &options, ret_changes) : status;
+    options.selection = &transaction->work->routing;
+    options.selects = routing_cover(options.selection) != NULL ? is_covered : NULL;
+    if (status != VARVE_OK)
+        return status;
+    status = varve_changes_open(transaction->db, &options, ret_changes);
+    if (confirm_map(transaction) == VARVE_OK)
+        return status;
+    if (status == VARVE_OK)
+        varve_changes_close(*ret_changes);
+    *ret_changes = NULL;
+    return VARVE_MOVED;
 }
 
 enum varve_status transaction_follow_snapshot(struct transaction *transaction,
@@ -527,7 +612,7 @@ enum varve_status transaction_watch(struct transaction *transaction,
                                     const struct varve_interest *interest,
                                     struct varve_watch **watch)
 {
-    enum varve_status status = admit_interest(transaction->work, interest);
+    enum varve_status status = admit_interest(transaction, interest);
     if (status == VARVE_OK && *watch == NULL)
         return varve_watch_open(transaction->db, interest, watch);
     if (status == VARVE_OK)
@@ -614,6 +699,8 @@ enum varve_status transaction_fill(const struct transaction *transaction,
         status = varve_batch_new(batch);
     else
         varve_batch_clear(*batch);
+    if (status == VARVE_OK && transaction->map_revision != 0)
+        varve_batch_require_label(*batch, transaction->map_revision);
     for (size_t i = begin.conditions; status == VARVE_OK && i < end.conditions; i++) {
         struct varve_check check = check_of(&conditions_of(transaction)[i]);
         status = varve_batch_check(*batch, &check);

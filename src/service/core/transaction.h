@@ -5,7 +5,8 @@
  * control): after VARVE_CONFLICT it can be cleared and executed again. For one thread at a time.
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
- * return VARVE_CLOSED if the work has read too much.
+ * return VARVE_CLOSED if the work has read too much, and in a sharded store VARVE_MOVED, after
+ * which transaction_reroute says how the request goes on.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -37,6 +38,7 @@ struct transaction {
 
     const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
     uint64_t revision;                     /* of the last snapshot */
+    uint64_t map_revision;                 /* of the map for which its first key was checked */
     struct buf writes;                     /* owned: an array of struct transaction_write */
     struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
     struct buf conditions; /* owned: an array of struct transaction_condition */
@@ -79,6 +81,13 @@ void transaction_deinit(struct transaction *transaction);
 MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
                                                const struct varve_slice *end);
 
+/*
+ * Decides what follows VARVE_MOVED, also that of a commit. VARVE_MOVED: the request is refused, for
+ * the reason in `work->routing`. VARVE_OK: execute it anew. VARVE_BUSY: first pass it to
+ * shards_hold. Otherwise as transaction_check_barrier: only a current map may send a client away.
+ */
+MUST_CHECK enum varve_status transaction_reroute(struct varve_db *db, struct work *work);
+
 /* Reading */
 
 /* Decides whether the request may read; all reads begin with it, and fail like it. A store that is
@@ -106,6 +115,12 @@ MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
 MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,
                                                  const struct varve_iterator_options *options,
                                                  struct varve_iterator **ret_iterator);
+
+/* Call it with the status of each move of such an iterator: passes over the keys of slots that the
+ * request does not cover. If the budget is spent on them, pauses the iterator with VARVE_BUSY. */
+MUST_CHECK enum varve_status transaction_pass_foreign(struct work *work,
+                                                      struct varve_iterator *iterator, bool reverse,
+                                                      enum varve_status status);
 
 /* Following. The follower or watch may outlive the transaction. */
 

@@ -13,6 +13,7 @@
 #include <varve/iterator.h>
 
 #include "base/status.h"
+#include "cluster/placement.h"
 #include "service/core/meter.h"
 
 #define WORK_TURN_BYTES (1u << 20)   /* the budget of a connection in one turn of an event loop */
@@ -39,6 +40,7 @@ struct work {
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */
     enum varve_status barrier_status; /* with this result */
+    struct routing routing;           /* its owner releases `routing.placement` */
     _Atomic int cancel;               /* for cancel_set */
 };
 

@@ -47,6 +47,21 @@ enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *na
                        name);
 }
 
+enum varve_status exchange_read_tags(struct exchange *exchange, enum field field,
+                                     struct entity_tags *tags)
+{
+    const char *name = field == FIELD_IF_MATCH ? "If-Match" : "If-None-Match";
+    for (const struct header *header = fields_find(&exchange->fields, field); header != NULL;
+         header = fields_next(&exchange->fields, field, header)) {
+        enum varve_status status = entity_tags_add(tags, header->value, field == FIELD_IF_MATCH);
+        if (status == VARVE_INVALID)
+            return exchange_refuse_tags(exchange, name, header->value);
+        if (status != VARVE_OK)
+            return problem_set_status(&exchange->problem, status);
+    }
+    return VARVE_OK;
+}
+
 enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
                                        enum entity_form form)
 {
@@ -223,6 +238,10 @@ enum exchange_step exchange_pass_barrier(struct exchange *exchange,
 enum exchange_step exchange_handle(struct exchange *exchange)
 {
     const struct route *route = exchange->route;
+    const enum varve_status status =
+        exchange->db != NULL ? service_route(exchange->loop->service, &exchange->work) : VARVE_OK;
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
     return route->needs_barrier ? exchange_pass_barrier(exchange, route->handle)
                                 : route->handle(exchange);
 }
@@ -403,6 +422,7 @@ struct exchange *exchange_take(struct event_loop *loop)
 static void end_request(struct exchange *exchange)
 {
     varve_watch_close(exchange->sleeper.watch);
+    placement_unref(exchange->work.routing.placement);
     service_end_waiting(exchange->loop->service, &exchange->sleeper.place);
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
@@ -442,7 +462,6 @@ void exchange_forget_response(struct exchange *exchange)
     exchange->response = (struct response){0};
     exchange->has_problem = exchange->needs_worker = false;
     exchange->work.read_bytes = 0;
-    exchange->work.has_barrier = false;
 }
 
 void exchange_put_back(struct exchange *exchange)

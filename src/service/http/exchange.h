@@ -183,7 +183,8 @@ struct exchange {
 
     /* the response */
     bool varies_by_accept;
-    bool has_problem; /* send the problem instead of `response` */
+    bool has_problem;  /* send the problem instead of `response` */
+    bool is_misrouted; /* the problem is the final word on VARVE_MOVED */
     struct problem problem;
     struct response response;
     struct share response_share; /* of the service's memory budget */
@@ -217,6 +218,10 @@ MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
 /* Sets the problem for a field whose value is not a list of entity tags, and returns its status. */
 enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *name,
                                        struct varve_slice value);
+/* Collects the entity tags of all If-Match or all If-None-Match fields, as `field` selects. On
+ * failure the problem is set. Call entity_tags_deinit for `tags` in any case. */
+MUST_CHECK enum varve_status exchange_read_tags(struct exchange *exchange, enum field field,
+                                                struct entity_tags *tags);
 /*
  * Returns VARVE_CONFLICT if If-None-Match lists the ETag for `number` (a revision or page hash) and
  * `form`. If the field is malformed, the problem is set.

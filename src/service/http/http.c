@@ -20,6 +20,7 @@
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/http/request.h"
+#include "service/http/reroute.h"
 #include "service/http/response.h"
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
@@ -29,6 +30,8 @@
 
 static enum MHD_Result take_step(struct exchange *exchange, enum exchange_step step)
 {
+    while (step == EXCHANGE_DONE && reroute_is_due(exchange))
+        step = reroute(exchange);
     if (step == EXCHANGE_WAITS)
         return MHD_YES;
     if (step == EXCHANGE_DROPS)

@@ -100,6 +100,26 @@ static bool add_stored_headers(struct MHD_Response *out, const struct exchange *
             add_header(out, "Accept-Ranges", "bytes"));
 }
 
+/* Says which group has responded, and which slots its ranges have covered. */
+static bool add_routing(struct MHD_Response *out, const struct exchange *exchange)
+{
+    const struct routing *routing = &exchange->work.routing;
+    if (!add_header(out, "X-Varve-Group", exchange->loop->service->config->cluster))
+        return false;
+    if (!routing->has_range || exchange->has_problem)
+        return true;
+    struct buf text = {0};
+    const enum varve_status status =
+        routing_cover(routing) != NULL
+            ? slot_set_format(routing_cover(routing), &text)
+            : buf_append_format(&text, "%u-%u", routing->slot, routing->slot);
+    /* libmicrohttpd refuses an empty value, and clients trim the blank. */
+    const bool is_added = status == VARVE_OK &&
+                          add_header(out, "X-Varve-Slots", text.size > 0 ? (char *)text.data : " ");
+    buf_deinit(&text);
+    return is_added;
+}
+
 /* With nosniff no browser runs a response as a script, or shows it as a page beside the console. */
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
@@ -126,6 +146,7 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
             add_header(out, "WWW-Authenticate", exchange->problem.challenge)) &&
            (!exchange->has_problem || exchange->problem.code != PROBLEM_UNSUPPORTED_ENCODING ||
             add_header(out, "Accept-Encoding", "identity")) &&
+           (exchange->work.routing.placement == NULL || add_routing(out, exchange)) &&
            add_vary(out, exchange) && cors_add_headers(out, exchange) &&
            (closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange));
 }

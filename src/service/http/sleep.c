@@ -145,5 +145,7 @@ enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
         until_ms = min_u64(until_ms, service_clock_ms() + min_u64(left_ms, until_ms) + 1);
     }
     exchange_forget_response(exchange);
+    exchange->work.has_barrier = false;
+    routing_forget_waits(&exchange->work.routing);
     return sleep_until(exchange, until_ms, read_again);
 }

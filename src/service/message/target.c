@@ -372,6 +372,16 @@ static enum varve_status refuse_unknown(struct varve_slice name, const char *con
                        slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "");
 }
 
+struct varve_slice query_take(struct query *query, const char *name)
+{
+    const struct query_param *param = query_find(query, name);
+    if (param == NULL)
+        return (struct varve_slice){0};
+    const struct varve_slice value = param->value.size > 0 ? param->value : varve_slice_str("");
+    query->params[param - query->params] = query->params[--query->count];
+    return value;
+}
+
 enum varve_status query_check_known(const struct query *query, const char *const *names,
                                     struct problem *ret_problem)
 {

@@ -78,6 +78,8 @@ MUST_CHECK enum varve_status query_parse(struct query *query, struct varve_slice
 
 /* Returns NULL if there is no such parameter. Borrowed until query_deinit. */
 const struct query_param *query_find(const struct query *query, const char *name);
+/* Removes the parameter, and returns its value. That has no data if there is no such parameter. */
+struct varve_slice query_take(struct query *query, const char *name);
 
 /* Refuses parameters that are not in `names`, a list that ends with NULL. */
 MUST_CHECK enum varve_status query_check_known(const struct query *query, const char *const *names,

@@ -149,7 +149,7 @@ static void reply_hello(struct call *call)
     reply_text(reply, "id");
     reply_integer(reply, (int64_t)call->session->id);
     reply_text(reply, "mode");
-    reply_text(reply, "standalone");
+    reply_text(reply, slots_are_enabled(call) ? "cluster" : "standalone");
     reply_text(reply, "role");
     reply_text(reply, "master");
     reply_text(reply, "modules");

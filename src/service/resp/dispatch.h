@@ -29,6 +29,7 @@ enum commands_outcome {
     COMMANDS_NEED_DISK,    /* the next command must run on a worker, or needs another slice */
     COMMANDS_NEED_WALK,    /* the next command must run on a scanner, or needs another slice */
     COMMANDS_NEED_BARRIER, /* in a cluster: the next command reads, and must wait for that */
+    COMMANDS_NEED_SLOT,    /* the next command must wait, because its slot is being moved */
     COMMANDS_BROWSER,      /* the client is a web page: close the connection */
 };
 

@@ -118,6 +118,8 @@ static void fail_run(struct command_runs *runs, struct session *session, enum va
             session_go_back(session);
         else
             session_refuse_run(session, VARVE_BUSY);
+    } else if (status == VARVE_MOVED) {
+        session_go_back(session);
     } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN || status == VARVE_NO_QUORUM) {
         session_refuse_run(session, status);
     } else {

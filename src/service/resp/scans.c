@@ -140,15 +140,17 @@ static enum varve_status walk(struct call *call, struct varve_slice start,
                                                          const void *context),
                               const void *context)
 {
+    struct work *work = call->transaction->work;
     enum varve_status status = walk_begin(call, start);
     struct varve_iterator *iterator = call->session->progress.walk.iterator;
+    status = transaction_pass_foreign(work, iterator, false, status);
     while (status == VARVE_OK) {
         status = visit(call, varve_iterator_key(iterator), context);
-        work_charge_entry(call->transaction->work, iterator);
+        work_charge_entry(work, iterator);
         if (status == VARVE_OK)
-            status = varve_iterator_next(iterator);
+            status = transaction_pass_foreign(work, iterator, false, varve_iterator_next(iterator));
         if (status == VARVE_OK)
-            status = work_go_on(call->transaction->work);
+            status = work_go_on(work);
     }
     return walk_rest(call, status);
 }
@@ -359,17 +361,21 @@ enum varve_status walk_randomkey(struct call *call)
     struct buf *first = &progress->walk.bound, *last = &progress->walk.found, place = {0};
     enum varve_status status = walk_begin(call, (struct varve_slice){0});
     struct varve_iterator *iterator = progress->walk.iterator;
+    struct work *work = call->transaction->work;
+    status = transaction_pass_foreign(work, iterator, first->size > 0 && last->size == 0, status);
     if (status == VARVE_OK && first->size == 0) {
         status = buf_assign(first, varve_iterator_key(iterator));
         if (status == VARVE_OK)
-            status = varve_iterator_seek_last(iterator);
+            status =
+                transaction_pass_foreign(work, iterator, true, varve_iterator_seek_last(iterator));
     }
     if (status == VARVE_OK && last->size == 0) {
         status = buf_assign(last, varve_iterator_key(iterator));
         if (status == VARVE_OK)
             status = choose_place(first, last, &place);
         if (status == VARVE_OK)
-            status = varve_iterator_seek(iterator, buf_slice(&place));
+            status = transaction_pass_foreign(work, iterator, false,
+                                              varve_iterator_seek(iterator, buf_slice(&place)));
         buf_deinit(&place);
     }
     if (status == VARVE_OK)

@@ -119,6 +119,7 @@ struct session {
 
     struct work work; /* of this turn, or of the command that another thread executes */
     struct session_queue queue;
+    bool is_misrouted; /* the current command has got VARVE_MOVED, and has left no trace */
     struct session_progress progress;
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 

@@ -138,7 +138,15 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
 
 static enum varve_status begin_attempt(struct transaction *transaction, struct batch *batch)
 {
-    enum varve_status status = batch->reads ? transaction_snapshot(transaction) : VARVE_OK;
+    struct routing *routing = &transaction->work->routing;
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && routing->placement != NULL && i < batch->ops.count;
+         i++) {
+        if (batch->ops.ops[i].kind != BATCH_DELETE_RANGE)
+            status = routing_note_key(routing, batch->ops.ops[i].key);
+    }
+    if (status == VARVE_OK && batch->reads)
+        status = transaction_snapshot(transaction);
     transaction->will_write = batch->writes;
     batch->has_begun = status == VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && batch->checks && i < batch->ops.count; i++) {
@@ -193,7 +201,7 @@ static enum varve_status execute(struct exchange *exchange)
         return status;
     if (status != VARVE_OK && status != VARVE_WOULD_BLOCK)
         return explain(exchange, status);
-    if (status == VARVE_OK && transaction->conditions.size == 0)
+    if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
         batch_ops_deinit(&batch->ops);
     /* Reserve now: the results wait for the next slice, or for a commit, after which the response
      * must not fail. */
@@ -244,14 +252,20 @@ static bool report_checks(struct exchange *exchange)
 
 static exchange_then_fn commit; /* declared early, because a conflict leads back to it */
 
-static enum exchange_step handle_conflict(struct exchange *exchange)
+static void forget_attempt(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
-    if (report_checks(exchange))
-        return exchange_refuse(exchange);
     batch->has_begun = false;
     batch->done = 0;
     json_results_deinit(&exchange->results);
+}
+
+static enum exchange_step handle_conflict(struct exchange *exchange)
+{
+    const struct batch *batch = exchange->state;
+    if (report_checks(exchange))
+        return exchange_refuse(exchange);
+    forget_attempt(exchange);
     return exchange_execute_anew(exchange, batch->adds, commit);
 }
 
@@ -291,8 +305,23 @@ static enum varve_status prepare_batch(struct exchange *exchange)
     return status;
 }
 
+/* The map has changed. A batch that was made before the first map has not kept its operations. */
+static enum exchange_step handle_batch_again(struct exchange *exchange)
+{
+    const struct batch *batch = exchange->state;
+    exchange->needs_worker = exchange->body_seen > LIMIT_INLINE_JSON_BYTES;
+    forget_attempt(exchange);
+    if (!batch->writes || batch->ops.count > 0)
+        return exchange_execute(exchange, execute, commit);
+    (void)problem_set(&exchange->problem, PROBLEM_BUSY,
+                      "the store has just been sharded; nothing was applied");
+    return exchange_refuse(exchange);
+}
+
 static enum exchange_step handle_batch(struct exchange *exchange)
 {
+    if (exchange->state != NULL)
+        return handle_batch_again(exchange);
     struct batch *batch = calloc(1, sizeof *batch);
     if (batch == NULL)
         return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));

@@ -15,6 +15,7 @@
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
+#include "service/message/headers.h"
 #include "json/json_writer.h"
 
 static const char *const no_params[] = {NULL};
@@ -24,15 +25,20 @@ static struct cluster *cluster_of(const struct exchange *exchange)
     return exchange->loop->service->cluster;
 }
 
-/* All these routes concern all keys. */
+static enum varve_status prepare_node(struct exchange *exchange)
+{
+    if (cluster_of(exchange) == NULL)
+        return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
+                           "this server is a single node, and belongs to no cluster");
+    return VARVE_OK;
+}
+
+/* For the routes that concern all keys. */
 static enum varve_status prepare(struct exchange *exchange)
 {
     const struct varve_slice open = {0};
     enum varve_status status = exchange_admit(exchange, open, &open);
-    if (status == VARVE_OK && cluster_of(exchange) == NULL)
-        return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
-                           "this server is a single node, and belongs to no cluster");
-    return status;
+    return status == VARVE_OK ? prepare_node(exchange) : status;
 }
 
 /* Decodes what follows the route's prefix in the path, into the target's `key`. */
@@ -86,6 +92,8 @@ static void write_nodes(struct json_writer *w, struct cluster *cluster)
         json_write_object_begin(w);
         json_member_text(w, "name", node->name);
         json_member_text(w, "url", node->url);
+        if (node->resp[0] != '\0')
+            json_member_bytes_lossy(w, "resp", varve_slice_str(node->resp));
         json_member_text(w, "state", cluster_state_name(node->state));
         json_member_uint(w, "version", node->version);
         json_member_uint(w, "synced_version", node->synced_version);
@@ -103,6 +111,8 @@ static enum exchange_step handle_cluster(struct exchange *exchange)
     json_write_object_begin(&w);
     json_member_text(&w, "cluster", service->config->cluster);
     json_member_text(&w, "node", service->config->node_name);
+    if (service->resp_address[0] != '\0')
+        json_member_text(&w, "resp", service->resp_address);
     json_member_text(&w, "state", cluster_state_name(cluster_state(service->cluster)));
     if (service_db(service) != NULL)
         write_store(&w, service_db(service));
@@ -117,6 +127,130 @@ const struct route cluster_route = {
     .params = no_params,
     .prepare = prepare,
     .handle = handle_cluster,
+};
+
+/* GET /cluster/slots. A client with a token for a prefix needs the map too. */
+
+static void tag_map(struct exchange *exchange, uint64_t revision)
+{
+    struct response *response = &exchange->response;
+    response->has_revision = response->has_tag = true;
+    response->revision = revision;
+    response->tag_form = ENTITY_RAW;
+}
+
+static enum exchange_step handle_slots(struct exchange *exchange)
+{
+    enum varve_status status = service_route(exchange->loop->service, &exchange->work);
+    const struct placement *placement = exchange->work.routing.placement;
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (placement == NULL)
+        return refuse(exchange, PROBLEM_NOT_FOUND, "this cluster is not sharded: it has no map");
+    tag_map(exchange, placement_revision(placement));
+    status = exchange_check_known(exchange, placement_revision(placement), ENTITY_RAW);
+    if (status == VARVE_CONFLICT)
+        return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
+    if (status != VARVE_OK)
+        return exchange_refuse(exchange);
+    return respond_json(exchange,
+                        buf_append_slice(&exchange->response.body, placement->label->bytes));
+}
+
+const struct route cluster_slots_route = {
+    .meter = METER_CLUSTER,
+    .scopes = TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN,
+    .needs_store = true,
+    .needs_barrier = true,
+    .params = no_params,
+    .prepare = prepare_node,
+    .handle = handle_slots,
+};
+
+/* PUT /admin/cluster/slots */
+
+/* The condition must name one map, or none: `If-Match: *` would overwrite a move unseen. */
+static enum varve_status check_condition(struct exchange *exchange, uint64_t revision)
+{
+    struct problem *problem = &exchange->problem;
+    struct entity_tags match = {0}, none = {0};
+    enum varve_status status = exchange_read_tags(exchange, FIELD_IF_MATCH, &match);
+    if (status == VARVE_OK)
+        status = exchange_read_tags(exchange, FIELD_IF_NONE_MATCH, &none);
+    if (status == VARVE_OK && (match.given ? match.any || none.given : !none.any)) {
+        status = problem_set(problem, PROBLEM_CONDITION_REQUIRED,
+                             "send If-Match with the ETag of /cluster/slots, or for the first map "
+                             "If-None-Match: *");
+    } else if (status == VARVE_OK &&
+               (none.any ? revision != 0 : revision == 0 || !entity_tags_have(&match, revision))) {
+        status = problem_set(problem, PROBLEM_PRECONDITION_FAILED,
+                             "the group has another map; nothing was written");
+        problem->has_current_revision = true;
+        problem->current_revision = revision;
+    }
+    entity_tags_deinit(&match);
+    entity_tags_deinit(&none);
+    return status;
+}
+
+static void run_parse_slots(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct varve_batch **batch = &exchange->transaction.batch;
+    struct varve_error error = {0};
+    struct slot_map *map = calloc(1, sizeof *map);
+    enum varve_status status =
+        map != NULL ? slot_map_parse(buf_slice(&exchange->body), map, &error) : VARVE_NO_MEMORY;
+    if (status == VARVE_OK && *batch == NULL)
+        status = varve_batch_new(batch);
+    if (status == VARVE_OK)
+        status = placement_propose(exchange->work.routing.placement,
+                                   exchange->loop->service->config->cluster, map, *batch, &error);
+    free(map);
+    if (status == VARVE_INVALID)
+        (void)problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "%s", error.text);
+    exchange_job_done(exchange, status);
+}
+
+/* After VARVE_MOVED the request is handled anew, and then its condition fails. */
+static enum exchange_step finish_put_slots(struct exchange *exchange, enum varve_status status)
+{
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    tag_map(exchange, exchange_revision(exchange));
+    status = buf_append_format(&exchange->response.body, "{\"revision\":%" PRIu64 "}",
+                               exchange_revision(exchange));
+    return respond_json(exchange, status == VARVE_OK ? status : VARVE_OUTCOME_UNKNOWN);
+}
+
+static enum exchange_step commit_slots(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_OK)
+        return exchange_commit(exchange, finish_put_slots);
+    return status == VARVE_INVALID ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+}
+
+static enum exchange_step handle_put_slots(struct exchange *exchange)
+{
+    const enum varve_status status = service_route(exchange->loop->service, &exchange->work);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (check_condition(exchange, placement_revision(exchange->work.routing.placement)) != VARVE_OK)
+        return exchange_refuse(exchange);
+    return exchange_work(exchange, THREAD_JOB_HIGH, run_parse_slots, commit_slots);
+}
+
+const struct route cluster_put_slots_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .needs_barrier = true,
+    .is_conditional = true,
+    .takes_body = true,
+    .needs_body = true,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_put_slots,
 };
 
 /* DELETE /admin/cluster/nodes/NAME */

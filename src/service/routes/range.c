@@ -48,6 +48,9 @@ static enum varve_status begin_scan(struct exchange *exchange)
         range_query_parse(range, &exchange->target.query, exchange->range_form, &exchange->problem);
     if (status == VARVE_OK) /* HEAD may end without an iterator */
         status = exchange_admit(exchange, range->start, &range->end);
+    if (status == VARVE_OK && (status = routing_check_range(&exchange->work.routing, range->start,
+                                                            range->end, false)) != VARVE_OK)
+        return problem_set_status(&exchange->problem, status);
     if (status == VARVE_OK && !range->none)
         status = sleep_watch(exchange, range->start, &range->end);
     return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? exchange_take_slot(exchange)

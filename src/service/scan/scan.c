@@ -48,9 +48,10 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
     return status;
 }
 
-/* Records whether the iterator has paused. Returns `status`. */
+/* Completes a move that has returned `status`, and records whether the iterator has paused. */
 static enum varve_status note_pause(struct scan *scan, enum varve_status status)
 {
+    status = transaction_pass_foreign(scan->work, scan->iterator, scan->range.reverse, status);
     scan->paused = status == VARVE_BUSY;
     return status;
 }

@@ -1,0 +1,66 @@
+/*
+ * cluster/shards.h: what a node of a sharded store does by itself: it learns which nodes are
+ * healthy and which slots the other groups claim, holds requests for moving slots, and ends or
+ * completes a move whose command is gone. "Several groups" in README.md has the argument. Thread
+ * safe.
+ */
+#ifndef CLUSTER_SHARDS_H
+#define CLUSTER_SHARDS_H
+
+#include <varve/async.h>
+
+#include "cluster/cluster.h"
+#include "cluster/placement.h"
+
+#define SHARDS_THAW_MS 10000u
+
+struct shards;
+
+/* Borrows the cluster, and the texts of its options. VARVE_NO_MEMORY. Caller frees with
+ * shards_free. */
+MUST_CHECK enum varve_status shards_new(struct cluster *cluster,
+                                        const struct cluster_options *options,
+                                        struct shards **ret_shards);
+/* Call it once, when the store is open. VARVE_NO_THREADS. */
+MUST_CHECK enum varve_status shards_start(struct shards *shards, struct varve_db *db);
+/* Delivers the held requests, and waits for the threads. Call it after cluster_stop. */
+void shards_join(struct shards *shards);
+void shards_free(struct shards *shards); /* after shards_join; accepts NULL */
+
+struct placements *shards_placements(struct shards *shards);
+
+/* Holds a request that `routing` has refused for a frozen or incoming slot. It is delivered with
+ * VARVE_OK when the map has changed, or `has_asked` or `is_overdue` has been set. Until then both
+ * arguments belong to this module. */
+void shards_hold(struct shards *shards, struct routing *routing,
+                 struct varve_write_request *request);
+
+/* A group as this node sees it. Its healthy nodes come first, in the order of the map. */
+struct shard {
+    struct slot_group group;
+    unsigned healthy_count;
+};
+
+/* The next three fail like placement_follow, and with VARVE_NOT_FOUND if there is no map. */
+
+/* The group that has `slot`, by the newest claim. */
+MUST_CHECK enum varve_status shards_locate(struct shards *shards, unsigned slot,
+                                           struct shard *ret_shard);
+/* The group of this name; VARVE_NOT_FOUND if the map has none. */
+MUST_CHECK enum varve_status shards_find(struct shards *shards, struct varve_slice name,
+                                         struct shard *ret_shard);
+
+/* The map with the newest claims, and with the nodes ordered as in struct shard. */
+struct survey {
+    uint64_t revision;
+    unsigned healthy_counts[SLOT_GROUPS_MAX];
+    struct slot_map map;
+};
+MUST_CHECK enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey);
+
+/* Counts a request that is refused with a hint at another group. */
+void shards_count_redirect(struct shards *shards);
+/* Fills the figures of `stats` that concern slots. */
+void shards_stats_read(struct shards *shards, struct cluster_stats *stats);
+
+#endif

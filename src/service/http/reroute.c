@@ -1,0 +1,98 @@
+/* The executor decides (transaction_reroute); this file waits, and finds the words. */
+#include "service/http/reroute.h"
+
+#include "json/json_writer.h"
+
+static enum exchange_step handle_anew(struct exchange *exchange)
+{
+    const bool is_live = exchange->response.is_live;
+    exchange_forget_response(exchange);
+    exchange->response.is_live = is_live;
+    transaction_clear(&exchange->transaction, SIZE_MAX);
+    buf_clear(&exchange->value);
+    return exchange_handle(exchange);
+}
+
+static enum exchange_step end_hold(struct exchange *exchange, enum varve_status status)
+{
+    return handle_anew(exchange);
+}
+
+/* Sets the problem that names another group: the one in the query, or that of the slot. */
+static enum varve_status redirect(struct exchange *exchange, struct json_writer *members)
+{
+    struct shards *shards = exchange->loop->service->shards;
+    const struct routing *routing = &exchange->work.routing;
+    const bool has_slot = routing->refusal == REFUSAL_WRONG_GROUP;
+    struct shard shard;
+    const enum varve_status status = has_slot ? shards_locate(shards, routing->slot, &shard)
+                                              : shards_find(shards, routing->group, &shard);
+    if (status != VARVE_OK)
+        return status == VARVE_NOT_FOUND ? VARVE_BUSY : status; /* the map has just changed */
+    shards_count_redirect(shards);
+    (void)problem_set(&exchange->problem, PROBLEM_WRONG_GROUP,
+                      "this is group %s; send the request to group %s",
+                      exchange->loop->service->config->cluster, shard.group.name);
+    if (has_slot)
+        json_member_uint(members, "slot", routing->slot);
+    json_member_text(members, "group", shard.group.name);
+    json_write_name(members, "urls");
+    json_write_array_begin(members);
+    for (unsigned i = 0; i < shard.group.node_count; i++)
+        json_write_text(members, shard.group.nodes[i].url);
+    json_write_array_end(members);
+    return VARVE_OK;
+}
+
+static enum exchange_step refuse(struct exchange *exchange)
+{
+    static const struct {
+        enum problem_code code;
+        const char *detail;
+    } words[] = {
+        [REFUSAL_UNKNOWN_GROUP] = {PROBLEM_INVALID_PARAMETER,
+                                   "\"group\" names no group of the map at /cluster/slots"},
+        [REFUSAL_CROSS_SLOT] = {PROBLEM_CROSS_SLOT,
+                                "give the keys one tag, as in {user1}/name, or add group=NAME if "
+                                "all their slots belong to that group; nothing was applied"},
+        [REFUSAL_NEEDS_GROUP] = {PROBLEM_NEEDS_GROUP,
+                                 "use a prefix with a whole tag, as in {user1}/, or ask each group "
+                                 "with group=NAME"},
+        [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
+        [REFUSAL_OUTSIDE_MOVE] = {PROBLEM_WRONG_MOVE, "a key's slot is not part of this move"},
+        [REFUSAL_FROZEN] = {PROBLEM_SLOT_MOVING, "the move takes long; nothing was written"},
+        [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
+                                   "no range can be deleted while the group takes part in a move"},
+    };
+    const enum refusal refusal = exchange->work.routing.refusal;
+    enum varve_status status = VARVE_OK;
+    struct json_writer members;
+    json_writer_init(&members, &exchange->problem.members);
+    exchange->is_misrouted = true;
+    if (words[refusal].detail != NULL)
+        (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
+    else
+        status = redirect(exchange, &members);
+    if (refusal == REFUSAL_NEEDS_GROUP)
+        json_member_text(&members, "group", exchange->loop->service->config->cluster);
+    if (status == VARVE_OK)
+        status = json_writer_status(&members);
+    return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+}
+
+enum exchange_step reroute(struct exchange *exchange)
+{
+    const enum varve_status status = transaction_reroute(exchange->db, &exchange->work);
+    if (status == VARVE_MOVED)
+        return refuse(exchange);
+    /* A request that waits holds neither a snapshot nor a place for scans. */
+    exchange_end_scan(exchange);
+    transaction_clear(&exchange->transaction, SIZE_MAX);
+    if (status == VARVE_OK)
+        return handle_anew(exchange);
+    if (status != VARVE_BUSY)
+        return exchange_pass_barrier(exchange, handle_anew);
+    exchange_suspend(exchange, end_hold);
+    shards_hold(exchange->loop->service->shards, &exchange->work.routing, &exchange->wait.write);
+    return EXCHANGE_WAITS;
+}

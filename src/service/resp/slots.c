@@ -1,0 +1,295 @@
+/*
+ * A sharded store, as clients of Redis Cluster expect to see it. Any node of a group takes writes,
+ * but they send them to one master. So a group's first healthy node is shown as that, and the
+ * others as its replicas. Nodes without a Redis port are left out.
+ */
+#include "service/resp/handlers.h"
+
+#include <gnutls/crypto.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define ID_BYTES 20u /* of SHA-1 */
+
+struct member {
+    char id[2 * ID_BYTES + 1];
+    char host[SLOT_ADDRESS_BYTES]; /* without brackets */
+    int port;
+    bool is_healthy, is_self;
+};
+
+struct members {
+    unsigned count;
+    struct member at[SLOT_NODES_MAX]; /* the first is the master */
+};
+
+bool slots_are_enabled(const struct call *call)
+{
+    return call->session->loop->service->shards != NULL && call->db != NULL &&
+           varve_label_revision(call->db) != 0;
+}
+
+static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES + 1])
+{
+    char name[2 * CONFIG_TEXT_BYTES];
+    uint8_t digest[ID_BYTES] = {0};
+    snprintf(name, sizeof name, "%s/%s", group, url);
+    (void)gnutls_hash_fast(GNUTLS_DIG_SHA1, name, strlen(name), digest);
+    for (size_t i = 0; i < ID_BYTES; i++)
+        snprintf(ret_id + 2 * i, 3, "%02x", digest[i]);
+}
+
+static void read_address(const char *resp, struct member *member)
+{
+    const char *colon = strrchr(resp, ':');
+    const int brackets = resp[0] == '[' && colon[-1] == ']';
+    snprintf(member->host, sizeof member->host, "%.*s", (int)(colon - resp) - 2 * brackets,
+             resp + brackets);
+    member->port = (int)strtol(colon + 1, NULL, 10);
+}
+
+static void list_members(const struct call *call, const struct survey *survey, unsigned index,
+                         struct members *ret_members)
+{
+    const struct service_config *config = call->session->loop->service->config;
+    const struct slot_group *group = &survey->map.groups[index];
+    ret_members->count = 0;
+    for (unsigned i = 0; i < group->node_count; i++) {
+        const struct slot_node *node = &group->nodes[i];
+        if (node->resp[0] == '\0')
+            continue;
+        struct member *member = &ret_members->at[ret_members->count++];
+        make_id(group->name, node->url, member->id);
+        read_address(node->resp, member);
+        member->is_healthy = i < survey->healthy_counts[index];
+        member->is_self =
+            strcmp(group->name, config->cluster) == 0 && strcmp(node->url, config->peer_url) == 0;
+        work_charge(&call->session->work, WORK_ENTRY_BYTES);
+    }
+}
+
+static void reply_moved(struct call *call, unsigned slot)
+{
+    struct shards *shards = call->session->loop->service->shards;
+    struct shard shard;
+    struct member master;
+    const enum varve_status status = shards_locate(shards, slot, &shard);
+    if (status != VARVE_OK) {
+        reply_status(call->reply, status);
+        return;
+    }
+    for (unsigned i = 0; i < shard.group.node_count; i++) {
+        if (shard.group.nodes[i].resp[0] == '\0')
+            continue;
+        shards_count_redirect(shards);
+        read_address(shard.group.nodes[i].resp, &master);
+        reply_error(call->reply, "MOVED %u %s:%d", slot, master.host, master.port);
+        return;
+    }
+    reply_error(call->reply, "CLUSTERDOWN slot %u belongs to group %s, which has no resp_listen",
+                slot, shard.group.name);
+}
+
+void slots_reply_refusal(struct call *call)
+{
+    const struct routing *routing = &call->session->work.routing;
+    if (routing->refusal == REFUSAL_WRONG_GROUP)
+        reply_moved(call, routing->slot);
+    else if (routing->refusal == REFUSAL_FROZEN)
+        reply_error(call->reply, "TRYAGAIN slot %u is being moved", routing->slot);
+    else if (routing->refusal == REFUSAL_RANGE_IN_MOVE)
+        reply_error(call->reply, "TRYAGAIN the group takes part in a move of slots");
+    else
+        reply_error(call->reply, "CROSSSLOT Keys in request don't hash to the same slot");
+}
+
+/* CLUSTER. Each subcommand writes a reply, or a text that is sent as one. */
+
+struct answer {
+    struct call *call;
+    struct survey survey;
+    struct members groups[SLOT_GROUPS_MAX];
+    struct buf text;
+};
+
+/* Replicas that are down are left out, as in Redis. */
+static unsigned count_shown(const struct members *members)
+{
+    unsigned count = members->count > 0;
+    while (count < members->count && members->at[count].is_healthy)
+        count++;
+    return count;
+}
+
+static enum varve_status answer_slots(struct answer *answer)
+{
+    const struct slot_map *map = &answer->survey.map;
+    struct reply *reply = answer->call->reply;
+    size_t runs = 0;
+    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_run_end(map, first) + 1)
+        runs += answer->groups[map->owners[first]].count > 0;
+    reply_array(reply, runs);
+    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_run_end(map, first) + 1) {
+        const struct members *members = &answer->groups[map->owners[first]];
+        if (members->count == 0)
+            continue;
+        reply_array(reply, 2 + count_shown(members));
+        reply_integer(reply, first);
+        reply_integer(reply, slot_map_run_end(map, first));
+        for (unsigned i = 0; i < count_shown(members); i++) {
+            reply_array(reply, 4);
+            reply_text(reply, members->at[i].host);
+            reply_integer(reply, members->at[i].port);
+            reply_text(reply, members->at[i].id);
+            reply_map(reply, 0);
+        }
+    }
+    return call_charge_reply(answer->call);
+}
+
+static void reply_member(struct call *call, const struct member *member, bool is_master)
+{
+    const bool has_tls = call->session->transport.tls != NULL;
+    const char *const texts[][2] = {{"id", member->id},
+                                    {"ip", member->host},
+                                    {"endpoint", member->host},
+                                    {"role", is_master ? "master" : "replica"},
+                                    {"health", member->is_healthy ? "online" : "fail"}};
+    reply_map(call->reply, ARRAY_COUNT(texts) + 2);
+    for (size_t i = 0; i < ARRAY_COUNT(texts); i++) {
+        reply_text(call->reply, texts[i][0]);
+        reply_text(call->reply, texts[i][1]);
+    }
+    reply_text(call->reply, has_tls ? "tls-port" : "port");
+    reply_integer(call->reply, member->port);
+    reply_text(call->reply, "replication-offset");
+    reply_integer(call->reply, 0);
+}
+
+static enum varve_status answer_shards(struct answer *answer)
+{
+    const struct slot_map *map = &answer->survey.map;
+    struct reply *reply = answer->call->reply;
+    reply_array(reply, map->group_count);
+    for (unsigned group = 0; group < map->group_count; group++) {
+        struct slot_set slots;
+        size_t runs = 0;
+        slot_map_slots_of(map, group, &slots);
+        for (unsigned first, last, from = 0; slot_set_next(&slots, from, &first, &last);
+             from = last + 1)
+            runs++;
+        reply_map(reply, 2);
+        reply_text(reply, "slots");
+        reply_array(reply, 2 * runs);
+        for (unsigned first, last, from = 0; slot_set_next(&slots, from, &first, &last);
+             from = last + 1) {
+            reply_integer(reply, first);
+            reply_integer(reply, last);
+        }
+        reply_text(reply, "nodes");
+        reply_array(reply, answer->groups[group].count);
+        for (unsigned i = 0; i < answer->groups[group].count; i++)
+            reply_member(answer->call, &answer->groups[group].at[i], i == 0);
+    }
+    return call_charge_reply(answer->call);
+}
+
+static enum varve_status add_node_line(struct answer *answer, unsigned group, unsigned index)
+{
+    const struct member *master = answer->groups[group].at, *member = master + index;
+    struct slot_set slots = {0};
+    enum varve_status status = buf_append_format(
+        &answer->text, "%s %s:%d@0 %s%s%s %s 0 0 %u %sconnected", member->id, member->host,
+        member->port, member->is_self ? "myself," : "", index == 0 ? "master" : "slave",
+        member->is_healthy ? "" : ",fail", index == 0 ? "-" : master->id, group + 1,
+        member->is_healthy ? "" : "dis");
+    if (index == 0)
+        slot_map_slots_of(&answer->survey.map, group, &slots);
+    for (unsigned first, last, from = 0;
+         status == VARVE_OK && slot_set_next(&slots, from, &first, &last); from = last + 1)
+        status = first == last ? buf_append_format(&answer->text, " %u", first)
+                               : buf_append_format(&answer->text, " %u-%u", first, last);
+    return status == VARVE_OK ? buf_append_byte(&answer->text, '\n') : status;
+}
+
+static enum varve_status answer_nodes(struct answer *answer)
+{
+    enum varve_status status = VARVE_OK;
+    for (unsigned group = 0; group < answer->survey.map.group_count; group++) {
+        for (unsigned i = 0; status == VARVE_OK && i < answer->groups[group].count; i++)
+            status = add_node_line(answer, group, i);
+    }
+    return status == VARVE_OK ? call_reply_value(answer->call, buf_slice(&answer->text)) : status;
+}
+
+/* The state is always ok: the slots of a group that is down do not keep the others from serving. */
+static enum varve_status answer_info(struct answer *answer)
+{
+    const struct survey *survey = &answer->survey;
+    unsigned failed = 0, nodes = 0, owners = 0;
+    for (unsigned group = 0; group < survey->map.group_count; group++) {
+        struct slot_set slots;
+        slot_map_slots_of(&survey->map, group, &slots);
+        failed += survey->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
+        owners += slot_set_count(&slots) > 0;
+        nodes += answer->groups[group].count;
+    }
+    const enum varve_status status = buf_append_format(
+        &answer->text,
+        "cluster_state:ok\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
+        "cluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\ncluster_known_nodes:%u\r\n"
+        "cluster_size:%u\r\ncluster_current_epoch:%" PRIu64 "\r\ncluster_my_epoch:%" PRIu64 "\r\n",
+        SLOT_COUNT, SLOT_COUNT - failed, failed, nodes, owners, survey->revision, survey->revision);
+    return status == VARVE_OK ? call_reply_value(answer->call, buf_slice(&answer->text)) : status;
+}
+
+static enum varve_status run_answer(struct call *call, enum varve_status (*run)(struct answer *))
+{
+    struct answer *answer = malloc(sizeof *answer);
+    if (answer == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    answer->call = call;
+    answer->text = (struct buf){0};
+    enum varve_status status = shards_survey(call->session->loop->service->shards, &answer->survey);
+    for (unsigned i = 0; status == VARVE_OK && i < answer->survey.map.group_count; i++) {
+        list_members(call, &answer->survey, i, &answer->groups[i]);
+        work_charge(&call->session->work, SLOT_COUNT);
+    }
+    if (status == VARVE_OK)
+        status = run(answer);
+    buf_deinit(&answer->text);
+    free(answer);
+    return status;
+}
+
+enum varve_status slots_cluster(struct call *call)
+{
+    static const struct {
+        const char *name;
+        enum varve_status (*run)(struct answer *answer);
+    } answers[] = {{"slots", answer_slots},
+                   {"shards", answer_shards},
+                   {"nodes", answer_nodes},
+                   {"info", answer_info}};
+    const struct service *service = call->session->loop->service;
+    if (service->shards != NULL && !slots_are_enabled(call) &&
+        service_is_joining(call->session->loop->service))
+        return call_refuse(call, "LOADING this node is not ready yet");
+    /* Clients recognise this error by its words. */
+    if (!slots_are_enabled(call))
+        return call_refuse(call, "ERR This instance has cluster support disabled");
+    for (size_t i = 0; call->count == 2 && i < ARRAY_COUNT(answers); i++) {
+        if (call_is(call, 1, answers[i].name))
+            return run_answer(call, answers[i].run);
+    }
+    if (call->count == 3 && call_is(call, 1, "keyslot")) {
+        reply_integer(call->reply, slot_of_key(call_argument(call, 2)));
+    } else if (call->count == 2 && call_is(call, 1, "myid")) {
+        char id[2 * ID_BYTES + 1];
+        make_id(service->config->cluster, service->config->peer_url, id);
+        reply_text(call->reply, id);
+    } else {
+        return call_refuse(call, "ERR unknown subcommand or wrong number of arguments for CLUSTER");
+    }
+    return VARVE_OK;
+}
