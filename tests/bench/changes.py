@@ -29,7 +29,8 @@ class Varved:
 
     def __init__(self):
         limit = max(FEW, MANY) * 4 // 3 + SPARE_CONNECTIONS
-        self.daemon = Daemon(env={"VARVE_MAX_CONNECTIONS": str(limit)}).start()
+        self.daemon = Daemon(env={"VARVE_MAX_CONNECTIONS": str(limit),
+                                  "VARVE_HTTP_THREADS": None}).start()
         self.port, self.process = self.daemon.port, self.daemon.process
 
     def close(self):

@@ -25,7 +25,8 @@ STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
 WAIT_TIMEOUT_S = 60
 LOG_TAIL_BYTES = 8000
-ENDS_AT_ONCE = {"VARVE_DRAIN_DELAY_MS": "0"}
+# A daemon ends at once, and has several loops on any machine.
+DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
@@ -117,7 +118,7 @@ class Daemon:
         command += [*self.launcher, varved_path(), "--listen", "%s:%d" % (self.host, self.port),
                     "--data-dir", self.data_dir, *self.args]
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(command, env=clean_env(ENDS_AT_ONCE | (self.env or {})),
+            self.process = subprocess.Popen(command, env=clean_env(DEFAULTS | (self.env or {})),
                                             stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         if wait:
             self.wait_ready()

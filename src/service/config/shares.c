@@ -44,7 +44,7 @@ size_t file_shares_refused(size_t files, size_t served)
 }
 
 /*
- * The memory limit of a cgroup also applies to its descendants, so each group on the way up to the
+ * A limit of a cgroup also applies to its descendants, so each group on the way up to the
  * root is read. Within a container the path in /proc/self/cgroup may not exist under the mount
  * point, because the mount point itself is the container's group. So missing groups are skipped.
  */
@@ -59,54 +59,73 @@ size_t file_shares_refused(size_t files, size_t served)
 /* Request bodies in flight may use an eighth of the memory limit, and responses another eighth. */
 #define IN_FLIGHT_PART 8u
 #define IN_FLIGHT_DEFAULT ((size_t)256 << 20)
+/* With much memory, the cache gets a quarter of what exceeds CACHE_AFTER. */
+#define CACHE_AFTER ((uint64_t)2 << 30)
+#define CACHE_MIN ((uint64_t)1 << 20)
+#define CACHE_MAX ((uint64_t)1 << 40)
 
-/* Reads the limit file of a cgroup, which contains one number or "max". */
-static uint64_t limit_of_group(const char *root, const char *group, const char *name)
+/* A resource that cgroups limit. */
+struct controller {
+    const char *name; /* in cgroup v1 */
+    /* Returns the limit of the group in that folder; UINT64_MAX: none. */
+    uint64_t (*limit_of)(const char *folder);
+};
+
+/* Reads number `index` of a file, 0 or 1. Returns UINT64_MAX for "max", -1 or a missing file. */
+static uint64_t read_number(const char *folder, const char *name, int index)
 {
     char path[2 * PATH_MAX];
-    uint64_t limit = UINT64_MAX;
-    if ((size_t)snprintf(path, sizeof path, "%s%s/%s", root, group, name) >= sizeof path)
-        return limit;
+    uint64_t numbers[2] = {UINT64_MAX, UINT64_MAX};
+    if ((size_t)snprintf(path, sizeof path, "%s/%s", folder, name) >= sizeof path)
+        return UINT64_MAX;
     FILE *file = fopen(path, "re");
     if (file == NULL)
-        return limit;
-    if (fscanf(file, "%" SCNu64, &limit) != 1)
-        limit = UINT64_MAX;
+        return UINT64_MAX;
+    const int count = fscanf(file, "%" SCNu64 " %" SCNu64, &numbers[0], &numbers[1]);
     fclose(file);
-    return limit;
+    return count > index ? numbers[index] : UINT64_MAX;
 }
 
-/* Returns the lowest limit of a cgroup and its ancestors. Truncates `group` in place. */
-static uint64_t limit_up_to_root(const char *root, char *group, const char *name)
+static uint64_t memory_of_group(const char *folder)
 {
-    uint64_t limit = limit_of_group(root, group, name);
-    for (char *slash = strrchr(group, '/'); slash != NULL; slash = strrchr(group, '/')) {
-        *slash = '\0';
-        limit = min_u64(limit, limit_of_group(root, group, name));
+    return min_u64(read_number(folder, "memory.max", 0),
+                   read_number(folder, "memory.limit_in_bytes", 0));
+}
+
+static uint64_t cores_of_group(const char *folder)
+{
+    const uint64_t quota =
+        min_u64(read_number(folder, "cpu.max", 0), read_number(folder, "cpu.cfs_quota_us", 0));
+    const uint64_t period =
+        min_u64(read_number(folder, "cpu.max", 1), read_number(folder, "cpu.cfs_period_us", 0));
+    return quota == UINT64_MAX || period == 0 ? UINT64_MAX : quota / period + (quota % period != 0);
+}
+
+/* Returns the lowest limit of the group in one line of /proc/self/cgroup, and of its ancestors. The
+ * line has the form "number:controllers:/group"; the controllers are empty for cgroup v2. */
+static uint64_t limit_of_line(char *line, const char *root, const struct controller *controller)
+{
+    char folder[PATH_MAX];
+    line[strcspn(line, "\n")] = '\0';
+    char *names = strchr(line, ':');
+    char *group = names != NULL ? strchr(++names, ':') : NULL;
+    if (group == NULL)
+        return UINT64_MAX;
+    *group++ = '\0';
+    const char *mount = *names == '\0' ? "" : NULL;
+    while (mount == NULL && names != NULL)
+        mount = strcmp(strsep(&names, ","), controller->name) == 0 ? controller->name : NULL;
+    uint64_t limit = UINT64_MAX;
+    for (char *end = group + strlen(group); mount != NULL && end != NULL;
+         end = strrchr(group, '/')) {
+        *end = '\0';
+        if ((size_t)snprintf(folder, sizeof folder, "%s/%s%s", root, mount, group) < sizeof folder)
+            limit = min_u64(limit, controller->limit_of(folder));
     }
     return limit;
 }
 
-/* Returns the memory limit for one line of /proc/self/cgroup, or UINT64_MAX if there is none. The
- * line has the form "number:controllers:/group"; the controllers are empty for cgroup v2. */
-static uint64_t limit_of_line(char *line, const char *root)
-{
-    char memory_root[PATH_MAX];
-    line[strcspn(line, "\n")] = '\0';
-    char *controllers = strchr(line, ':');
-    char *group = controllers != NULL ? strchr(controllers + 1, ':') : NULL;
-    if (group == NULL)
-        return UINT64_MAX;
-    *group++ = '\0';
-    if (controllers[1] == '\0')
-        return limit_up_to_root(root, group, "memory.max");
-    if (strcmp(controllers + 1, "memory") != 0 ||
-        (size_t)snprintf(memory_root, sizeof memory_root, "%s/memory", root) >= sizeof memory_root)
-        return UINT64_MAX;
-    return limit_up_to_root(memory_root, group, "memory.limit_in_bytes");
-}
-
-uint64_t memory_limit_read(const char *list, const char *root)
+static uint64_t limit_read(const char *list, const char *root, const struct controller *controller)
 {
     char line[LINE_BYTES];
     uint64_t limit = UINT64_MAX;
@@ -114,9 +133,19 @@ uint64_t memory_limit_read(const char *list, const char *root)
     if (file == NULL)
         return limit;
     while (fgets(line, sizeof line, file) != NULL)
-        limit = min_u64(limit, limit_of_line(line, root));
+        limit = min_u64(limit, limit_of_line(line, root, controller));
     fclose(file);
     return limit;
+}
+
+uint64_t memory_limit_read(const char *list, const char *root)
+{
+    return limit_read(list, root, &(struct controller){"memory", memory_of_group});
+}
+
+uint64_t core_limit_read(const char *list, const char *root)
+{
+    return limit_read(list, root, &(struct controller){"cpu", cores_of_group});
 }
 
 uint64_t memory_of_machine(void)
@@ -138,8 +167,22 @@ static bool exceeds_defaults(const struct varve_options *options)
            options->write_queue_bytes > defaults.write_queue_bytes;
 }
 
+static size_t cache_share(uint64_t limit, const struct varve_options *options)
+{
+    struct varve_options defaults;
+    varve_options_init(&defaults);
+    const uint64_t budget = options->memory_budget_bytes;
+    if (budget != 0)
+        return max_u64(min_u64(budget / 2, left_of(budget, 2 * options->memtable_bytes)),
+                       CACHE_MIN);
+    const uint64_t part = limit != UINT64_MAX ? left_of(limit, CACHE_AFTER) / CACHE_PART : 0;
+    return max_u64(min_u64(part, CACHE_MAX), defaults.block_cache_bytes);
+}
+
 bool memory_shares_fit(uint64_t limit, struct varve_options *options)
 {
+    if (options->block_cache_bytes == 0)
+        options->block_cache_bytes = cache_share(limit, options);
     const uint64_t half = max_u64(limit / 2, BUDGET_MIN);
     const uint64_t needed = (uint64_t)options->max_memtables * options->memtable_bytes +
                             options->block_cache_bytes + options->write_queue_bytes;

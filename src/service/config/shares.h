@@ -41,13 +41,15 @@ size_t file_shares_refused(size_t files, size_t served);
  * none. `list` is the file that names the cgroups (/proc/self/cgroup), and `root` is their mount
  * point (/sys/fs/cgroup). Supports cgroup v1 and v2. */
 uint64_t memory_limit_read(const char *list, const char *root);
+/* The same for processor time, in cores, rounded up. */
+uint64_t core_limit_read(const char *list, const char *root);
 
 /* Returns the memory of the machine in bytes, or UINT64_MAX if it is unknown. */
 uint64_t memory_of_machine(void);
 
-/* Shrinks the store's default sizes so that they fit into half of `limit`. Returns false and
- * changes nothing if they fit already, if memory_budget is set, or if a size exceeds its default.
- */
+/* Chooses the size of the cache if that is 0 ("auto"). Then shrinks the store's default sizes so
+ * that they fit into half of `limit`. Returns false and shrinks nothing if they fit already, if
+ * memory_budget is set, or if a size exceeds its default. */
 bool memory_shares_fit(uint64_t limit, struct varve_options *options);
 
 /* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit

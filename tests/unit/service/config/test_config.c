@@ -99,7 +99,8 @@ TEST(defaults)
     ck_assert_uint_eq(config.request_timeout_ms, 60000);
     ck_assert_uint_eq(config.drain_delay_ms, 1000);
     ck_assert_uint_eq(config.drain_timeout_ms, 7000);
-    /* The library and the service have the same default for each option of the store. */
+    /* The library and the service have the same default for each other option. */
+    engine.block_cache_bytes = 0; /* auto */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
 

@@ -53,6 +53,55 @@ TEST(test_limits_of_groups)
     tmpdir_remove(&dir);
 }
 
+static uint64_t cores_with(const char *list)
+{
+    char path[TMPDIR_PATH_BYTES + 16];
+    write_text("list", list);
+    snprintf(path, sizeof path, "%s", tmpdir_path(&dir, "list"));
+    return core_limit_read(path, dir.path);
+}
+
+TEST(test_quotas_of_groups)
+{
+    tmpdir_make(&dir);
+    ck_assert_int_eq(mkdir(tmpdir_path(&dir, "pod"), 0700), 0);
+    write_text("pod/cpu.max", "max 100000\n");
+    ck_assert(cores_with("0::/pod\n") == UINT64_MAX);
+    write_text("cpu.max", "250000 100000\n");
+    ck_assert_uint_eq(cores_with("0::/pod\n"), 3);
+
+    ck_assert_int_eq(mkdir(tmpdir_path(&dir, "cpu"), 0700), 0);
+    write_text("cpu/cpu.cfs_period_us", "100000\n");
+    write_text("cpu/cpu.cfs_quota_us", "-1\n");
+    ck_assert(cores_with("5:cpu,cpuacct:/x\n") == UINT64_MAX);
+    write_text("cpu/cpu.cfs_quota_us", "400000\n");
+    ck_assert_uint_eq(cores_with("5:cpuacct,cpu:/x\n"), 4);
+    ck_assert(cores_with("3:cpuset:/x\n") == UINT64_MAX);
+    tmpdir_remove(&dir);
+}
+
+static size_t automatic_cache(uint64_t limit, size_t budget)
+{
+    struct varve_options options;
+    varve_options_init(&options);
+    options.block_cache_bytes = 0;
+    options.memory_budget_bytes = budget;
+    (void)memory_shares_fit(limit, &options);
+    ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
+    return options.block_cache_bytes;
+}
+
+TEST(test_cache_follows_memory)
+{
+    ck_assert_uint_eq(automatic_cache(MIB(800), 0), MIB(100));
+    ck_assert_uint_eq(automatic_cache(MIB(2048), 0), MIB(256));
+    ck_assert_uint_eq(automatic_cache(MIB(18 << 10), 0), MIB(4096));
+    ck_assert_uint_eq(automatic_cache(UINT64_MAX - 1, 0), MIB(1 << 20));
+    ck_assert_uint_eq(automatic_cache(UINT64_MAX, 0), MIB(256));
+    ck_assert_uint_eq(automatic_cache(MIB(18 << 10), MIB(1000)), MIB(500));
+    ck_assert_uint_eq(automatic_cache(MIB(18 << 10), MIB(200)), MIB(72));
+}
+
 TEST(test_defaults_shrink)
 {
     for (uint64_t limit = MIB(1); limit < MIB(4096); limit += MIB(7)) {
