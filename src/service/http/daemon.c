@@ -222,11 +222,14 @@ bool daemon_run(struct event_loop *loop)
 {
     struct http_loop *http = http_loop_of(loop);
     MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
+    const uint64_t serial = http->serial;
     http->has_moved = false;
     MHD_run(http->daemon);
     for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
         handshake_suspend(loop, http->handshakes);
     mailbox_submit(&loop->mailbox, loop->service);
+    if (http->serial - serial > 1) /* more have probably arrived, so a poll would be wasted */
+        return true;
     return (http->lingering == 0 || http->has_moved) &&
            MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
 }

@@ -31,6 +31,7 @@
 #define EVENTS_MAX 256
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
+#define DELIVERY_SLEEP_MS 1
 #define ALARM_STEP_MS 20u
 #define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
@@ -369,16 +370,24 @@ static void close_listener(struct event_loop *loop)
 /* Waiting. */
 
 /* A library's epoll descriptor is polled beside the loop's own instead of being added to it. With
- * nested sets, the kernel takes a global lock whenever the library adds a socket. */
+ * nested sets, the kernel takes a global lock whenever the library adds a socket. While the library
+ * has work, the loop's own set is looked at once in a millisecond, unless that has events too. */
 static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll_event *ret_events)
 {
     struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
                               {.fd = loop->library_fd, .events = POLLIN}};
+    if (loop->awaits_delivery && timeout_ms > 0) {
+        mailbox_await(&loop->mailbox, DELIVERY_SLEEP_MS);
+        timeout_ms = 0;
+    }
     if (loop->library_fd < 0)
         return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, timeout_ms);
-    if (poll(polled, ARRAY_COUNT(polled), timeout_ms) <= 0 || polled[0].revents == 0)
+    if (timeout_ms == 0 && loop->quiet_ms == loop->now_ms)
         return 0;
-    return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, 0);
+    const bool has_events =
+        poll(polled, ARRAY_COUNT(polled), timeout_ms) > 0 && polled[0].revents != 0;
+    loop->quiet_ms = has_events ? 0 : loop->now_ms;
+    return has_events ? epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, 0) : 0;
 }
 
 /* Updates the time, the heartbeat and the settings. */
@@ -538,7 +547,7 @@ static enum varve_status status_of_epoll(int error)
     return error == ENOSPC ? status_raise_errno(VARVE_NO_FILES, error) : status_of_errno(error);
 }
 
-/* The mailbox is watched edge-triggered, so that its eventfd never has to be read. */
+/* The mailbox is watched edge-triggered, so that epoll needs no read of its eventfd. */
 static enum varve_status open_files(struct event_loop *loop)
 {
     struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = &loop->mailbox};

@@ -70,6 +70,8 @@ struct event_loop {
     /* for the protocol to write */
     int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
     size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
+    /* Set by `serve`: input can wait for the next delivery, though at most a millisecond. */
+    bool awaits_delivery;
 
     /* private */
     pthread_t thread;
@@ -80,6 +82,7 @@ struct event_loop {
     struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
+    uint64_t quiet_ms;       /* when a poll last found no event in `epoll_fd`; 0: it found one */
     uint64_t alarm_ms;       /* no connection's alarm is due before */
     uint64_t refused_before; /* service->responses_refused at the last tick */
 };

@@ -35,6 +35,10 @@ void mailbox_signal(struct mailbox *mailbox);
 void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request);
 void mailbox_submit(struct mailbox *mailbox, struct service *service);
 
+/* Sleeps until something is delivered or mailbox_signal is called, at most `timeout_ms`. It uses up
+ * earlier signals, so the loop must do an iteration before it sleeps again. */
+void mailbox_await(struct mailbox *mailbox, int timeout_ms);
+
 /* Calls `each` for every delivered request. `each` may free the request. */
 void mailbox_take(struct mailbox *mailbox,
                   void (*each)(void *context, struct varve_write_request *request), void *context);

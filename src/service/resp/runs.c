@@ -191,14 +191,19 @@ static void gather(struct command_runs *runs, struct command_part *part)
     mailbox_gather(runs->mailbox, write);
 }
 
-void command_runs_commit(struct command_runs *runs)
+size_t command_runs_commit(struct command_runs *runs)
 {
+    size_t sessions = 0;
     if (runs->pending > 0 || runs->members.first == NULL)
-        return;
-    for (size_t i = 0; i < runs->part_count; i++)
+        return 0;
+    for (size_t i = 0; i < runs->part_count; i++) {
         gather(runs, &runs->parts[i]);
-    if (runs->pending == 0)
-        finish(runs);
+        sessions += runs->parts[i].member_count;
+    }
+    if (runs->pending > 0)
+        return sessions;
+    finish(runs);
+    return 0;
 }
 
 /* Ends the run that a session has had on a worker, if its command has written, or its wait

@@ -56,9 +56,10 @@ void command_runs_wait(struct command_runs *runs, struct session *session);
 
 /*
  * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this and
- * mailbox_submit at the end of each event loop iteration.
+ * mailbox_submit at the end of each event loop iteration. Returns the number of sessions whose
+ * commit it has started.
  */
-void command_runs_commit(struct command_runs *runs);
+size_t command_runs_commit(struct command_runs *runs);
 /* Call it for each request that arrives in the mailbox. Returns the session that has come back from
  * another thread with it, or NULL if it is the result of a part's write. */
 struct session *command_runs_on_delivered(struct command_runs *runs,

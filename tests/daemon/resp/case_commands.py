@@ -621,6 +621,32 @@ class Recovery(CommandCase):
         self.assertEqual(ended.call("get", "n"), b"1")
 
 
+class HeldSync(CommandCase):
+    env = {"VARVE_HTTP_THREADS": "1"}
+
+    def test_reads_do_not_wait_for_it(self):
+        """The daemon is stopped while the writes arrive, so that they share the commit."""
+        switches = Switches(os.path.dirname(self.daemon.log_path))
+        self.addCleanup(switches.clear)
+        self.daemon.stop()
+        self.daemon.env.update(switches.env())
+        self.daemon.start()
+        reader, *writers = (self.resp() for _ in range(9))
+        for value in range(21):
+            if value == 20:
+                switches.set("sync_hangs", 1000000)
+            self.daemon.signal(signal.SIGSTOP)
+            for writer in writers:
+                writer.send(pack("set", "k", value))
+            self.daemon.signal(signal.SIGCONT)
+            if value < 20:
+                self.assertEqual({writer.reply() for writer in writers}, {"OK"})
+        self.daemon.until(switches.failed)
+        self.assertEqual(reader.call("get", "k"), b"19")
+        switches.clear()
+        self.assertEqual({writer.reply() for writer in writers}, {"OK"})
+
+
 class Tls(CommandCase):
     def setUp(self):
         if self.daemon.tls is None:
