@@ -70,6 +70,9 @@ struct varve_check {
     enum varve_check_kind kind;
     const uint64_t *revisions;
     size_t revision_count;
+    /* Optional; spares varve_write_async_list a lookup. The caller vouches that a get, at this
+     * revision of the store or a later one, has found the key with revisions[0] and no expiry. */
+    uint64_t read_since;
 };
 /* Adds a condition to the batch, copying its key and revisions. VARVE_INVALID: the key is empty, or
  * revision_count is 0. VARVE_TOO_LARGE: the key is longer than VARVE_KEY_BYTES_MAX, or

@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "format/batch_codec.h"
 #include "format/entry.h"
 
@@ -120,6 +121,7 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
         .revision_count = (uint32_t)check->revision_count,
         .key_bytes = (uint32_t)check->key.size,
         .negated = check->kind == VARVE_CHECK_IS_NOT,
+        .read_since = check->read_since,
     };
     struct buf *bytes = &batch->conditions.bytes;
     enum varve_status status =
@@ -290,6 +292,21 @@ enum varve_status conditions_observe(const struct lookup_env *env, struct varve_
     return status;
 }
 
+/* A state may be newer than `sequence`. Its write is then one of the later ones in the memtables,
+ * which validation prefers anyway. */
+bool conditions_adopt_reads(struct varve_batch *batch)
+{
+    uint64_t sequence = UINT64_MAX;
+    for (size_t i = 0; i < batch->conditions.count; i++) {
+        struct condition *condition = condition_at(batch, i);
+        condition->observed = (struct key_state){
+            .revision = fixed64_decode(batch->conditions.bytes.data + condition->offset)};
+        sequence = min_u64(sequence, condition->read_since);
+    }
+    batch->conditions.sequence = sequence;
+    return sequence != 0;
+}
+
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
 {
     bool hold = true;
@@ -326,7 +343,11 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
         *ret_state = *written;
         return VARVE_OK;
     }
+    uint64_t first = 0, last = 0;
     *ret_state = condition->observed;
+    memtable_sequences(read_state->active, &first, &last);
+    if (first != 0 && last <= batch->conditions.sequence) /* nothing was written since */
+        return VARVE_OK;
     enum varve_status status =
         lookup_memtables_state(read_state, key, batch->conditions.sequence, ret_state);
     if (range_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))

@@ -47,6 +47,7 @@ struct condition {
     uint32_t key_bytes;
     bool negated;
     bool held;
+    uint64_t read_since;       /* as in struct varve_check */
     struct key_state observed; /* the key's state as of conditions.sequence */
     uint64_t current;          /* the key's revision at validation */
 };
@@ -68,6 +69,10 @@ MUST_CHECK enum varve_status conditions_decode(struct varve_batch *batch, struct
  * decompress. */
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
                                                 struct varve_batch *batch, bool must_not_wait);
+
+/* Replaces conditions_observe before a commit, if the caller has read all keys already
+ * (`read_since`). Returns false if it has not. */
+bool conditions_adopt_reads(struct varve_batch *batch);
 
 /* Validates the conditions at time `now_ms`, using only the states that conditions_observe read. */
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);

@@ -14,6 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <varve/changes.h>
 #include <varve/replica.h>
 
 #include "base/hash.h"
@@ -191,6 +192,7 @@ void transaction_clear(struct transaction *transaction, size_t kept_bytes)
         varve_batch_clear(transaction->batch);
     }
     release_snapshot(transaction);
+    transaction->read_since = 0;
     transaction_go_back(transaction, (struct transaction_mark){0});
     if (bytes < kept_bytes)
         return;
@@ -446,6 +448,19 @@ static enum varve_status read_written(struct transaction *transaction, size_t at
     return VARVE_OK;
 }
 
+/* Returns a revision that no read from now on precedes. */
+static uint64_t read_since(struct transaction *transaction)
+{
+    struct varve_history history;
+    if (transaction->snapshot != NULL)
+        return transaction->revision;
+    if (transaction->read_since == 0) {
+        varve_history_read(transaction->db, &history);
+        transaction->read_since = history.revision;
+    }
+    return transaction->read_since;
+}
+
 enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,
                                    struct varve_value *ret_value)
 {
@@ -464,12 +479,18 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     position = find_last_write(transaction, key, position);
     if (position > 0)
         return read_written(transaction, position - 1, ret_value);
+    if (!transaction->will_write)
+        return read_store(transaction, key, ret_value);
+    const uint64_t since = read_since(transaction);
     status = read_store(transaction, key, ret_value);
-    if (!transaction->will_write || (status != VARVE_OK && status != VARVE_NOT_FOUND))
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     uint64_t revision = status == VARVE_OK ? ret_value->revision : 0;
     struct transaction_condition condition = {
-        .check = {.key = key, .kind = VARVE_CHECK_IS, .revision_count = 1},
+        .check = {.key = key,
+                  .kind = VARVE_CHECK_IS,
+                  .revision_count = 1,
+                  .read_since = revision == 0 || ret_value->expires_at_ms == 0 ? since : 0},
         .revision = revision,
         .was_read = true,
         .is_evaluated = transaction->snapshot != NULL,

@@ -39,7 +39,8 @@ struct transaction {
     const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
     uint64_t revision;                     /* of the last snapshot */
     uint64_t map_revision;                 /* of the map for which its first key was checked */
-    struct buf writes;                     /* owned: an array of struct transaction_write */
+    uint64_t read_since;   /* the store's revision before the first read of a writer; or 0 */
+    struct buf writes;     /* owned: an array of struct transaction_write */
     struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
     struct buf conditions; /* owned: an array of struct transaction_condition */
     struct transaction_index write_index, condition_index;

@@ -59,6 +59,44 @@ static enum varve_status put_if(const char *key, enum varve_check_kind kind, uin
     return varve_write(db, batch, VARVE_SYNC_OFF, ret_revision);
 }
 
+static void ignore_delivery(struct varve_write_receiver *receiver, struct varve_write_request *list)
+{
+}
+
+/* A put of "k" by a caller that found it with `revision` when the store was at `since` or later. */
+static enum varve_status put_after_read(uint64_t revision, uint64_t since)
+{
+    struct varve_write_request request = {
+        .batch = batch, .receiver = &(struct varve_write_receiver){ignore_delivery}};
+    const struct varve_slice key = varve_slice_str("k");
+    varve_batch_clear(batch);
+    must_ok(varve_batch_check(
+        batch, &(struct varve_check){
+                   .key = key, .revisions = &revision, .revision_count = 1, .read_since = since}));
+    must_ok(varve_batch_put(batch, key, key));
+    varve_write_async_list(db, &request);
+    return request.status;
+}
+
+/* Bit 0: the key is written after the read. Bit 1: a range hides it. Bit 2: a flush follows. */
+TEST_LOOP(reads_of_the_caller_are_validated, 0, 8)
+{
+    const struct varve_slice key = varve_slice_str("k");
+    uint64_t since = 0, revision = 0;
+    must_ok(varve_put(db, varve_slice_str("other"), key, VARVE_SYNC_OFF, &since));
+    must_ok(varve_put(db, key, key, VARVE_SYNC_OFF, &revision));
+    if ((_i & 1) != 0)
+        must_ok(varve_put(db, key, key, VARVE_SYNC_OFF, NULL));
+    if ((_i & 2) != 0) {
+        must_ok(varve_batch_delete_range(batch, key, varve_slice_str("l")));
+        must_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
+    }
+    if ((_i & 4) != 0)
+        must_ok(varve_flush(db, true));
+    ck_assert_int_eq(put_after_read(revision, revision), _i % 4 == 0 ? VARVE_OK : VARVE_CONFLICT);
+    ck_assert_int_eq(put_after_read(revision, since), VARVE_CONFLICT);
+}
+
 TEST(create_replace_and_delete)
 {
     uint64_t first = 0, second = 0, current = 99;
