@@ -336,7 +336,7 @@ paths:
         Their space comes back as tables are compacted.
 
         A bound is never empty or left out, so a variable that is not set deletes nothing. A range
-        cannot be combined with `key` or with a condition. The response is a 503 (`busy`) while
+        cannot be combined with `key`, a condition or a body. The response is a 503 (`busy`) while
         1,024 earlier deletions of ranges still wait for compaction.
       parameters:
         - name: prefix

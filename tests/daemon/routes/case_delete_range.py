@@ -65,6 +65,7 @@ class DeleteRange(Case):
                 self.refused_and_kept("POST", "/kv/batch", 400, {"ops": ops})
         for field in ("If-Match", "If-None-Match", "If-Unmodified-Since"):
             self.refused_and_kept("DELETE", self.target({"prefix": "a"}), 400, None, [(field, "*")])
+        self.refused_and_kept("DELETE", self.target({"prefix": "a"}), 400, {"prefix": "a/1"})
         for op in (self.op("delete", "b", prefix="a"), {"op": "delete_range", "prefix": None},
                    {"op": "delete_range", "prefix": self.prefix, "revision": 1}):
             self.refused_and_kept("POST", "/kv/batch", 400, {"ops": [op]})
