@@ -487,6 +487,26 @@ TEST(batch_stops_reading_when_its_client_disconnects)
     client_open(&asker, loop_address);
 }
 
+/* The scan begins only after a later commit, which must come as a change and not among the keys. */
+TEST(initial_keys_are_those_of_the_start_line)
+{
+    char text[4096] = "";
+    size_t size = 0;
+    bool has_begun = false;
+    send_request("GET", "/changes?initial=true&keys_only=true", "", NULL);
+    for (const uint64_t until_ms = service_clock_ms() + DEADLINE_S * 1000;
+         strstr(text, "\"synced\"") == NULL || strstr(text, "\"late\"") == NULL; sleep_us(200)) {
+        ck_assert_msg(service_clock_ms() < until_ms, "%s", text);
+        const ssize_t more = recv(asker.fd, text + size, sizeof text - 1 - size, MSG_DONTWAIT);
+        size += more > 0 ? (size_t)more : 0;
+        if (!has_begun && (has_begun = strstr(text, "\"start\"") != NULL))
+            put("late", "v");
+        if (!thread_pool_step(service.workers) && has_begun)
+            (void)thread_pool_step(service.scanners);
+    }
+    ck_assert_msg(strstr(text, "\"late\"") > strstr(text, "\"synced\""), "%s", text);
+}
+
 int main(void)
 {
     return suite_run(service_start, service_stop);
