@@ -377,7 +377,9 @@ static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll
     struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
                               {.fd = loop->library_fd, .events = POLLIN}};
     if (loop->awaits_delivery && timeout_ms > 0) {
-        mailbox_await(&loop->mailbox, DELIVERY_SLEEP_MS);
+        struct pollfd mailbox = {.fd = loop->mailbox.wake_fd, .events = POLLIN};
+        if (mailbox_clear_signal(&loop->mailbox))
+            (void)poll(&mailbox, 1, DELIVERY_SLEEP_MS);
         timeout_ms = 0;
     }
     if (loop->library_fd < 0)

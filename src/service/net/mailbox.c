@@ -7,7 +7,6 @@
 #include "service/net/mailbox.h"
 
 #include <errno.h>
-#include <poll.h>
 #include <stddef.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -67,12 +66,11 @@ void mailbox_submit(struct mailbox *mailbox, struct service *service)
     service_submit(service, list, WORK_ON_LOOP);
 }
 
-void mailbox_await(struct mailbox *mailbox, int timeout_ms)
+bool mailbox_clear_signal(struct mailbox *mailbox)
 {
     eventfd_t count = 0;
     (void)eventfd_read(mailbox->wake_fd, &count); /* fails if there is no earlier signal */
-    if (atomic_load(&mailbox->delivered) == NULL)
-        (void)poll(&(struct pollfd){.fd = mailbox->wake_fd, .events = POLLIN}, 1, timeout_ms);
+    return atomic_load(&mailbox->delivered) == NULL;
 }
 
 void mailbox_take(struct mailbox *mailbox,

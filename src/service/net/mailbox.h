@@ -9,6 +9,7 @@
 #define SERVICE_NET_MAILBOX_H
 
 #include <stdatomic.h>
+#include <stdbool.h>
 
 #include <varve/async.h>
 
@@ -35,9 +36,9 @@ void mailbox_signal(struct mailbox *mailbox);
 void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request);
 void mailbox_submit(struct mailbox *mailbox, struct service *service);
 
-/* Sleeps until something is delivered or mailbox_signal is called, at most `timeout_ms`. It uses up
- * earlier signals, so the loop must do an iteration before it sleeps again. */
-void mailbox_await(struct mailbox *mailbox, int timeout_ms);
+/* Makes `wake_fd` unreadable until the next signal. Returns false if a request has been delivered
+ * already. Earlier signals are lost, so the loop must do an iteration before it sleeps for long. */
+bool mailbox_clear_signal(struct mailbox *mailbox);
 
 /* Calls `each` for every delivered request. `each` may free the request. */
 void mailbox_take(struct mailbox *mailbox,

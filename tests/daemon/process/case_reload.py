@@ -35,7 +35,7 @@ END = re.compile(r"reload: done|reload failed, and nothing was changed")
 class ReloadCase(ProcessCase):
     """The daemon has a configuration file."""
 
-    env = {"VARVE_DRAIN_DELAY_MS": None, "VARVE_HTTP_THREADS": None}  # so that the value of the file applies
+    env = {"VARVE_DRAIN_DELAY_MS": None, "VARVE_HTTP_THREADS": None}  # the file decides
     settings = {}
 
     def setUp(self):
