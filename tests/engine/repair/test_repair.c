@@ -184,6 +184,24 @@ static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bo
 }
 
 /*
+ * True if a compaction replaced this table, and a later table is gone together with every record
+ * that names it. The data is lost, and the report can only name it by the compaction's inputs.
+ */
+static bool is_input_of_lost_table(const struct trial *t, struct scene_file input)
+{
+    const struct version *version = t->scene->state.version;
+    struct env_file_info info = {0};
+    if (!t->lacks_manifest || input.kind != FILE_TABLE || version_find(version, input.id) != NULL)
+        return false;
+    for (const struct scene_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+        if (file->kind == FILE_TABLE && file->id > input.id &&
+            env_info(t->env, scene_path(*file), &info) == VARVE_NOT_FOUND &&
+            !scene_is_traced(t->scene, t->env, file->id))
+            return true;
+    return false;
+}
+
+/*
  * Checks that each reported loss is in a damaged file, or in a table that was unfinished when the
  * store was killed.
  */
@@ -200,7 +218,7 @@ static void expect_no_false_loss(struct trial *t)
         bool is_unfinished = loss->file.kind == FILE_TABLE &&
                              loss->file.id == t->scene->files.scan.id_max &&
                              version_find(t->scene->state.version, loss->file.id) == NULL;
-        expect(t, has_entry || is_unfinished ||
+        expect(t, has_entry || is_unfinished || is_input_of_lost_table(t, loss->file) ||
                       (is_harmed(t, loss->file) &&
                        (loss->last_revision == UINT64_MAX || t->lacks_manifest)));
     }
