@@ -64,7 +64,10 @@ packages_of() {
         has_node || can_be_root || echo nodejs npm
         ;;
     install) echo check clang python3 bash-completion zsh fish ;;
-    readme) echo python3 curl openssl ;;
+    readme)
+        echo python3 curl openssl
+        has_node || is_chosen api || echo nodejs
+        ;;
     systemd) echo check python3 systemd procps ;;
     esac
     # varve-bench is tested with LevelDB and RocksDB, and resp_listen with clients of Redis.

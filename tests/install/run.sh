@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs a build and uses the installed files like another project would: the library through its
-# pkg-config file, shared and static, with the program from README.md. It sets no search paths.
+# pkg-config file, shared and static, with the program of api/library.md. It sets no search path.
 #
 #   tests/install/run.sh BUILD_DIRECTORY
 set -u
@@ -161,7 +161,7 @@ settings_are_kept() {
         cmp config/varved.conf "$settings"
 }
 
-sed -n '/^```c$/,/^```$/p' README.md | sed '/^```/d' >"$work/example.c"
+sed -n '/^```c$/,/^```$/p' api/library.md | sed '/^```/d' >"$work/example.c"
 
 ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees
@@ -178,12 +178,12 @@ for library in "--dynamic $libdir/libvarve-client.so" "$libdir/libvarve-client.a
     ok "$library exports what client.h declares" exports_are_declared $library
 done
 ok "client.h's example compiles, beside the store too" client_compiles
-ok "README's program compiles with the shared library" compile_shared
-ok "README's program runs with the shared library" program_runs "$work/example-shared"
-ok "README's program compiles with the static library" compile_static
-ok "README's program runs with the static library" program_runs "$work/example-static"
+ok "the guide's program compiles with the shared library" compile_shared
+ok "the guide's program runs with the shared library" program_runs "$work/example-shared"
+ok "the guide's program compiles with the static library" compile_static
+ok "the guide's program runs with the static library" program_runs "$work/example-static"
 ok "names inside the static library do not clash" names_do_not_clash
-ok "README's program is C++ too" headers_are_cxx
+ok "the guide's program is C++ too" headers_are_cxx
 
 echo "install: $passed passed, $failed failed, 0 skipped"
 [ "$failed" -eq 0 ]

@@ -1,13 +1,13 @@
 #!/usr/bin/python3
-"""Runs the commands of README.md, then those of config/OPERATE.md, and compares what they print.
+"""Runs the commands of README.md and of the guides, and compares what they print.
 
-Each ```sh block runs with `sh -e`; if the next block is ```json or ```text, that is exactly what it
-must print (except for trailing white space). A ```c block is saved as example.c in the working
-directory of the following blocks. Blocks that name a part of the repository run in its top
-directory. ```console blocks change the machine and are not run.
+Each ```sh, ```python and ```js block is run; if the next block is ```json or ```text, that is
+exactly what it must print (except for trailing white space). A ```c block is saved as example.c in
+the working directory of the following blocks. Blocks that name a part of the repository run in its
+top directory. ```console blocks change the machine and are not run.
 
-`sh config/quickstart.sh` starts the server that all other blocks use, with a free port and
-temporary directories for data and backups, and is stopped with Ctrl-C. In the blocks,
+For each page, `sh config/quickstart.sh` starts a server with an empty store, a free port and
+temporary directories for data and backups; it is stopped with Ctrl-C. In the blocks,
 127.0.0.1:7070 is replaced by that port, 127.0.0.1:7071 by another free one, and
 /var/lib/varve-backups by the temporary directory. PATH contains the programs of the build. Commands
 that run tests/run.sh get --list added, because they would run this program again. /usr/local and
@@ -16,7 +16,6 @@ that run tests/run.sh get --list added, because they would run this program agai
 
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -32,9 +31,12 @@ OTHER_ADDRESS = '127.0.0.1:7071'
 BACKUPS = '/var/lib/varve-backups'
 APART = os.path.join(TOP, 'tests/install/apart.sh')
 BUILD = os.path.join(os.environ.get('BUILD_DIR', TOP), 'build')
-PAGES = ('README.md', 'config/OPERATE.md')
+PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md')
+INTERPRETERS = {'sh': ['sh', '-e', '-c'], 'python': ['python3', '-c'],
+                'js': ['node', '--no-warnings', '--input-type=module', '-e']}
 QUICKSTART = 'sh config/quickstart.sh'
 RUN_TESTS = 'sh tests/run.sh'
+README_LINES_MAX = 200
 START_S, STOP_S, BLOCK_S = 300, 60, 120  # a hung command fails after this time
 
 BLOCK = re.compile(r'^```(\w+)\n(.*?)^```$', re.M | re.S)
@@ -53,7 +55,7 @@ def pair_blocks(blocks):
         answer = None
         if i + 1 < len(blocks) and blocks[i + 1][1] in ('json', 'text'):
             answer = blocks[i + 1][2]
-        if language in ('sh', 'c'):
+        if language == 'c' or language in INTERPRETERS:
             pairs.append((line, language, text, answer))
     return pairs
 
@@ -121,12 +123,13 @@ class Runner:
                 return f'its settings lack {setting}:\n{done.stdout}{done.stderr}'
         return None
 
-    def run_block(self, text, answer):
+    def run_block(self, language, text, answer):
         text = text.replace(ADDRESS, self.address).replace(BACKUPS, self.backups)
         text = text.replace(OTHER_ADDRESS, free_address())
         text = re.sub(r'(\b%s.*)$' % re.escape(RUN_TESTS), r'\1 --list', text, flags=re.M)
         text = text.replace('-C build', '-C ' + BUILD)
-        done = subprocess.run(['sh', '-e', '-c', text], env=self.env, stdin=subprocess.DEVNULL,
+        done = subprocess.run([*INTERPRETERS[language], text], env=self.env,
+                              stdin=subprocess.DEVNULL,
                               cwd=TOP if OF_REPOSITORY.search(text) else self.scratch,
                               capture_output=True, text=True, timeout=BLOCK_S, check=False)
         if done.returncode != 0:
@@ -146,17 +149,35 @@ class Runner:
             return None
         if text.strip() == QUICKSTART:
             return self.check_defaults()
-        return self.run_block(text, answer)
+        return self.run_block(language, text, answer)
+
+
+def run_page(page, count):
+    with open(os.path.join(TOP, page), encoding='utf-8') as file:
+        blocks = pair_blocks(read_blocks(file.read()))
+    with tempfile.TemporaryDirectory(prefix='varve-readme-') as work:
+        runner = Runner(work)
+        try:
+            count(QUICKSTART, runner.start())
+            for line, language, text, answer in blocks:
+                count(f'{page}:{line}', runner.run(language, text, answer))
+            if runner.process.poll() is None:
+                count(QUICKSTART, runner.stop())
+        finally:
+            runner.kill()
+
+
+def check_readme():
+    with open(os.path.join(TOP, PAGES[0]), encoding='utf-8') as file:
+        text = file.read()
+    for command in (QUICKSTART, RUN_TESTS):
+        if f'```sh\n{command}\n```' not in text:
+            return f'does not show `{command}`'
+    lines = text.count('\n')
+    return f'has {lines} lines' if lines > README_LINES_MAX else None
 
 
 def main():
-    blocks = []
-    for page in PAGES:
-        with open(os.path.join(TOP, page), encoding='utf-8') as file:
-            blocks += [(f'{page}:{line}', *rest)
-                       for line, *rest in pair_blocks(read_blocks(file.read()))]
-    work = tempfile.mkdtemp(prefix='varve-readme-')
-    runner = Runner(work)
     passed = failed = 0
 
     def count(where, wrong):
@@ -167,18 +188,9 @@ def main():
             failed += 1
             print(f'{where}: {wrong}')
 
-    try:
-        count(QUICKSTART, runner.start())
-        for where, language, text, answer in blocks:
-            count(where, runner.run(language, text, answer))
-        if runner.process.poll() is None:
-            count(QUICKSTART, runner.stop())
-        for command in (QUICKSTART, RUN_TESTS):
-            if not any(text.strip() == command for _, _, text, _ in blocks):
-                count(PAGES[0], f'does not show `{command}`')
-    finally:
-        runner.kill()
-        shutil.rmtree(work)
+    count(PAGES[0], check_readme())
+    for page in PAGES:
+        run_page(page, count)
     print(f'readme: {passed} passed, {failed} failed, 0 skipped')
     return 1 if failed else 0
 
