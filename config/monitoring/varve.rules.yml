@@ -127,3 +127,46 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cut whole frames off a torn log when it opened'
           description: They were never acknowledged as durable. A copy of the tail is in the store.
+  - name: varve-cluster
+    rules:
+      - alert: VarveNoQuorum
+        expr: varve_state{state="cut_off"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach the log, and serves only stale reads'
+          description: If all nodes say so, etcd has no quorum or raises an alarm. Else see its network.
+      - alert: VarveNodeMissing
+        expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} sees {{ $value }} nodes that are not ready'
+          description: The next failure may stop the cluster. varve cluster status names the nodes.
+      - alert: VarveNodeBehind
+        expr: varve_cluster_lag_entries > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is {{ $value }} entries behind the log'
+          description: Its disk or its link is too slow. Once the log is trimmed, it has to fetch.
+      - alert: VarveFetchingLong
+        expr: rate(varve_cluster_fetched_bytes_total[15m]) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has been fetching the store of a peer for an hour'
+          description: If it starts again and again, the log is trimmed first. Raise etcd_keep_bytes.
+      - alert: VarveLogNotTrimmed
+        expr: varve_cluster_log_bytes / varve_cluster_log_bytes_limit > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: etcd holds {{ $value | humanizePercentage }} of the log at which puts are refused
+          description: Fewer than two nodes keep up. Start or forget the others.
+      - alert: VarvePutsRefused
+        expr: varve_cluster_puts_refused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses puts, because its disk or etcd is nearly full'

@@ -122,6 +122,7 @@ struct cluster_stats {
     uint64_t lag_entries;             /* now: how far this node knows itself to be behind */
     uint64_t nodes, nodes_ready;      /* now: listed; seen as ready within `timeout_ms` */
     uint64_t log_bytes;               /* now: in use in etcd */
+    uint64_t log_bytes_limit;         /* puts are refused above it */
     uint64_t puts_refused;            /* now: 1 if etcd or the disk is nearly full */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */

@@ -58,6 +58,11 @@ static void compare_hashes(struct cluster *cluster)
                   other.version);
 }
 
+static uint64_t log_bytes_limit(const struct cluster *cluster)
+{
+    return LOG_FULL_FACTOR * cluster->options.keep_bytes;
+}
+
 static void publish_nodes(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
@@ -73,6 +78,7 @@ static void publish_nodes(struct keeper *keeper)
     cluster->mu.nodes = keeper->nodes;
     memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
     cluster->mu.stats.log_bytes = keeper->log_bytes;
+    cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -121,7 +127,7 @@ static void check_room(struct keeper *keeper)
     bool is_disk_full =
         env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) == VARVE_OK &&
         free_bytes < min_u64(total_bytes / DISK_FULL_DIVISOR, DISK_FULL_BYTES_MAX);
-    bool is_log_full = keeper->log_bytes / LOG_FULL_FACTOR > cluster->options.keep_bytes;
+    bool is_log_full = keeper->log_bytes > log_bytes_limit(cluster);
     bool refuses = is_disk_full || is_log_full;
     if (atomic_exchange(&cluster->refuses_puts, refuses) == refuses)
         return;

@@ -145,6 +145,9 @@ class Metrics(MetricsCase):
             if name in ON_SOME_SERVERS:
                 self.assertIn('"%s"' % name, read_text("src/service/metrics/prometheus.c"))
                 continue
+            if name.startswith("varve_cluster_"):
+                self.assertIn('"%s"' % name, read_text("src/service/metrics/metrics.c"))
+                continue
             self.assertIn(name, types)
 
     def test_rules_use_metrics_that_exist(self):

@@ -118,3 +118,49 @@ tests:
       - {series: 'varve_state{instance="a", state="damaged"}', values: '1x30'}
     alert_rule_test:
       - {eval_time: 30m, alertname: VarveNotReady}
+
+  - name: a node that is well, and has fetched for a while
+    interval: 1m
+    input_series:
+      - {series: 'varve_state{instance="a", state="cut_off"}', values: '0x90'}
+      - {series: 'varve_cluster_ready{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_nodes{instance="a"}', values: '3x90'}
+      - {series: 'varve_cluster_nodes_ready{instance="a"}', values: '3x90'}
+      - {series: 'varve_cluster_lag_entries{instance="a"}', values: '20x90'}
+      - {series: 'varve_cluster_fetched_bytes_total{instance="a"}', values: '0+1000x20 20000x70'}
+      - {series: 'varve_cluster_log_bytes{instance="a"}', values: '300x90'}
+      - {series: 'varve_cluster_log_bytes_limit{instance="a"}', values: '1024x90'}
+      - {series: 'varve_cluster_puts_refused{instance="a"}', values: '0x90'}
+    alert_rule_test:
+      - {eval_time: 70m, alertname: VarveNoQuorum}
+      - {eval_time: 70m, alertname: VarveNodeMissing}
+      - {eval_time: 70m, alertname: VarveNodeBehind}
+      - {eval_time: 70m, alertname: VarveFetchingLong}
+      - {eval_time: 70m, alertname: VarveLogNotTrimmed}
+      - {eval_time: 70m, alertname: VarvePutsRefused}
+
+  - name: a cluster in trouble
+    interval: 1m
+    input_series:
+      - {series: 'varve_cluster_ready{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_nodes{instance="a"}', values: '3x90'}
+      - {series: 'varve_cluster_nodes_ready{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_log_bytes{instance="a"}', values: '1100x90'}
+      - {series: 'varve_cluster_log_bytes_limit{instance="a"}', values: '1024x90'}
+      - {series: 'varve_cluster_puts_refused{instance="a"}', values: '1x90'}
+      - {series: 'varve_state{instance="b", state="cut_off"}', values: '1x90'}
+      - {series: 'varve_cluster_ready{instance="b"}', values: '0x90'}
+      - {series: 'varve_cluster_nodes{instance="b"}', values: '3x90'}
+      - {series: 'varve_cluster_nodes_ready{instance="b"}', values: '0x90'}
+      - {series: 'varve_cluster_lag_entries{instance="c"}', values: '5000x90'}
+      - {series: 'varve_cluster_fetched_bytes_total{instance="c"}', values: '0+1000x90'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="VarveNoQuorum"}', value: 1}
+          - {labels: '{alertname="VarveNodeMissing"}', value: 1}
+          - {labels: '{alertname="VarveNodeBehind"}', value: 1}
+          - {labels: '{alertname="VarveFetchingLong"}', value: 1}
+          - {labels: '{alertname="VarveLogNotTrimmed"}', value: 1}
+          - {labels: '{alertname="VarvePutsRefused"}', value: 1}
