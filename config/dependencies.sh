@@ -55,18 +55,19 @@ install_packages() {
         -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 install $missing </dev/null >/dev/null
 }
 
-# Puts etcd into ./build-tools, unless it is in the path. The package would start the server when it
-# is installed, so only the program is extracted.
+# Puts etcd and etcdctl into ./build-tools, unless they are in the path. The package would start the
+# server when it is installed, so only the programs are extracted.
 install_etcd() {
-    command -v etcd >/dev/null && return 0
+    command -v etcd >/dev/null && command -v etcdctl >/dev/null && return 0
     echo "Fetching etcd"
     if [ -z "$(apt-cache pkgnames etcd-server)" ] && can_be_root; then
         as_root apt-get -qq -o DPkg::Lock::Timeout=120 update </dev/null || return 1
     fi
     mkdir -p build-tools/etcd-package && (
         cd build-tools/etcd-package &&
-            apt-get -qq -o APT::Sandbox::User=root download etcd-server </dev/null &&
+            apt-get -qq -o APT::Sandbox::User=root download etcd-server etcd-client </dev/null &&
             dpkg-deb --extract ./etcd-server_*.deb . &&
-            mv usr/bin/etcd ..
+            dpkg-deb --extract ./etcd-client_*.deb . &&
+            mv usr/bin/etcd usr/bin/etcdctl ..
     ) && rm -r build-tools/etcd-package
 }

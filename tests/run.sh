@@ -43,10 +43,10 @@ budget_of() {
     api) echo 90 ;;
     install) echo 60 ;;
     readme) echo 90 ;;
-    systemd) echo 60 ;;
+    systemd) echo 120 ;;
     esac
 }
-all_s=920 # the sum of the limits above
+all_s=980 # the sum of the limits above
 all_limit_s=$((5 * all_s))
 long_s=$((24 * 3600))
 
@@ -68,7 +68,7 @@ packages_of() {
         echo python3 curl openssl
         has_node || is_chosen api || echo nodejs
         ;;
-    systemd) echo check python3 systemd procps ;;
+    systemd) echo check python3 systemd procps iproute2 curl openssl ;;
     esac
     # varve-bench is tested with LevelDB and RocksDB, and resp_listen with clients of Redis.
     if [ "$suite" != quick ]; then
@@ -300,19 +300,20 @@ part_readme() {
 }
 
 # The units contain the path of an installed program. It is replaced by the program that was just
-# built.
+# built. Then the guide to clusters is followed, with these units.
 part_systemd() {
     step systemd-build build_release || return 1
     units=$(mktemp -d) || return 1
     for unit in build-gcc/systemd/*.service "$top"/systemd/*.socket; do
         [ -e "$unit" ] || continue
-        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varved#\1$PWD/build-gcc/src/programs/varved#" \
-            "$unit" >"$units/${unit##*/}"
+        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varved#\1$PWD/build-gcc/src/programs/varved#
+            s#^ExecStart=/usr/bin/etcd#ExecStart=$(command -v etcd)#" "$unit" >"$units/${unit##*/}"
     done
     for unit in "$units"/*.service; do
         step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"
     done
     rm -r "$units"
+    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/readme/cluster.py"
 }
 
 verify_unit() {
@@ -462,9 +463,11 @@ install_packages $build_packages \
 if is_chosen api; then
     install_prometheus
 fi
-if is_chosen gcc || is_chosen clang || is_chosen asan || is_chosen tsan || is_chosen api; then
-    install_etcd
-fi
+for part in gcc clang asan tsan api systemd; do
+    if is_chosen "$part"; then
+        install_etcd || exit 1
+    fi
+done
 
 mkdir -p build-log
 exec 9>build-log/lock

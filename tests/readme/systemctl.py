@@ -1,0 +1,98 @@
+#!/usr/bin/python3
+"""Stands in for systemctl on the machines of cluster.py. It starts and stops a unit of $UNITS with
+the program, environment, credentials and folders that the unit and its drop-ins name. It knows
+nothing of users, sandboxes and restarts; `cluster.py SYSTEM` has those.
+"""
+
+import collections
+import glob
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+
+def read_unit(name):
+    """All values of each setting, with the specifiers replaced."""
+    unit = collections.defaultdict(list)
+    for path in (f'{os.environ["UNITS"]}/{name}.service',
+                 *glob.glob(f'/etc/systemd/system/{name}.service.d/*.conf')):
+        for line in pathlib.Path(path).read_text(encoding='utf-8').splitlines():
+            key, _, value = line.partition('=')
+            unit[key].append(value.replace('%S', '/var/lib').replace('%d', f'/run/{name}'))
+    return unit
+
+
+def environment_of(unit):
+    pairs = ' '.join(unit['Environment']).split()
+    for path in unit['EnvironmentFile']:
+        if not path.startswith('-') or os.path.exists(path[1:]):
+            pairs += pathlib.Path(path.lstrip('-')).read_text(encoding='utf-8').splitlines()
+    return dict(pair.split('=', 1) for pair in pairs)
+
+
+def running(name):
+    """The number of the unit's process, or None."""
+    try:
+        pid = int(pathlib.Path(f'/run/{name}.pid').read_text(encoding='utf-8'))
+        os.kill(pid, 0)
+        return pid
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+
+
+def start(name):
+    if running(name):
+        return
+    unit = read_unit(name)
+    for folder in ' '.join(unit['StateDirectory']).split():
+        os.makedirs(f'/var/lib/private/{folder}', 0o700, exist_ok=True)
+        if not os.path.islink(f'/var/lib/{folder}'):
+            os.symlink(f'private/{folder}', f'/var/lib/{folder}')
+    os.makedirs(f'/run/{name}', exist_ok=True)
+    for credential, source in (text.split(':') for text in unit['LoadCredential']):
+        shutil.copy(source, f'/run/{name}/{credential}')
+    program, *arguments = unit['ExecStart'][0].split()
+    notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    notices.bind(f'\0{name}')
+    notices.settimeout(0.1)
+    with open(f'/var/lib/{name}.log', 'ab') as log:
+        process = subprocess.Popen(
+            [shutil.which(os.path.basename(program)), *arguments], start_new_session=True,
+            env={'NOTIFY_SOCKET': f'@{name}', **environment_of(unit)},
+            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    pathlib.Path(f'/run/{name}.pid').write_text(str(process.pid), encoding='utf-8')
+    while unit['Type'] == ['notify']:
+        try:
+            if b'READY=1' in notices.recv(4096):
+                return
+        except TimeoutError:
+            if process.poll() is not None:
+                sys.exit(f'{name} has ended with status {process.returncode}')
+
+
+def stop(name):
+    if pid := running(name):
+        os.kill(pid, signal.SIGTERM)
+    while running(name):
+        time.sleep(0.02)
+
+
+def main():
+    verb, *names = (word for word in sys.argv[1:] if not word.startswith('--'))
+    if verb in ('enable', 'disable') and '--now' in sys.argv:
+        verb = 'start' if verb == 'enable' else 'stop'
+    if verb not in ('start', 'stop', 'restart', 'enable', 'disable', 'daemon-reload'):
+        sys.exit(f'unknown verb {verb}')
+    for name in reversed(names) if verb in ('stop', 'restart') else ():
+        stop(name)
+    for name in names if verb in ('start', 'restart') else ():
+        start(name)
+
+
+if __name__ == '__main__':
+    main()
