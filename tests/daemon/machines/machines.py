@@ -36,6 +36,7 @@ FS_IOC_SHUTDOWN, SHUTDOWN_WITHOUT_FLUSH = 0x8004587d, 2
 STORE_DISK_BYTES, ETCD_DISK_BYTES = 256 << 20, 1 << 30
 ETCD_FLAGS = ["--pre-vote", "--heartbeat-interval=50", "--election-timeout=500",
               "--snapshot-count=1000", "--strict-reconfig-check=false"]
+ETCD_ENV = {"GOMAXPROCS": "1"}
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -149,7 +150,7 @@ class Member:
                  "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls",
                  self.peer_url, "--initial-cluster", members,
                  "--initial-cluster-state", "existing" if self.joins else "new"],
-                env={"PATH": os.environ["PATH"], "GOMAXPROCS": "1"},
+                env={"PATH": os.environ["PATH"], **ETCD_ENV},
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def join(self):

@@ -1,0 +1,29 @@
+#!/bin/sh
+# A cluster of three nodes beside plain etcd with three members, all on this machine.
+#
+#   sh tests/bench/cluster.sh [rates] [failover] [counter] [load]     default: all
+#
+# rates     durable puts of 100 bytes and reads, for SECONDS_EACH (2), at the leader's machine: wrk
+#           for varved, and h2load for etcd's gRPC. Medians of ROUNDS (3).
+# failover  the longest wait of a writer when etcd's leader is killed, and when it falls silent.
+# counter   INCR of one key at three nodes, one of them 5 ms further from etcd.
+# load      writes LOAD_MIB (1,024) while it watches etcd, and lets a fourth node fetch them.
+#
+# Prints Markdown tables. Takes three minutes.
+title="cluster"
+. "$(dirname "$0")/../lib/script.sh"
+. "$root/config/dependencies.sh"
+
+prepare
+install_packages wrk nghttp2-client || fail "wrk and h2load cannot be installed"
+PATH=$root/build-tools:$PATH
+(cd "$root" && install_etcd) || fail "etcd cannot be installed"
+TMPDIR=$(realpath "$work") PYTHONPATH=$test_modules python3 -B "$root/tests/bench/nodes.py" \
+    "$work" "$@" || fail "see above"
+
+if [ -e "$work/rates" ]; then
+    printf 'Requests per second.\n\n'
+    python3 "$root/tests/bench/table.py" --title what --ratio "vs. etcd=varved/etcd" "$work/rates"
+    echo
+fi
+[ ! -e "$work/figures" ] || python3 "$root/tests/bench/table.py" --title what "$work/figures"

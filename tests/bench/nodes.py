@@ -1,0 +1,203 @@
+"""The measurements of cluster.sh: nodes.py FOLDER [NAME...] writes files for table.py."""
+
+import concurrent.futures
+import contextlib
+import os
+import re
+import signal
+import socket
+import statistics
+import struct
+import subprocess
+import sys
+import threading
+import time
+
+import machines
+from harness import make_request
+from machines import Machine, Site, until
+
+ROUNDS, SECONDS, LOAD_MIB = (int(os.environ.get(name) or default) for name, default in
+                             (("ROUNDS", 3), ("SECONDS_EACH", 2), ("LOAD_MIB", 1024)))
+CLIENTS = 1, 32, 256
+GRPC_CONNECTIONS_MAX = 8  # etcd's clients share connections, which is faster
+FAILOVERS = 5
+DISTANCE_S = 0.005
+VALUE_BYTES = 16 << 10
+REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lua")
+MIB = 1 << 20
+
+
+def note(table, row, column, value):
+    with open(os.path.join(sys.argv[1], table), "a", encoding="utf-8") as file:
+        print(row, column, value, sep="\t", file=file)
+
+
+def run(*command):
+    return subprocess.run([str(word) for word in command], check=True, capture_output=True,
+                          text=True).stdout
+
+
+def new_group(site):
+    return site.group("bench", http_threads="auto")
+
+
+def leader_of(group):
+    return until(lambda: [one for one in group.machines if one.member.is_leader()], "a leader")[0]
+
+
+def wrk(url, clients, kind):
+    found = run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS, "-s", REQUESTS, url, "--", kind)
+    _, rate, _, _, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
+    assert errors == "0", found
+    return rate
+
+
+def h2load(site, member, clients, call, message):
+    """Its failures have status 200 too, so the caller has to check the effect."""
+    with open(site.dir + "/message", "wb") as file:
+        file.write(struct.pack(">BI", 0, len(message)) + message)
+    connections = min(clients, GRPC_CONNECTIONS_MAX)
+    found = run("h2load", "-c", connections, "-m", clients // connections, "-D", SECONDS,
+                "-d", file.name, "-H", "content-type: application/grpc", "-H", "te: trailers",
+                "%s/etcdserverpb.KV/%s" % (member.url, call))
+    return int(re.search(r"(\d+) succeeded, 0 failed", found)[1])
+
+
+def rates(site):
+    ours, plain = new_group(site).start(), site.group("plain")
+    for machine in plain.machines:
+        machine.member.start()
+    node, member = leader_of(ours).node, leader_of(plain).member
+    node.request("PUT", "/raw/k", bytes(100))
+    key = b"\x0a\x01k"
+    for clients in ROUNDS * CLIENTS:
+        before = int(member.ask("kv/range", key="AA==")["header"]["revision"])
+        puts = h2load(site, member, clients, "Put", key + b"\x12\x64" + os.urandom(100))
+        assert int(member.ask("kv/range", key="AA==")["header"]["revision"]) >= before + puts
+        note("rates", "put, %d clients" % clients, "varved", wrk(node.url, clients, "varved-put"))
+        note("rates", "put, %d clients" % clients, "etcd", puts / SECONDS)
+    for clients in ROUNDS * CLIENTS[:2]:
+        for kind, serializable in (("linearizable", b""), ("stale", b"\x38\x01")):
+            row = "%s get, %d clients" % (kind, clients)
+            note("rates", row, "varved", wrk(node.url + "/kv/k?consistency=" + kind, clients, "url"))
+            note("rates", row, "etcd",
+                 h2load(site, member, clients, "Range", key + serializable) / SECONDS)
+
+
+def failover(site):
+    group = new_group(site).start()
+    for number, row in FAILOVERS * ((signal.SIGKILL, "killed"), (signal.SIGSTOP, "silent")):
+        leader = leader_of(group)
+        node = next(one.node for one in group.machines if one is not leader)
+        leader.member.process.send_signal(number)
+        begin = time.monotonic()
+        until(lambda: node.request("PUT", "/raw/k", b"").status == 200, "a write")
+        note("figures", "failover, leader %s, ms" % row, "varved", 1000 * (time.monotonic() - begin))
+        leader.member.kill()
+        leader.member.start()
+        until(lambda: "header" in leader.member.ask("kv/range", key="AA=="), "the member is back")
+
+
+def delayed(url):
+    """The URL of a proxy that delays each direction by half of DISTANCE_S."""
+    def pump(source, target):
+        with contextlib.suppress(OSError):
+            while data := source.recv(MIB):
+                time.sleep(DISTANCE_S / 2)
+                target.sendall(data)
+        target.close()
+
+    def serve():
+        while True:
+            near = listener.accept()[0]
+            with contextlib.suppress(OSError):
+                far = socket.create_connection(("127.0.0.1", int(url.split(":")[2])))
+                for ends in ((near, far), (far, near)):
+                    ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    threading.Thread(target=pump, args=ends, daemon=True).start()
+
+    listener = socket.create_server(("127.0.0.1", 0))
+    threading.Thread(target=serve, daemon=True).start()
+    return "http://127.0.0.1:%d" % listener.getsockname()[1]
+
+
+def counter(site):
+    def increment(node):
+        conn, waits = node.resp(), []
+        while (begin := time.monotonic()) < end:
+            conn.call("incr", "counter")
+            waits.append(time.monotonic() - begin)
+        return waits
+
+    group = new_group(site)
+    far = group.nodes[2].settings
+    far["etcd_endpoints"] = ",".join(map(delayed, far["etcd_endpoints"].split(",")))
+    group.start()
+    end = time.monotonic() + 3 * SECONDS
+    with concurrent.futures.ThreadPoolExecutor(6) as pool:
+        waits = list(pool.map(increment, 2 * group.nodes))
+    assert int(group.nodes[0].resp().call("get", "counter")) == sum(map(len, waits))
+    note("figures", "INCR, per second", "varved", sum(map(len, waits)) / (3 * SECONDS))
+    note("figures", "INCR at the far node, median ms", "varved", 1000 * statistics.median(waits[2]))
+    note("figures", "INCR, longest wait, ms", "varved", 1000 * max(map(max, waits)))
+
+
+def peak_mib(process):
+    with open("/proc/%d/status" % process.pid, encoding="ascii") as file:
+        return int(re.search(r"VmHWM:\s*(\d+)", file.read())[1]) / 1024
+
+
+def disk_mib(path):
+    """du complains of files that go away meanwhile."""
+    return int(subprocess.run(["du", "-sm", path], check=False, capture_output=True).stdout.split()[0])
+
+
+def load(site):
+    def write(writer):
+        with group.nodes[writer % 3].connect() as conn:
+            for number in range(LOAD_MIB * MIB // VALUE_BYTES // writers):
+                request = make_request("PUT", "/raw/%02d/%09d" % (writer, number),
+                                       os.urandom(VALUE_BYTES))
+                until(lambda: conn.send(request) or conn.response().status == 200, "a write")
+
+    group, writers, disk = new_group(site).start(), 16, 0
+    members = [machine.member for machine in group.machines]
+    idle_mib, begin = peak_mib(group.nodes[1].process), time.monotonic()
+    with concurrent.futures.ThreadPoolExecutor(writers) as pool:
+        jobs = [pool.submit(write, writer) for writer in range(writers)]
+        while concurrent.futures.wait(jobs, timeout=1).not_done:
+            disk = max(disk, *(disk_mib(member.data_dir) for member in members))
+        for job in jobs:
+            job.result()
+    note("figures", "load of %d MiB, MiB/s" % LOAD_MIB, "varved",
+         LOAD_MIB / (time.monotonic() - begin))
+    note("figures", "etcd's disk at most, MiB", "varved", disk)
+    note("figures", "etcd's memory at most, MiB", "varved",
+         max(peak_mib(member.process) for member in members))
+
+    group.nodes[2].stop()
+    group.nodes[2].empty()  # makes room on the disk
+    machine = Machine(group, "late", has_member=False)
+    machine.node.settings = group.nodes[1].settings | machine.node.settings
+    group.machines.append(machine)
+    machine.node.start(wait=False)
+    begin = time.monotonic()
+    while machine.node.state() != "ready":
+        assert machine.node.process.poll() is None, machine.node.log_tail()
+        time.sleep(0.1)
+    note("figures", "fetch by a new node, ms", "varved", 1000 * (time.monotonic() - begin))
+    note("figures", "its memory above a new node's, MiB", "varved",
+         peak_mib(machine.node.process) - idle_mib)
+
+
+def main():
+    measurements = {one.__name__: one for one in (rates, failover, counter, load)}
+    machines.ETCD_ENV.clear()
+    for name in sys.argv[2:] or measurements:
+        with contextlib.closing(Site(isolates=False)) as site:
+            measurements[name](site)
+
+
+if __name__ == "__main__":
+    main()
