@@ -80,7 +80,8 @@ def rates(site):
     for clients in ROUNDS * CLIENTS[:2]:
         for kind, serializable in (("linearizable", b""), ("stale", b"\x38\x01")):
             row = "%s get, %d clients" % (kind, clients)
-            note("rates", row, "varved", wrk(node.url + "/kv/k?consistency=" + kind, clients, "url"))
+            target = node.url + "/kv/k?consistency=" + kind
+            note("rates", row, "varved", wrk(target, clients, "url"))
             note("rates", row, "etcd",
                  h2load(site, member, clients, "Range", key + serializable) / SECONDS)
 
@@ -93,7 +94,8 @@ def failover(site):
         leader.member.process.send_signal(number)
         begin = time.monotonic()
         until(lambda: node.request("PUT", "/raw/k", b"").status == 200, "a write")
-        note("figures", "failover, leader %s, ms" % row, "varved", 1000 * (time.monotonic() - begin))
+        waited_ms = 1000 * (time.monotonic() - begin)
+        note("figures", "failover, leader %s, ms" % row, "varved", waited_ms)
         leader.member.kill()
         leader.member.start()
         until(lambda: "header" in leader.member.ask("kv/range", key="AA=="), "the member is back")
@@ -150,7 +152,8 @@ def peak_mib(process):
 
 def disk_mib(path):
     """du complains of files that go away meanwhile."""
-    return int(subprocess.run(["du", "-sm", path], check=False, capture_output=True).stdout.split()[0])
+    found = subprocess.run(["du", "-sm", path], check=False, capture_output=True).stdout
+    return int(found.split()[0])
 
 
 def load(site):
