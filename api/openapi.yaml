@@ -32,7 +32,7 @@ info:
 
     | field | effect |
     |---|---|
-    | `If-Match`, `If-None-Match` | supported for single keys, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
+    | `If-Match`, `If-None-Match` | supported for single keys and the map of slots, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
     | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no modification time: use `If-Match` |
     | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete. Only `/raw/` has byte ranges |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
@@ -44,6 +44,15 @@ info:
     | `X-HTTP-Method-Override`, `X-HTTP-Method`, `X-Method-Override` | 400 if it names another method |
     | `X-Amz-Copy-Source` | 400: values are not copied |
     | `Accept-Encoding`, `Prefer`, `TE`, `Upgrade`, `Trailer`, `Cache-Control` and all others | ignored |
+
+    **Several groups.** In a sharded store (`/cluster/slots`) a key belongs to the slot CRC16/XMODEM
+    modulo 16,384, as in Redis Cluster. If there are bytes between its first `{` and the next `}`, only
+    this tag is hashed. A node serves only the slots of its group, names that in `X-Varve-Group`, and
+    forwards nothing: another slot is a 421 (`wrong_group`). The keys of a request must have one slot
+    (`cross_slot`), and a range must lie within one tag (`needs_group`), unless the request has
+    `group`. A write to a slot that is being moved waits up to `cluster_timeout_ms`, and then gets a
+    503 (`slot_moving`); so does, at once, a range deletion in a group that takes part in a move.
+    Revisions and positions belong to one group. When its slots change, earlier positions get a 410.
 
     **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) is a 403
     (`foreign_origin`) unless the setting `cors_origins` lists that origin. For listed origins varved
@@ -132,6 +141,8 @@ paths:
         - $ref: '#/components/parameters/waitOfRead'
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: &getResponses
         '200':
@@ -168,9 +179,11 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -196,9 +209,11 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -223,6 +238,8 @@ paths:
         - $ref: '#/components/parameters/ttlMs'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody: &putBody
         required: true
@@ -258,11 +275,13 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '411': {$ref: '#/components/responses/LengthRequired'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/ValueTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '415': {$ref: '#/components/responses/UnsupportedMediaType'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
@@ -276,19 +295,24 @@ paths:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: &deleteResponses
         '204':
           description: It is not there any more.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
@@ -369,6 +393,8 @@ paths:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: *deleteResponses
   /raw/{key}:
@@ -392,6 +418,8 @@ paths:
         - $ref: '#/components/parameters/waitOfRead'
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -420,10 +448,12 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '416': {$ref: '#/components/responses/OutsideValue'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -442,9 +472,11 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -473,6 +505,8 @@ paths:
         - $ref: '#/components/parameters/ttlMs'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody: &rawBody
         required: true
@@ -493,6 +527,7 @@ paths:
         '413': {$ref: '#/components/responses/ValueTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '415': {$ref: '#/components/responses/UnsupportedMediaType'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
@@ -514,6 +549,8 @@ paths:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -524,9 +561,11 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
@@ -634,6 +673,8 @@ paths:
           in: header
           description: The ETag of the same page; the response is 304 as long as the page is the same.
           schema: {$ref: '#/components/schemas/Tags'}
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -644,6 +685,7 @@ paths:
               description: Of a page or a stream, as in the body.
               schema: {type: integer, minimum: 0}
             Vary: {$ref: '#/components/headers/Vary'}
+            X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
             application/json:
@@ -689,8 +731,10 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -709,14 +753,17 @@ paths:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: *pageRevision
             Vary: {$ref: '#/components/headers/Vary'}
+            X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -750,6 +797,8 @@ paths:
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody:
         required: true
@@ -786,6 +835,7 @@ paths:
           description: A result for each operation, in their order.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/BatchRevision'}
+            X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
             application/json:
@@ -809,6 +859,7 @@ paths:
         '413': {$ref: '#/components/responses/BatchTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '415': {$ref: '#/components/responses/UnsupportedMediaType'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/WriteUnavailable'}
@@ -916,6 +967,8 @@ paths:
           in: header
           description: For Server-Sent Events; a position that overrides since and initial.
           schema: {type: string}
+        - $ref: '#/components/parameters/group'
+        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -926,6 +979,7 @@ paths:
               description: Tells nginx to pass each line on at once.
               schema: {type: string, const: 'no'}
             Vary: {$ref: '#/components/headers/Vary'}
+            X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
             application/x-ndjson:
@@ -955,9 +1009,11 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
+        '409': {$ref: '#/components/responses/WrongMove'}
         '410': {$ref: '#/components/responses/Gone'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
+        '421': {$ref: '#/components/responses/WrongGroup'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1430,6 +1486,82 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503': {$ref: '#/components/responses/TooManyConnections'}
+  /cluster/slots:
+    get:
+      tags: [cluster]
+      operationId: getSlots
+      summary: Which group has which slots
+      description: |
+        This group's map, as it is stored. It is the truth about the group's own slots, and a hint
+        about the others; a 421 may know better. Any token may read it. A 404 (`not_found`) says that
+        the store is not sharded.
+      parameters:
+        - $ref: '#/components/parameters/ifNoneMatchOfGet'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The map. Its ETag is the revision at which it was written.
+          headers: &mapHeaders
+            ETag: {$ref: '#/components/headers/ETag'}
+            X-Varve-Revision: {$ref: '#/components/headers/Revision'}
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content: &mapContent
+            application/json:
+              schema: {$ref: '#/components/schemas/SlotMap'}
+              example:
+                groups:
+                  a: [{url: 'https://a1.example:7070', resp: 'a1.example:6380'}]
+                  b: [{url: 'https://b1.example:7070', resp: 'b1.example:6380'}]
+                slots: [[0, 8191, a], [8192, 16383, b]]
+        '304': {$ref: '#/components/responses/NotModified'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/cluster/slots:
+    put:
+      tags: [cluster]
+      operationId: putSlots
+      summary: Replace this group's map
+      description: |
+        This moves no key: a group stops serving the slots that it loses, and serves what it happens
+        to hold of those that it gains. `varve cluster shard`, `add` and `move` do it safely. The
+        request needs `If-Match` with the map's ETag, or for the first map `If-None-Match: *`.
+      parameters:
+        - $ref: '#/components/parameters/ifMatch'
+        - $ref: '#/components/parameters/ifNoneMatch'
+        - $ref: '#/components/parameters/requestId'
+      requestBody:
+        required: true
+        content: *mapContent
+      responses:
+        '200':
+          description: The map is replaced, by a commit.
+          headers: *mapHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision]
+                properties:
+                  revision: {type: integer, minimum: 1}
+                additionalProperties: false
+              example: {revision: 4712}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '411': {$ref: '#/components/responses/LengthRequired'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '428': {$ref: '#/components/responses/ConditionRequired'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /admin/cluster/nodes/{name}:
     delete:
       tags: [cluster]
@@ -1548,6 +1680,22 @@ components:
         gets this node's own state at once, also if the node is cut off or still catches up. Not for
         a batch that writes. On a single node both are the same.
       schema: {type: string, enum: [linearizable, stale], default: linearizable}
+    group:
+      name: group
+      in: query
+      description: |
+        In a sharded store, the name of the node's own group. A batch may then mix that group's slots.
+        Ranges, range deletions and changes then need no tag, and cover only these slots.
+      x-sharded: true
+      schema: {type: string, pattern: '^[a-z0-9-]{1,32}$'}
+    move:
+      name: move
+      in: query
+      description: |
+        For `varve cluster move`, with the scope `admin`: the id of the move in the group's map. The
+        request covers only the moving slots, whether or not they are the group's.
+      x-sharded: true
+      schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
     raw:
       name: raw
       in: query
@@ -1621,6 +1769,9 @@ components:
       description: Returned in the response if it is 1 to 128 printable characters.
       schema: {type: string, minLength: 1, maxLength: 128, pattern: '^[ -~]+$'}
   headers:
+    Slots:
+      description: In a sharded store, the slots that a range has covered, such as `0-99,200-8191`.
+      schema: {type: string, pattern: '^([0-9]+-[0-9]+(,|$))*$'}
     PageTag:
       description: |
         Of a page: it changes when the page does, whatever else is written. Weak, because `revision` in
@@ -1995,6 +2146,7 @@ components:
       properties:
         cluster: {type: string}
         node: {type: string}
+        resp: {type: string, description: 'Where Redis clients reach this node, if they can.'}
         state: {$ref: '#/components/schemas/NodeState'}
         history: {type: string, description: As in /stats. Left out until the store is open.}
         revision: {type: integer, description: Left out until the store is open.}
@@ -2006,11 +2158,52 @@ components:
             properties:
               name: {type: string}
               url: {type: string}
+              resp: {type: string}
               state: {$ref: '#/components/schemas/NodeState'}
               version: {type: integer, description: The last entry of the log that it has applied.}
               synced_version: {type: integer, description: The last one that is on its disk.}
               seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
             additionalProperties: false
+      additionalProperties: false
+    SlotMap:
+      type: object
+      required: [groups, slots]
+      properties:
+        groups:
+          description: The nodes of each group, by its name.
+          type: object
+          minProperties: 1
+          maxProperties: 32
+          additionalProperties:
+            type: array
+            minItems: 1
+            maxItems: 16
+            items:
+              type: object
+              required: [url]
+              properties:
+                url: {type: string, maxLength: 159, pattern: '^https?://'}
+                resp: {type: string, maxLength: 159, description: The host and port for Redis clients.}
+              additionalProperties: false
+        slots:
+          description: Runs of slots as [first, last, group]. Each slot is in exactly one.
+          type: array
+          maxItems: 1024
+          items: {type: array, minItems: 3, maxItems: 3, items: {type: [integer, string]}}
+        move:
+          description: The move in which this group takes part.
+          type: object
+          required: [id, slots, from, to, phase]
+          properties:
+            id: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
+            slots: {type: array, minItems: 2, maxItems: 2, items: {type: integer}}
+            from: {type: string}
+            to: {type: string}
+            phase:
+              description: The target is `importing`; the source goes through the others.
+              enum: [copying, frozen, given, importing]
+            above: {type: integer, description: The target's revision is raised beyond this one.}
+          additionalProperties: false
       additionalProperties: false
     Checkpoint:
       type: object
@@ -2269,6 +2462,8 @@ components:
             - bad_framing
             - unsupported_header
             - digest_mismatch
+            - cross_slot
+            - needs_group
             - unauthorized
             - invalid_token
             - insufficient_scope
@@ -2281,6 +2476,7 @@ components:
             - no_backup_dir
             - lock_not_held
             - not_a_number
+            - wrong_move
             - history_gone
             - history_changed
             - length_required
@@ -2296,6 +2492,8 @@ components:
             - range_not_satisfiable
             - expectation_failed
             - unknown_host
+            - wrong_group
+            - precondition_required
             - header_too_large
             - internal
             - io_error
@@ -2306,6 +2504,7 @@ components:
             - too_many_connections
             - recovering
             - no_quorum
+            - slot_moving
             - draining
             - read_only
             - outcome_unknown
@@ -2314,6 +2513,12 @@ components:
         limit: {type: integer, description: With a 413 or 414 and some 400.}
         actual: {type: integer, description: What went over the limit.}
         allow: {type: string, description: With a 405; also the Allow field.}
+        slot: {type: integer, minimum: 0, maximum: 16383, description: 'Of a 421, if it is for a key.'}
+        group: {type: string, description: 'Of a 421: where to go. Of `needs_group`: this group.'}
+        urls:
+          description: Of a 421, the nodes of that group; healthy ones first.
+          type: array
+          items: {type: string}
         current_revision:
           type: integer
           description: With a 412 of a single key; 0 is an absent one.
@@ -2365,6 +2570,23 @@ components:
                 detail: 'If-Match: entity tags must be quoted, such as "42"'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: invalid_request
+            cross_slot:
+              value:
+                type: /errors/cross-slot
+                title: The keys belong to several slots
+                status: 400
+                detail: give the keys one tag, as in {user1}/name, or add group=NAME
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: cross_slot
+            needs_group:
+              value:
+                type: /errors/needs-group
+                title: The range spans several groups
+                status: 400
+                detail: use a prefix with a whole tag, or ask each group with group=NAME
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: needs_group
+                group: a
             invalid_key: &invalidKey
               value:
                 type: /errors/invalid-key
@@ -2506,6 +2728,59 @@ components:
                 detail: 'this response is only available as application/json, application/octet-stream'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
+    WrongMove:
+      description: The group's map has no move with this id, or a key is not part of it.
+      x-sharded: true
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            wrong_move: &wrongMove
+              value:
+                type: /errors/wrong-move
+                title: The request is not part of this group's move
+                status: 409
+                detail: the group's map has no move with this id
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: wrong_move
+    WrongGroup:
+      description: The slot, or `group`, is that of another group. Nothing was written.
+      x-sharded: true
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            wrong_group:
+              value:
+                type: /errors/wrong-group
+                title: The request is for another group
+                status: 421
+                detail: this is group a; send the request to group b
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: wrong_group
+                slot: 12182
+                group: b
+                urls: ['https://b1.example:7070']
+    ConditionRequired:
+      description: The request names no single map that it replaces.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            precondition_required:
+              value:
+                type: /errors/precondition-required
+                title: A condition is missing
+                status: 428
+                detail: 'send If-Match with the ETag of /cluster/slots, or for the first map If-None-Match: *'
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: precondition_required
     LockNotHeld:
       description: The key's lock is absent, or has another ID.
       headers:
@@ -2522,6 +2797,7 @@ components:
                 detail: the key is not locked with this ID; nothing was written
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: lock_not_held
+            wrong_move: *wrongMove
     OutsideValue:
       description: The range begins at or behind the end of the value.
       headers:
@@ -2555,6 +2831,7 @@ components:
                 detail: '/ops/0: the sum would overflow; nothing was applied'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
+            wrong_move: *wrongMove
     BackupConflict:
       description: There is a backup of this name, or no backup can be made at all.
       headers:
@@ -2596,7 +2873,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_such_path
     NotInCluster:
-      description: The server is a single node, or there is no such node, checkpoint or file.
+      description: The server is a single node, or there is no such node, map, checkpoint or file.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -2910,6 +3187,14 @@ components:
                 detail: the memory limit for request bodies is reached (bodies_in_flight_bytes)
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: busy
+            slot_moving: &slotMoving
+              value:
+                type: /errors/slot-moving
+                title: The slot is being moved
+                status: 503
+                detail: the move takes long; nothing was written
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: slot_moving
             out_of_memory: &outOfMemory
               value:
                 type: /errors/out-of-memory

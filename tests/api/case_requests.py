@@ -390,6 +390,8 @@ class Documented(RequestCase):
                         self.assertNotEqual(answer.status, status, answer)
                     elif status == 507 and operation.id in MAKE_ROOM:
                         pass
+                    elif operation.responses.get(status, {}).get("x-sharded"):
+                        pass  # OfCluster causes these
                     elif status in operation.responses:
                         self.assertEqual(answer.status, status, answer)
 
@@ -415,9 +417,9 @@ class OfCluster(RequestCase):
         node.start()
         operations = {operation.id: operation for operation in self.operations}
 
-        def ask(operation_id, status, **path):
+        def ask(operation_id, status, body=None, headers=(), **path):
             operation = operations[operation_id]
-            answer = node.request(operation.method, operation.path.format(**path))
+            answer = node.request(operation.method, operation.path.format(**path), body, headers)
             Checker(self, self.api, operation).check(answer)
             self.assertEqual(answer.status, status, answer)
             return answer
@@ -432,3 +434,22 @@ class OfCluster(RequestCase):
             self.assertEqual(len(answer.body), file["bytes"])
         ask("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
         ask("getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"])
+
+        ask("getSlots", 404)
+        slots = {"groups": {name: [{"url": "http://127.0.0.1:%d" % node.port}]
+                            for name in ("test", "other")}, "slots": [[0, 16383, "test"]]}
+        ask("putSlots", 428, slots)
+        ask("putSlots", 400, {}, [("If-None-Match", "*")])
+        tag = ask("putSlots", 200, slots, [("If-None-Match", "*")]).header("ETag")
+        ask("putSlots", 412, slots, [("If-None-Match", "*")])
+        self.assertEqual(ask("getSlots", 200).json(), slots)
+        ask("getSlots", 304, None, [("If-None-Match", tag)])
+        for operation in self.api.operations():
+            if 421 not in operation.responses:
+                continue
+            plain = self.generator.plain(operation)
+            for status, parameter in (421, ("group", "other")), (409, ("move", "none")):
+                request = plain._replace(query=plain.query + [parameter])
+                answer = self.send(operation, request, node)
+                Checker(self, self.api, operation).check(answer)
+                self.assertEqual(answer.status, status, (operation.id, answer))

@@ -120,6 +120,8 @@ class Generator:
     def valid(self, operation):
         yield self.plain(operation)
         for parameter in operation.parameters:
+            if parameter.get("x-sharded"):
+                continue
             schema = self.schema_of(parameter)
             texts = texts_of(schema) or [parameter.get("example")]
             if parameter.get("allowEmptyValue"):
@@ -140,7 +142,7 @@ class Generator:
 
     def bent_parameters(self, operation):
         for parameter in operation.parameters:
-            if parameter["name"] in NEVER_REFUSED:
+            if parameter["name"] in NEVER_REFUSED or parameter.get("x-sharded"):
                 continue
             schema = self.schema_of(parameter)
             for text in BENT_TEXTS:

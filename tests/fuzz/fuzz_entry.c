@@ -44,7 +44,7 @@ static void node_deinit(struct node *node)
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= 2)
+    if (which >= 3)
         return false;
     const uint64_t revisions[] = {0, 1};
     struct node node = {0};
@@ -58,6 +58,10 @@ bool fuzz_seed(unsigned which, struct buf *out)
     must_ok(varve_batch_put(batch, S("c"), S("3")));
     must_ok(which == 0 ? varve_batch_delete(batch, S("a"))
                        : varve_batch_delete_range(batch, S("a"), S("b")));
+    if (which == 2) {
+        varve_batch_clear(batch);
+        must_ok(varve_batch_relabel(batch, &(struct varve_relabel){S("label"), 1 << 20, true}));
+    }
     must_ok(varve_batch_encode(node.db, batch, &proposal));
 
     Record__Batch encoded = RECORD__BATCH__INIT, *batches[] = {&encoded, &encoded};
@@ -67,7 +71,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     entry.time_ms = varve_replica_clock_ms(node.db, &entry.lead_ms);
     entry.lead_ms -= 1000;
     entry.batches = batches;
-    entry.n_batches = 2 - which;
+    entry.n_batches = which == 0 ? 2 : 1;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
     out->size += record__entry__pack(&entry, out->data + out->size);
     varve_batch_free(batch);
@@ -92,7 +96,7 @@ static uint64_t node_run(const Record__Entry *entry, struct varve_applied *batch
     }
     must(varve_replica_position(node.db, &recovered, NULL));
     must(recovered.version == (status == VARVE_OK ? 2 : 1));
-    uint64_t result = recovered.running_hash;
+    uint64_t result = recovered.running_hash + varve_label_revision(node.db);
     must_ok(varve_iterator_new(node.db, NULL, &it));
     for (status = varve_iterator_seek_first(it); status == VARVE_OK;
          status = varve_iterator_next(it))

@@ -8,7 +8,7 @@ fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'res
   'fix_checksums.c', '../unit/format/small_files.c',
   include_directories: fuzz_inc, dependencies: fuzz_deps)
 foreach name : ['batch', 'block', 'current', 'live', 'manifest', 'sstable', 'wal', 'store', 'body',
-    'target', 'headers', 'settings', 'commands', 'etcd', 'entry', 'download']
+    'target', 'headers', 'settings', 'commands', 'etcd', 'entry', 'download', 'slot_map']
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
       link_with: fuzz_lib, include_directories: fuzz_inc,

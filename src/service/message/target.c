@@ -161,7 +161,8 @@ static enum varve_status parse_params(struct query *query, struct varve_slice ra
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
-    static const char *const names[] = {"ttl", "ttl_ms", "sync", "wait", "consistency", "ID", NULL};
+    static const char *const names[] = {"ttl", "ttl_ms", "sync", "wait", "consistency",
+                                        "ID",  "group",  "move", NULL};
     target->kind = TARGET_RAW;
     enum varve_status status = decode_key(target, "/raw/", ret_problem);
     if (status == VARVE_OK && method == METHOD_OTHER)

@@ -82,6 +82,8 @@ class Scopes(AccessCase):
         ("POST", "/admin/compact?wait=true", None, {"admin"}),
         ("POST", "/admin/discard-damaged", None, {"admin"}),
         ("GET", "/cluster", None, {"read"}),
+        ("GET", "/cluster/slots", None, {"read", "write", "admin"}),
+        ("PUT", "/admin/cluster/slots", None, {"admin"}),
         ("DELETE", "/admin/cluster/nodes/a", None, {"admin"}),
         ("POST", "/admin/cluster/checkpoint", None, {"admin"}),
         ("GET", "/admin/cluster/checkpoint/a/CURRENT", None, {"admin"}),
