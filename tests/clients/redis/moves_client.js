@@ -1,0 +1,39 @@
+// The part of ioredis and of node-redis in moves.py.
+const assert = require('assert');
+const readline = require('readline');
+
+const [port, count, name] = process.argv.slice(2);
+
+async function connect() {
+  if (name === 'ioredis') {
+    return new (require('ioredis').Cluster)([{host: '127.0.0.1', port: Number(port)}]);
+  }
+  const client = require('redis').createCluster({rootNodes: [{url: `redis://127.0.0.1:${port}`}]});
+  await client.connect();
+  return client;
+}
+
+async function main() {
+  const client = await connect();
+  const keys = Array.from({length: Number(count)}, (_, key) => `${name}:${key}`);
+  let number = 0;
+  for await (const _ of readline.createInterface({input: process.stdin})) {
+    number++;
+    await Promise.all(keys.map(async key => {
+      assert.strictEqual(await client.incr(key), number);
+      assert.strictEqual(await client.get(key), String(number));
+      // node-redis does not follow MOVED within a transaction.
+      if (name === 'ioredis') {
+        const replies = await client.multi().incr(`{${key}}a`).incr(`{${key}}b`).exec();
+        assert.deepStrictEqual(replies, [[null, number], [null, number]]);
+      }
+    }));
+    console.log('ok');
+  }
+  process.exit(0);
+}
+
+main().catch(error => {
+  console.error(name, error);
+  process.exit(1);
+});

@@ -1,0 +1,19 @@
+"""redis-py's part of moves.py."""
+
+import sys
+
+from redis.cluster import RedisCluster
+
+client = RedisCluster(host="127.0.0.1", port=int(sys.argv[1]), decode_responses=True)
+keys = ["py:%d" % key for key in range(int(sys.argv[2]))]
+for number, _ in enumerate(sys.stdin, 1):
+    for key in keys:
+        assert client.incr(key) == number
+    pipeline = client.pipeline()
+    for key in keys:
+        pipeline.get(key)
+    assert pipeline.execute() == [str(number)] * len(keys)
+    for key in keys[number % 4::4]:
+        assert client.mset({"{%s}a" % key: number, "{%s}b" % key: number})
+        assert client.mget(key, "{%s}a" % key, "{%s}b" % key) == [str(number)] * 3
+    print("ok", flush=True)
