@@ -75,27 +75,34 @@ static enum varve_status frames_take(struct wal_reader *reader, uint64_t positio
     return status == VARVE_END ? status_raise(VARVE_CORRUPT) : status;
 }
 
-static enum varve_status segment_read(struct core *core, const struct manifest_segment *segment,
-                                      struct log_place from, struct chunk *chunk)
+static enum varve_status segment_open(struct core *core, const struct manifest_segment *segment,
+                                      struct wal_reader *reader)
 {
     char path[FILENAME_BYTES_MAX];
-    struct wal_reader reader = {0};
 
+    if (reader->file != NULL && reader->segment_id == segment->id)
+        return VARVE_OK;
+    wal_reader_close(reader);
     enum varve_status status = filename_path(path, core->dir, FILE_WAL, segment->id);
-    if (status == VARVE_OK)
-        status = wal_reader_open(&reader, core->env, path, segment->id, segment->length, NULL);
+    return status == VARVE_OK
+               ? wal_reader_open(reader, core->env, path, segment->id, segment->length, NULL)
+               : status;
+}
+
+static enum varve_status segment_read(struct core *core, const struct manifest_segment *segment,
+                                      struct wal_reader *reader, struct log_place from,
+                                      struct chunk *chunk)
+{
+    enum varve_status status = segment_open(core, segment, reader);
     if (status != VARVE_OK)
         return status;
-    reader.file_bytes = segment->length; /* a writer may be busy behind that */
-    reader.readahead_bytes = CHUNK_BYTES;
-    if (from.segment_id == segment->id)
-        reader.offset = from.offset;
-    else if (from.revision > segment->before)
-        status = frame_bisect(&reader, from.revision + 1);
-    if (status == VARVE_OK)
-        status = frames_take(&reader, from.revision, chunk);
-    wal_reader_close(&reader);
-    return status;
+    reader->limit = reader->file_bytes = segment->length; /* a writer may be busy behind that */
+    reader->readahead_bytes = CHUNK_BYTES;
+    reader->next_sequence = 0;
+    reader->offset = from.segment_id == segment->id ? from.offset : WAL_HEADER_BLOCK_BYTES;
+    if (from.segment_id != segment->id && from.revision > segment->before)
+        status = frame_bisect(reader, from.revision + 1);
+    return status == VARVE_OK ? frames_take(reader, from.revision, chunk) : status;
 }
 
 /* Ends the history after a kept segment that is damaged or missing. */
@@ -116,7 +123,8 @@ static enum varve_status failure_resolve(struct wal_set *wal, uint64_t id, enum 
     return env_needed(status);
 }
 
-enum varve_status chunk_read(struct wal_set *wal, struct log_place from, struct chunk **ret_chunk)
+enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader, struct log_place from,
+                             struct chunk **ret_chunk)
 {
     struct manifest_segment segment = {0};
 
@@ -131,7 +139,7 @@ enum varve_status chunk_read(struct wal_set *wal, struct log_place from, struct 
     if (from.revision < segment.before)
         chunk->before = chunk->end.revision = segment.before;
     else
-        status = segment_read(wal->core, &segment, from, chunk);
+        status = segment_read(wal->core, &segment, reader, from, chunk);
     memory_budget_charge(&wal->core->memory, MEMORY_READS, (int64_t)chunk->batches.capacity);
     if (status != VARVE_OK) {
         chunk_free(wal->core, chunk);

@@ -1,6 +1,6 @@
 /*
- * engine/changes/chunk.h: reads consecutive commits from the log into memory. A read holds no lock,
- * and no file is open between two reads. Thread safe.
+ * engine/changes/chunk.h: reads consecutive commits from the log into memory. A read holds no lock.
+ * Thread safe.
  */
 #ifndef ENGINE_CHANGES_CHUNK_H
 #define ENGINE_CHANGES_CHUNK_H
@@ -11,6 +11,7 @@
 #include "base/buf.h"
 
 struct core;
+struct wal_reader;
 struct wal_set;
 
 /* A chunk has whole frames of up to this size together, or one larger frame. */
@@ -38,9 +39,10 @@ struct chunk {
 /* Reads the chunk with the first commit after `from`. It may begin earlier. The caller frees it
  * with chunk_free. VARVE_END: there is no such commit. VARVE_HISTORY_GONE: it is not kept any more,
  * or its kept segment is damaged and has now been dropped. VARVE_CORRUPT (a live segment),
- * VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. */
-MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct log_place from,
-                                        struct chunk **ret_chunk);
+ * VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. `reader` begins zeroed and keeps the segment open for
+ * the next call; close it with wal_reader_close, also after a failure. */
+MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader,
+                                        struct log_place from, struct chunk **ret_chunk);
 void chunk_free(struct core *core, struct chunk *chunk);
 
 static inline bool chunk_continues(const struct chunk *chunk, uint64_t position)
