@@ -92,6 +92,20 @@ class Histories(unittest.TestCase):
                 self.save_logs(os.environ["MACHINES_LOGS"])
 
 
+class Disks(unittest.TestCase):
+    def test_a_power_cut_drops_what_was_not_synced(self):
+        site = Site()
+        self.addCleanup(site.close)
+        disk = site.disk("disk", 16 << 20)
+        with open(disk.path + "/file", "wb", buffering=0) as file:
+            file.write(b"old")
+            os.fsync(file.fileno())
+            os.pwrite(file.fileno(), b"new", 0)
+        disk.lose_power()
+        with open(disk.path + "/file", "rb") as file:
+            self.assertEqual(file.read(), b"old" if site.has_disks else b"new")
+
+
 class Counters(unittest.TestCase):
     def test_wrong_counts_are_caught(self):
         first, lost = Count(0, 1, True, 1), Count(2, 3, True, None)

@@ -140,6 +140,7 @@ class Member:
         self.joins = False  # it replaces a member
 
     def start(self):
+        self.machine.site.expect_open()
         members = ",".join("%s=%s" % (machine.name, machine.member.peer_url)
                            for machine in self.machine.group.machines if machine.member)
         with open(self.log_path, "ab") as log:
@@ -192,7 +193,7 @@ class Node(Daemon):
 
     def __init__(self, machine):
         super().__init__()
-        self.host, self.launcher = machine.address, machine.launcher
+        self.site, self.host, self.launcher = machine.site, machine.address, machine.launcher
         self.url, self.resp_url = machine.free_url(), machine.free_url()
         self.port, self.resp_port = (int(url.split(":")[2]) for url in (self.url, self.resp_url))
         self.disk = machine.site.disk(machine.name + "-varve", STORE_DISK_BYTES)
@@ -204,6 +205,7 @@ class Node(Daemon):
         self.starts = 0
 
     def start(self, wait=True, streams=True):
+        self.site.expect_open()
         self.starts += 1
         self.env = {"VARVE_" + name.upper(): str(value) for name, value in self.settings.items()}
         self.env |= self.switches.env() if os.environ.get("FAULTS") else {}
@@ -302,7 +304,7 @@ class Site:
         if self.etcd is None:
             raise unittest.SkipTest("etcd is not installed")
         self.groups, self.hosts, self.ports = [], [], set()
-        self.undo = contextlib.ExitStack()
+        self.undo, self.is_closed = contextlib.ExitStack(), False
         self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))
         self.has_links = isolates and self._attempt(self._become_router)
         self.has_disks = isolates and self._attempt(self._prepare_disks)
@@ -362,7 +364,13 @@ class Site:
         finally:
             change("del")
 
+    def expect_open(self):
+        """Keeps a thread that outlives a failed test from starting a program."""
+        if self.is_closed:
+            raise AssertionError("the site is closed")
+
     def close(self):
+        self.is_closed = True
         for machine in (machine for group in self.groups for machine in group.machines):
             machine.node.remove()
             if machine.member:

@@ -18,11 +18,12 @@ import time
 from harness import SANITIZER_REPORTS
 from history import RAW
 from machines import cut_power, until
+from nemesis import ALWAYS
 from workload import served
 
 AT_ONCE = 3
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
-EXIT_DAMAGED = 4
+EXIT_FAILURE, EXIT_DAMAGED = 1, 4
 SLOW_SYNC_S = 0.1  # as in faults.c
 EVERYTHING = "node etcd disk"
 
@@ -31,7 +32,7 @@ KINDS = {
     "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
     "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
     "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
-    "set_clock": (4, "clock"), "power_cut": (5, EVERYTHING),
+    "failing_disk": (3, "node disk"), "set_clock": (4, "clock"), "power_cut": (5, EVERYTHING),
     "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
     "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
     "kill_during_fetch": (2, "node disk copies"),
@@ -123,12 +124,16 @@ class Mishaps:
     def _are_ready(machines):
         return all(machine.node.state() == "ready" for machine in machines)
 
-    @staticmethod
-    def _expect_running(*programs):
+    def _expect_running(self, *programs):
+        """A node may fail to start on a full disk. Then it is started again, as systemd would."""
         for program in programs:
-            if program.process.poll() is not None:
-                raise AssertionError("%s has ended with %d"
-                                     % (program.log_path, program.process.returncode))
+            status = program.process.poll()
+            if status == EXIT_FAILURE and program in self.group.nodes and \
+                    "no space left" in program.log().splitlines()[-1]:
+                self._note("restart after a full disk: " + program.log_path)
+                program.start(wait=False)
+            elif status is not None:
+                raise AssertionError("%s has ended with %d" % (program.log_path, status))
 
     def _wait_ready(self, machine):
         self._until(lambda: self._expect_running(machine.node) or self._are_ready([machine]),
@@ -235,6 +240,21 @@ class Mishaps:
             time.sleep(0.1)
         machine.node.free_disk()
 
+    def failing_disk(self, machine):
+        """The node may end, but its store must be sound afterwards, also after a power cut."""
+        node = machine.node
+        self._expect_running(node)
+        switch = self.random.choice(("sync_fails", "write_fails", "read_fails", "open_fails"))
+        node.switches.set(switch, self.random.choice((100000, ALWAYS)))
+        self._last()
+        if node.process.poll() not in (None, EXIT_FAILURE, EXIT_DAMAGED):
+            self._expect_running(node)
+        node.kill()
+        node.switches.set(switch, 0)
+        if self.random.random() < 0.5:
+            node.disk.lose_power()
+        node.start(wait=False)
+
     def _cut_power(self, machines):
         """A machine without power closes no connection."""
         self._expect_running(*(program for machine in machines for program in machine.programs))
@@ -284,7 +304,7 @@ class Mishaps:
     def _interrupt_fetch(self, machine, interrupt):
         node = machine.node
         self._wait_for_copies()
-        node.switches.set("sync_slow", 1000000)
+        node.switches.set("sync_slow", ALWAYS)
         self._start_empty(machine)
         self._until(lambda: glob.glob(node.data_dir + "/0*"), "a file is fetched")
         files = glob.glob(self._others(machine)[0].node.data_dir + "/0*")

@@ -27,9 +27,10 @@ PAUSE_S = 0.08  # on average
 COUNTERS = 2
 LASTING_S = 5 * 365 * 86400  # a time to live that no setting of clocks uses up
 BALLAST_KEYS = 60
-REFUSALS = history.REFUSALS | {"no_quorum", "no_space", "corruption"}
+REFUSALS = history.REFUSALS | history.FAULT_REFUSALS | {"no_quorum"}
 RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damaged data",
-                 "ERR the store is closed")
+                 "ERR the store is closed", "ERR the command was cancelled", "ERR input/output",
+                 "ERR out of file descriptors")
 RESP_UNKNOWN = "ERR the write may or may not have happened"
 
 # `value` is None if the outcome is unknown.
@@ -250,9 +251,8 @@ def check_counter(counts):
     """Raises Violation unless some order of these increments and reads explains their values."""
     known = [count for count in counts if count.value is not None]
     made = sorted(count.value for count in known if count.adds)
-    begun = {count.value: count.begin for count in known if count.adds}
     unknown = sorted(count.begin for count in counts if count.value is None)
-    if len(begun) < len(made):
+    if len(set(made)) < len(made):
         raise Violation("two increments have the same result: %s" % made)
     for count in known:
         for other in known:
