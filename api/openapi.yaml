@@ -1451,6 +1451,130 @@ paths:
         '500': {$ref: '#/components/responses/Failed'}
         '503': {$ref: '#/components/responses/BackupUnavailable'}
         '507': {$ref: '#/components/responses/NoSpace'}
+  /admin/backups:
+    get:
+      tags: [admin]
+      operationId: listBackups
+      summary: List the backups of this server
+      description: In the order of their names. Each node of a cluster has its own.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The complete backups in `backup_dir`.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Backups'}
+              example:
+                backups:
+                  - {name: monday, created_at: 1767225600, revision: 4711, files: 12, bytes: 83886080}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/BackupConflict'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/backups/{name}:
+    parameters:
+      - &nameOfBackup
+        name: name
+        in: path
+        required: true
+        description: Of the backup.
+        schema: {type: string}
+        example: monday
+    get:
+      tags: [admin]
+      operationId: getBackup
+      summary: List the files of a backup
+      description: |
+        A directory with these files is a copy of the backup; `varve backup get` makes one. So a token
+        with the scope `admin` can read all data.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: Its name as `id`, its directory on the server, and its files.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Checkpoint'}
+              example:
+                id: monday
+                path: /var/lib/varve-backups/monday
+                files: [{name: 000012.sst, bytes: 4711, crc32c: 169552957}]
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoBackup'}
+        '409': {$ref: '#/components/responses/BackupConflict'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    delete:
+      tags: [admin]
+      operationId: deleteBackup
+      summary: Remove a backup
+      description: A backup whose list of files cannot be read has to be removed by hand.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '204':
+          description: It is gone.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoBackup'}
+        '409': {$ref: '#/components/responses/BackupConflict'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/backups/{name}/{file}:
+    get:
+      tags: [admin]
+      operationId: getBackupFile
+      summary: Read a file of a backup
+      description: If reading fails midway, the connection is closed without the last chunk.
+      parameters:
+        - *nameOfBackup
+        - name: file
+          in: path
+          required: true
+          description: A name from its list.
+          schema: {type: string}
+          example: CURRENT
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: Its bytes.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/octet-stream:
+              schema: {type: string, contentMediaType: application/octet-stream}
+              example: bytes
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoBackup'}
+        '409': {$ref: '#/components/responses/BackupConflict'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /cluster:
     get:
       tags: [cluster]
@@ -2210,6 +2334,7 @@ components:
       required: [id, files]
       properties:
         id: {type: string}
+        path: {type: string, description: Only of a backup.}
         files:
           type: array
           items:
@@ -2233,7 +2358,7 @@ components:
       properties:
         name: &backupName
           type: string
-          pattern: '^(?!\.)(?!.*\.partial$)[A-Za-z0-9._-]{1,64}$'
+          pattern: '^(?!\.)(?!.*\.partial$)(?!(ls|get|rm)$)[A-Za-z0-9._:+-]{1,64}$'
         salvage:
           type: boolean
           default: false
@@ -2257,6 +2382,22 @@ components:
           minimum: 1
           description: With `salvage`, if there are any. Reads of their damaged parts fail after a restore.
       additionalProperties: false
+    Backups:
+      type: object
+      required: [backups]
+      properties:
+        backups:
+          type: array
+          items:
+            type: object
+            required: [name]
+            properties:
+              name: {type: string}
+              created_at: {type: integer, description: Unix seconds.}
+              revision: {type: integer}
+              files: {type: integer}
+              bytes: {type: integer}
+              unreadable: {const: true, description: In place of the figures; the log says why.}
     Losses:
       type: object
       required: [discarded, losses]
@@ -2832,8 +2973,17 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
             wrong_move: *wrongMove
+    NoBackup:
+      description: There is no such backup, or no such file in it.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            not_found: *notFound
     BackupConflict:
-      description: There is a backup of this name, or no backup can be made at all.
+      description: The name or the backup is in use, or the server has no folder for backups.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:

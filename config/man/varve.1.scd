@@ -157,11 +157,20 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Move slots until all groups have even shares, and those of *--empty* have none. It first finishes
 	or aborts every move that it finds, so it can be run again after a failure.
 
-*flush*, *compact* [*--start* _KEY_] [*--end* _KEY_], *backup* _NAME_ [*--salvage*]
-	Do so, and end when it is done. _NAME_ is a directory in the server's folder for backups. Without
-	a server it is a path. The backup of a damaged store fails; *--salvage* copies damaged tables
-	as far as they can be read, and prints their number on standard error. It begins again for each
-	damaged table that the store did not know of.
+*flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
+	Do so, and end when it is done.
+
+*backup* [_NAME_] [*--salvage*]
+	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
+	default it is the time in UTC. Without a server it is a path. The backup of a damaged store fails;
+	*--salvage* copies damaged tables as far as they can be read, and prints their number on standard
+	error. It begins again for each damaged table that the store did not know of.
+
+*backup ls*, *backup get* _NAME_ _DIR_, *backup rm* _NAME_
+	List the server's backups with time, revision and bytes; download one; remove one. _DIR_ is new or
+	empty, and becomes a backup that *varve-tool* restores. Each file is compared with its checksum.
+	After an interruption the same command keeps the files that are whole. Each node of a cluster has
+	its own backups, so give *--url* only one.
 
 *discard-damaged* [*--accept-data-loss*]
 	Give up what cannot be read in damaged tables, so that scans and backups work again. Prints each

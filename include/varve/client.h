@@ -293,7 +293,8 @@ struct varve_client_backup {
     uint64_t tables_damaged; /* 0, except after varve_client_backup_salvage */
 };
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
- * [A-Za-z0-9._-] and does not begin with a dot. VARVE_EXISTS: the name is taken. */
+ * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get or rm. VARVE_EXISTS: the name is
+ * taken. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name,
                     struct varve_client_backup *ret_backup);

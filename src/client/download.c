@@ -8,10 +8,11 @@
 #include "base/crc32c.h"
 #include "os/env.h"
 
-#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-:+"
 
 /* Writing back begins after each piece of this size, so that the final sync is short. */
 #define WRITE_BACK_BYTES ((uint64_t)4 << 20)
+#define COMPARED_BYTES (64u << 10) /* at a time */
 
 void download_list_deinit(struct download_list *list)
 {
@@ -19,12 +20,17 @@ void download_list_deinit(struct download_list *list)
     *list = (struct download_list){0};
 }
 
+bool download_name_is_plain(const char *name)
+{
+    const size_t size = strspn(name, NAME_CHARACTERS);
+    return size > 0 && size < DOWNLOAD_NAME_BYTES && name[size] == '\0' && name[0] != '.';
+}
+
 static bool name_take(const char *text, char ret_name[DOWNLOAD_NAME_BYTES])
 {
-    const size_t size = strspn(text, NAME_CHARACTERS);
-    if (size == 0 || size >= DOWNLOAD_NAME_BYTES || text[size] != '\0' || text[0] == '.')
+    if (!download_name_is_plain(text))
         return false;
-    memcpy(ret_name, text, size + 1);
+    memcpy(ret_name, text, strlen(text) + 1);
     return true;
 }
 
@@ -137,6 +143,8 @@ static enum varve_status file_part(void *context, struct varve_slice part)
     }
     if (to->download->bytes != NULL)
         *to->download->bytes += part.size;
+    if (to->download->progress != NULL)
+        to->download->progress(to->download->context, to->offset);
     return to->disk_status;
 }
 
@@ -163,9 +171,16 @@ static enum varve_status file_receive(const struct download_list *list,
     return status;
 }
 
-enum varve_status download_file(const struct download *download, const struct download_list *list,
-                                const struct download_file *file, const char *path)
+static enum varve_status file_fetch(const struct download *download,
+                                    const struct download_list *list,
+                                    const struct download_file *file, const char *path)
 {
+    uint64_t free_bytes = 0, total_bytes = 0;
+    if (env_space(env_posix(), download->dir, &free_bytes, &total_bytes) == VARVE_OK &&
+        free_bytes < file->bytes)
+        return request_fail(download->client, VARVE_NO_SPACE,
+                            "cannot write %s: the disk is too full", path);
+
     struct receiver to = {.download = download, .max_bytes = file->bytes};
     enum varve_status status = to.disk_status = env_open(
         env_posix(), path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &to.file);
@@ -183,4 +198,44 @@ enum varve_status download_file(const struct download *download, const struct do
     if (is_made && status != VARVE_OK)
         (void)!env_remove(env_posix(), path); /* if it stays, its checksum gives it away */
     return status;
+}
+
+/* Succeeds if `path` is the listed file, and is synced. VARVE_NOT_FOUND: there is none. */
+static enum varve_status file_compare(const struct download *download,
+                                      const struct download_file *file, const char *path)
+{
+    uint8_t piece[COMPARED_BYTES];
+    struct env_file *here = NULL;
+    uint64_t offset = 0;
+    uint32_t crc = 0;
+    enum varve_status status = env_open(env_posix(), path, ENV_OPEN_READ, &here);
+    if (status != VARVE_OK)
+        return status;
+    for (size_t size = 1; status == VARVE_OK && size > 0 && offset <= file->bytes; offset += size) {
+        size = 0;
+        status = download->stops != NULL && atomic_load(download->stops)
+                     ? VARVE_CLOSED
+                     : env_file_read(here, offset, piece, sizeof piece, &size);
+        crc = crc32c_extend(crc, piece, size);
+        if (download->progress != NULL)
+            download->progress(download->context, offset);
+    }
+    if (status == VARVE_OK)
+        status = offset == file->bytes && crc == file->crc ? env_file_sync(here) : VARVE_CORRUPT;
+    (void)env_file_close(here); /* nothing was written */
+    return status;
+}
+
+enum varve_status download_file(const struct download *download, const struct download_list *list,
+                                const struct download_file *file, const char *path)
+{
+    enum varve_status status = file_compare(download, file, path);
+    if (status == VARVE_OK)
+        return status;
+    if (status != VARVE_CLOSED)
+        status = env_remove(env_posix(), path);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        return file_fetch(download, list, file, path);
+    return request_fail(download->client, status, "cannot replace %s: %s", path,
+                        status_reason(status));
 }

@@ -7,10 +7,12 @@
 
 #include "client/request.h"
 
-#define DOWNLOAD_NAME_BYTES 40u /* with the NUL */
+#define DOWNLOAD_NAME_BYTES 65u /* with the NUL */
 #define DOWNLOAD_LIST_BYTES_MAX ((size_t)8 << 20)
 
-/* Names and ids consist of letters, digits, '.', '_' and '-', and do not begin with a '.'. */
+/* Names and ids consist of letters, digits and . _ - : +, and do not begin with a dot. */
+bool download_name_is_plain(const char *name);
+
 struct download_file {
     char name[DOWNLOAD_NAME_BYTES];
     uint64_t bytes;
@@ -34,16 +36,21 @@ const struct download_file *download_list_find(const struct download_list *list,
 struct download {
     struct varve_client *client;
     const char *route;        /* a file is at ROUTE/ID/NAME */
+    const char *dir;          /* the directory that receives the files */
     const atomic_bool *stops; /* ends a call within a second, with VARVE_CLOSED; may be NULL */
     _Atomic uint64_t *bytes;  /* counts what has been received; may be NULL */
+    /* Called as a file is received or compared, with its bytes so far; may be NULL. */
+    void (*progress)(void *context, uint64_t bytes);
+    void *context;
 };
 
 /* Asks `route` for a list. The server has `wait_ms` to begin its response. */
 MUST_CHECK enum varve_status download_list(const struct download *download, const char *method,
                                            uint32_t wait_ms, struct download_list *ret_list);
 
-/* Writes a file of the list to the new file `path`, and syncs it, but not its directory. After a
- * failure there is no file. VARVE_CORRUPT: it has another size or checksum. */
+/* Makes `path` a synced copy of a file of the list; the caller syncs the directory. A file that is
+ * there stays if it has the listed size and checksum, and is removed otherwise, never written into.
+ * A failed download leaves no file. VARVE_CORRUPT: the server sends other bytes. */
 MUST_CHECK enum varve_status download_file(const struct download *download,
                                            const struct download_list *list,
                                            const struct download_file *file, const char *path);

@@ -1,14 +1,12 @@
 /* A slot is claimed under the lock, and filled or emptied without it. */
 #include "cluster/checkpoints.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 
 #include "base/slice.h"
+#include "cluster/served_files.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
-#include "json/json_writer.h"
 
 #define FOLDER "checkpoints"
 
@@ -134,27 +132,13 @@ static struct checkpoint_slot *slot_claim(struct checkpoints *checkpoints, uint6
 
 static enum varve_status slot_describe(const struct checkpoint_slot *slot, struct buf *out)
 {
-    char path[FILENAME_BYTES_MAX] = "";
     struct json_writer json;
-    enum varve_status status = VARVE_OK;
-
     json_writer_init(&json, out);
     json_write_object_begin(&json);
     json_member_text(&json, "id", slot->id);
-    json_write_name(&json, "files");
-    json_write_array_begin(&json);
-    for (size_t i = 0; status == VARVE_OK && i < slot->list.count; i++) {
-        const struct backup_file *file = &slot->list.files[i];
-        status = filename_path(path, "", file->kind, file->id);
-        json_write_object_begin(&json);
-        json_member_text(&json, "name", path + 1);
-        json_member_uint(&json, "bytes", file->bytes);
-        json_member_uint(&json, "crc32c", file->crc);
-        json_write_object_end(&json);
-    }
-    json_write_array_end(&json);
+    served_files_describe(&json, &slot->list, (struct varve_slice){0});
     json_write_object_end(&json);
-    return status == VARVE_OK ? json_writer_status(&json) : status;
+    return json_writer_status(&json);
 }
 
 static enum varve_status slot_fill(const char *data_dir, struct checkpoint_slot *slot,
@@ -205,45 +189,23 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
 
 /* Sending */
 
-/* Writes the path of the slot's file, if it lists one of that kind and id. */
-static enum varve_status file_find_locked(const char *data_dir, const struct checkpoint_slot *slot,
-                                          struct backup_file *file,
-                                          char ret_path[FILENAME_BYTES_MAX])
-{
-    char dir[FILENAME_BYTES_MAX];
-    for (size_t i = 0; i < slot->list.count; i++) {
-        if (slot->list.files[i].kind != file->kind || slot->list.files[i].id != file->id)
-            continue;
-        *file = slot->list.files[i];
-        enum varve_status status = path_make(dir, data_dir, slot->id);
-        return status == VARVE_OK ? filename_path(ret_path, dir, file->kind, file->id) : status;
-    }
-    return VARVE_NOT_FOUND;
-}
-
 enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct varve_slice id,
                                         struct varve_slice name, int *ret_fd, uint64_t *ret_bytes)
 {
-    char text[32] = "", path[FILENAME_BYTES_MAX];
-    struct backup_file file = {0};
+    char dir[FILENAME_BYTES_MAX];
     enum varve_status status = VARVE_NOT_FOUND;
 
-    if (name.size < sizeof text)
-        slice_copy((uint8_t *)text, name);
-    if (strlen(text) != name.size || !filename_parse(text, &file.kind, &file.id))
-        return VARVE_NOT_FOUND;
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
         struct checkpoint_slot *slot = &checkpoints->mu.slots[i];
-        if (slot->is_ready && slice_is(id, slot->id)) {
+        const struct backup_file *file =
+            slot->is_ready && slice_is(id, slot->id) ? served_files_find(&slot->list, name) : NULL;
+        if (file != NULL) {
             slot->used_ms = now_ms();
-            status = file_find_locked(checkpoints->data_dir, slot, &file, path);
+            *ret_bytes = file->bytes;
+            status = path_make(dir, checkpoints->data_dir, slot->id);
         }
     }
     mutex_unlock(&checkpoints->mu.lock);
-    if (status != VARVE_OK)
-        return status;
-    *ret_fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
-    *ret_bytes = file.bytes;
-    return *ret_fd >= 0 ? VARVE_OK : status_of_errno(errno);
+    return status == VARVE_OK ? served_files_open(dir, name, ret_fd) : status;
 }

@@ -14,7 +14,6 @@
 #include "base/minmax.h"
 #include "client/download.h"
 #include "cluster/checkpoints.h"
-#include "engine/core/file_copy.h"
 #include "engine/recovery/replay.h"
 
 #define ROUTE "/admin/cluster/checkpoint"
@@ -84,7 +83,8 @@ static enum varve_status checkpoint_ask(struct job *job)
     options.ca_file = fetch->ca_file[0] != '\0' ? fetch->ca_file : NULL;
     options.token_file = fetch->token_file[0] != '\0' ? fetch->token_file : NULL;
     options.retry = false;
-    job->download = (struct download){.route = ROUTE, .stops = fetch->stops, .bytes = fetch->bytes};
+    job->download = (struct download){
+        .route = ROUTE, .dir = fetch->data_dir, .stops = fetch->stops, .bytes = fetch->bytes};
     enum varve_status status = varve_client_open(&options, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
@@ -193,34 +193,10 @@ static enum varve_status stale_remove(void *context, const char *name)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-static enum varve_status stop_check(void *context, uint64_t bytes)
-{
-    const struct job *job = context;
-    return atomic_load(job->fetch->stops) ? VARVE_CLOSED : VARVE_OK;
-}
-
 static enum varve_status file_fetch(struct job *job, const struct download_file *file,
                                     const char *path)
 {
-    uint64_t free_bytes = 0, total_bytes = 0;
-    if (env_space(job->dir.env, job->dir.path, &free_bytes, &total_bytes) == VARVE_OK &&
-        free_bytes < file->bytes)
-        return disk_failed(job->error, status_raise(VARVE_NO_SPACE), path);
     return request_failed(job, download_file(&job->download, &job->list, file, path));
-}
-
-/* Keeps a file that was here before if it is the listed one, and otherwise fetches it. */
-static enum varve_status file_compare(struct job *job, const struct download_file *file,
-                                      const char *path)
-{
-    const struct file_watch watch = {.piece = stop_check, .context = job};
-    uint32_t crc = 0;
-    enum varve_status status = file_checksum(job->dir.env, path, file->bytes, &watch, &crc);
-    if (status == VARVE_OK && crc == file->crc)
-        return disk_failed(job->error, recovery_file_sync(job->dir.env, path), path);
-    if (status != VARVE_CLOSED)
-        status = env_remove(job->dir.env, path);
-    return status == VARVE_OK ? file_fetch(job, file, path) : disk_failed(job->error, status, path);
 }
 
 static enum varve_status files_fetch(struct job *job)
@@ -240,7 +216,7 @@ static enum varve_status files_fetch(struct job *job)
     }
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++)
         if (was_here[i] && (status = path_of(job, job->list.files[i].name, path)) == VARVE_OK)
-            status = file_compare(job, &job->list.files[i], path);
+            status = file_fetch(job, &job->list.files[i], path);
     free(was_here);
     return status;
 }

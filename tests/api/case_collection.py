@@ -72,6 +72,8 @@ class Collection(unittest.TestCase):
                 path = "/kv/{key}"
             path = re.sub(r"^/raw/.+", "/raw/{key}", path)
             path = re.sub(r"^/ui/.+", "/ui/{file}", path)
+            path = re.sub(r"/backups/[^/]+", "/backups/{name}", path)
+            path = path.replace("{name}/CURRENT", "{name}/{file}")
             path = re.sub(r"/nodes/.+", "/nodes/{name}", path)
             path = re.sub(r"/checkpoint/.+", "/checkpoint/{id}/{file}", path)
             return method, path

@@ -27,6 +27,9 @@ NOT_PROVOKED = {
     ("flush", 500): "takes a disk that fails; tests/engine has such disks",
     ("followChanges", 500): "takes a log that cannot be read; tests/engine has such logs",
     ("discardDamaged", 500): "takes damage that is found meanwhile; tests/engine has such damage",
+    ("listBackups", 500): "takes a folder that is gone; case_backups.py has one",
+    **{(name, 500): "takes a damaged backup; case_backups.py has one"
+       for name in ("getBackup", "deleteBackup", "getBackupFile")},
 }
 
 # On a full disk these operations succeed while the store has space in its reserve or can free some.
@@ -123,6 +126,8 @@ class RequestCase(Case):
             return answer
 
     def send(self, operation, request, daemon=None, headers=()):
+        if operation.path.startswith("/admin/backups/") and daemon is None:
+            self.request("POST", "/admin/backup", {"name": "monday"})
         if operation.id == "followChanges":
             return self.follow(daemon or self.daemon, request.target(operation.path),
                                [*request.all_headers(), *headers])
@@ -280,7 +285,8 @@ class Documented(RequestCase):
         return self.send(operation, self.plain(operation), self.world(worlds.guarded))
 
     def forbidden(self, operation):
-        who = worlds.READER if operation.method in ("PUT", "POST", "DELETE") else worlds.OPERATOR
+        reads = operation.method in ("GET", "HEAD") and not operation.path.startswith("/admin/")
+        who = worlds.OPERATOR if reads else worlds.READER
         return self.send(operation, self.plain(operation), self.world(worlds.guarded), who)
 
     def not_found(self, operation):
@@ -296,6 +302,9 @@ class Documented(RequestCase):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))
 
     def conflict(self, operation):
+        if operation.path.startswith("/admin/backups"):  # this server has no folder for them
+            return self.send(operation, self.plain(operation), self.world(worlds.guarded),
+                             worlds.OPERATOR)
         self.success(operation)
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "add", "key": worlds.KEYS[0]}]}

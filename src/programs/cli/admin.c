@@ -1,9 +1,8 @@
-/* The commands for the whole store: health, stats, flush, compact, backup, version, top, serve. */
+/* The commands for the whole store: health, stats, flush, compact, version, top, serve. */
 #include <errno.h>
 #include <jansson.h>
 #include <limits.h>
 #include <poll.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
 #include <termios.h>
@@ -14,17 +13,13 @@
 #include "base/escape.h"
 #include "os/env.h"
 #include "os/sync.h"
-#include "os/thread_pool.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 
 #define NAME_BYTES 256u
-#define WATCH_US 100000u
-#define QUARANTINE_POLLS 300u /* maximum number of polls, one every WATCH_US */
 
-/* Returns the number at a path such as "disk.free_bytes"; 0 if there is none. */
-static double stats_number(json_t *at, const char *path)
+double cli_stats_number(json_t *at, const char *path)
 {
     char names[64], *rest = names;
     snprintf(names, sizeof names, "%s", path);
@@ -204,138 +199,6 @@ const struct command command_discard = {
     .run = discard,
 };
 
-struct backup {
-    struct thread_job job;
-    struct store *store;
-    const char *name;
-    bool salvages;
-    struct varve_client_backup info;
-    enum varve_status status;
-    atomic_bool is_done;
-};
-
-static void run_backup(struct thread_job *job)
-{
-    struct backup *backup = (struct backup *)(void *)job;
-    backup->status =
-        backup->store->ops->backup(backup->store, backup->name, backup->salvages, &backup->info);
-    atomic_store(&backup->is_done, true);
-}
-
-/* Shows the progress of the backup, through a second connection. */
-static void watch_backup(struct backup *backup, struct store *store)
-{
-    struct progress progress;
-    double before = -1;
-    progress_begin(&progress, "bytes copied and checked", false, 0);
-    while (!atomic_load(&backup->is_done)) {
-        struct varve_slice text = {0};
-        sleep_us(WATCH_US);
-        if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
-            continue; /* the backup itself will report the error */
-        json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
-        double bytes = stats_number(stats, "disk.backup_bytes");
-        json_decref(stats);
-        before = before < 0 ? bytes : before;
-        progress_set(&progress, (uint64_t)(bytes - before));
-    }
-    progress_end(&progress);
-}
-
-static enum varve_status make_backup(struct backup *backup)
-{
-    const struct thread_pool_options options = {.name = "backup", .high_priority_workers = 1};
-    struct thread_pool *pool = NULL;
-    struct store *watched = NULL;
-    if (!progress_is_wanted(false) || thread_pool_new(&options, &pool) != VARVE_OK) {
-        run_backup(&backup->job);
-        return backup->status;
-    }
-    enum varve_status status = backup->store->ops->share(backup->store, &watched);
-    thread_pool_submit(pool, &backup->job);
-    if (status == VARVE_OK)
-        watch_backup(backup, watched);
-    thread_pool_free(pool); /* waits for the backup */
-    if (watched != NULL)
-        (void)watched->ops->close(watched); /* closes only this connection; the store stays open */
-    return backup->status;
-}
-
-/* Returns the number of tables in quarantine, or -1 if the statistics cannot be read. */
-static double count_damaged(struct store *store)
-{
-    struct varve_slice text = {0};
-    if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
-        return -1;
-    json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
-    double count = stats_number(stats, "disk.tables_damaged");
-    json_decref(stats);
-    return count;
-}
-
-static bool wait_for_quarantine(struct store *store, double before)
-{
-    for (unsigned i = 0; before >= 0 && i < QUARANTINE_POLLS; i++) {
-        double count = count_damaged(store);
-        if (count != before)
-            return count > before;
-        sleep_us(WATCH_US);
-    }
-    return false;
-}
-
-/* A backup that finds new damage fails, and the store then quarantines the table. So the backup is
- * retried while the number of quarantined tables grows. Polling uses a second connection, so that
- * it does not overwrite the backup's error details. */
-static enum varve_status salvage(struct backup *backup)
-{
-    struct store *watched = NULL;
-    enum varve_status status = backup->store->ops->share(backup->store, &watched);
-    if (status != VARVE_OK)
-        return status;
-    double before = 0;
-    do {
-        before = count_damaged(watched);
-        atomic_store(&backup->is_done, false);
-        status = make_backup(backup);
-    } while (status == VARVE_CORRUPT && wait_for_quarantine(watched, before));
-    (void)watched->ops->close(watched); /* closes only this connection */
-    return status;
-}
-
-static enum cli_exit backup(struct cli *cli, int count, char **operands)
-{
-    struct backup made = {.job = {.run = run_backup},
-                          .store = cli->store,
-                          .name = operands[0],
-                          .salvages = GIVEN(cli, salvage)};
-    enum varve_status status = made.salvages ? salvage(&made) : make_backup(&made);
-    if (status != VARVE_OK)
-        return cli_fail_store(cli, status, NULL);
-    const struct varve_client_backup info = made.info;
-    if (info.tables_damaged > 0)
-        (void)cli_fail(CLI_OK, "damaged tables in the backup: %" PRIu64, info.tables_damaged);
-    uint64_t revision = info.revision, files = info.files, bytes = info.bytes;
-    status = GIVEN(cli, json)
-                 ? output_format("{\"revision\":%" PRIu64 ",\"files\":%" PRIu64
-                                 ",\"bytes\":%" PRIu64 "}\n",
-                                 revision, files, bytes)
-                 : output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes\n",
-                                 revision, files, bytes);
-    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
-}
-
-const struct command command_backup = {
-    .name = "backup",
-    .operands = "NAME",
-    .summary = "create a backup in the server's backup_dir; for a local store, NAME is a path",
-    .options = WITH(salvage),
-    .operands_min = 1,
-    .operands_max = 1,
-    .needs = NEEDS_STORE,
-    .run = backup,
-};
-
 static enum cli_exit version(struct cli *cli, int count, char **operands)
 {
     return output_format("varve %s (format %u)\n", varve_version(), varve_format_version()) ==
@@ -368,15 +231,15 @@ static double rate_of(const struct sample *before, const struct sample *now, con
 {
     if (before->stats == NULL || now->at_ms <= before->at_ms)
         return 0;
-    return (stats_number(now->stats, path) - stats_number(before->stats, path)) * 1000 /
+    return (cli_stats_number(now->stats, path) - cli_stats_number(before->stats, path)) * 1000 /
            (double)(now->at_ms - before->at_ms);
 }
 
 static void print_disk(const struct sample *before, const struct sample *now)
 {
-    double used =
-        stats_number(now->stats, "disk.table_bytes") + stats_number(now->stats, "disk.wal_bytes");
-    double free_bytes = stats_number(now->stats, "disk.free_bytes");
+    double used = cli_stats_number(now->stats, "disk.table_bytes") +
+                  cli_stats_number(now->stats, "disk.wal_bytes");
+    double free_bytes = cli_stats_number(now->stats, "disk.free_bytes");
     double growth =
         rate_of(before, now, "disk.table_bytes") + rate_of(before, now, "disk.wal_bytes");
     printf("disk      %.1f MiB used, %.1f MiB free", used / MIB, free_bytes / MIB);
@@ -395,8 +258,8 @@ static void print_operations(const struct sample *before, const struct sample *n
         snprintf(p50, sizeof p50, "ops.%s.p50_us", names[i]);
         snprintf(p99, sizeof p99, "ops.%s.p99_us", names[i]);
         printf("%-8s %12.0f %12.0f %10.0f %10.0f\n", names[i], rate_of(before, now, count),
-               stats_number(now->stats, count), stats_number(now->stats, p50),
-               stats_number(now->stats, p99));
+               cli_stats_number(now->stats, count), cli_stats_number(now->stats, p50),
+               cli_stats_number(now->stats, p99));
     }
 }
 
@@ -407,9 +270,9 @@ static void print_levels(json_t *levels)
     printf("\n%-8s %12s %12s %10s\n", "level", "runs", "tables", "MiB");
     json_array_foreach(levels, i, level)
     {
-        if (stats_number(level, "tables") > 0)
-            printf("%-8zu %12.0f %12.0f %10.1f\n", i, stats_number(level, "runs"),
-                   stats_number(level, "tables"), stats_number(level, "bytes") / MIB);
+        if (cli_stats_number(level, "tables") > 0)
+            printf("%-8zu %12.0f %12.0f %10.1f\n", i, cli_stats_number(level, "runs"),
+                   cli_stats_number(level, "tables"), cli_stats_number(level, "bytes") / MIB);
     }
 }
 
@@ -419,13 +282,14 @@ static void print_sample(const char *state, const char *reason, const struct sam
     const char *stall =
         json_string_value(json_object_get(json_object_get(now->stats, "stalls"), "state"));
     print_line(stdout, "state     %s%s%s, up for %.0f s", state, reason != NULL ? ": " : "",
-               reason != NULL ? reason : "", stats_number(now->stats, "server.uptime_seconds"));
+               reason != NULL ? reason : "", cli_stats_number(now->stats, "server.uptime_seconds"));
     print_disk(before, now);
     print_line(stdout, "stalls    %s, compaction debt %.0f %%, %.0f writes had to wait",
-               stall != NULL ? stall : "unknown", stats_number(now->stats, "stalls.debt_percent"),
-               stats_number(now->stats, "stalls.count"));
-    printf("memory    %.1f of %.1f MiB\n", stats_number(now->stats, "memory.used_bytes") / MIB,
-           stats_number(now->stats, "memory.budget_bytes") / MIB);
+               stall != NULL ? stall : "unknown",
+               cli_stats_number(now->stats, "stalls.debt_percent"),
+               cli_stats_number(now->stats, "stalls.count"));
+    printf("memory    %.1f of %.1f MiB\n", cli_stats_number(now->stats, "memory.used_bytes") / MIB,
+           cli_stats_number(now->stats, "memory.budget_bytes") / MIB);
     print_operations(before, now);
     print_levels(json_object_get(now->stats, "levels"));
 }

@@ -7,6 +7,7 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,6 +17,9 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
+#include "base/slice.h"
+#include "cluster/served_files.h"
+#include "engine/backup/backup.h"
 #include "os/env.h"
 #include "service/config/settings.h"
 #include "service/core/service.h"
@@ -143,19 +147,29 @@ static enum varve_status content_read(const struct service *service, const char 
     return status;
 }
 
-static void remove_one(const struct service *service, const char *name, size_t keep)
+/* Writes the path of a backup. That is whatever has a file BACKUP, even a damaged one. */
+static enum varve_status backup_find(const struct service *service, const char *name,
+                                     struct buf *path)
+{
+    enum varve_status status = path_make(service, name, path);
+    if (status == VARVE_OK)
+        status = buf_append_format(path, "/" BACKUP_LIST_NAME);
+    if (status == VARVE_OK && access((const char *)path->data, F_OK) != 0)
+        return errno == ENOENT || errno == ENOTDIR ? VARVE_NOT_FOUND : status_of_errno(errno);
+    return status == VARVE_OK ? path_make(service, name, path) : status;
+}
+
+enum varve_status backup_folder_remove(const struct service *service, const char *name)
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = path_make(service, name, &path);
+    enum varve_status status = backup_find(service, name, &path);
     if (status == VARVE_OK)
         status = varve_backup_remove((const char *)path.data, &error);
-    if (status == VARVE_OK)
-        logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu", name,
-                     keep);
-    else
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         log_failure(service, "removing backup", name, status, &error);
     buf_deinit(&path);
+    return status;
 }
 
 /*
@@ -181,8 +195,9 @@ static void remove_oldest(const struct service *service, const char *last,
                          "backup %s is kept, because it belongs to another store or predates a "
                          "restore or repair: check data_dir, then restore or remove this backup",
                          own[i].name);
-        else if (++seen > keep)
-            remove_one(service, own[i].name, keep);
+        else if (++seen > keep && backup_folder_remove(service, own[i].name) == VARVE_OK)
+            logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
+                         own[i].name, keep);
     }
     buf_deinit(&content.own);
 }
@@ -288,6 +303,138 @@ void backup_folder_tick(struct service *service)
         submit(service, run_due);
 }
 
+/* For clients */
+
+static enum varve_status entry_describe(const struct service *service, const char *name,
+                                        struct buf *path, struct json_writer *json)
+{
+    struct varve_backup_info info = {0};
+    struct varve_error error = {.offset = STATUS_NO_OFFSET};
+    enum varve_status status = backup_name_is_valid(varve_slice_str(name))
+                                   ? backup_find(service, name, path)
+                                   : VARVE_NOT_FOUND;
+    if (status == VARVE_OK)
+        status = varve_backup_read((const char *)path->data, &info, &error);
+    if (status == VARVE_NOT_FOUND || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    json_write_object_begin(json);
+    json_member_text(json, "name", name);
+    if (status == VARVE_OK) {
+        json_member_uint(json, "created_at", info.store_time_ms / 1000);
+        json_member_uint(json, "revision", info.revision);
+        json_member_uint(json, "files", info.files);
+        json_member_uint(json, "bytes", info.bytes);
+    } else {
+        log_failure(service, "reading backup", name, status, &error);
+        json_member_bool(json, "unreadable", true);
+    }
+    json_write_object_end(json);
+    return VARVE_OK;
+}
+
+static int is_not_lost_and_found(const struct dirent *entry)
+{
+    return strcmp(entry->d_name, "lost+found") != 0;
+}
+
+enum varve_status backup_folder_list(const struct service *service, struct buf *out)
+{
+    const char *dir = service->config->backup_dir;
+    struct dirent **entries = NULL;
+    struct json_writer json;
+    struct buf path = {0};
+    const int count = scandir(dir, &entries, is_not_lost_and_found, alphasort);
+    enum varve_status status = count >= 0 ? VARVE_OK : status_of_errno(errno);
+    json_writer_init(&json, out);
+    json_write_object_begin(&json);
+    json_write_name(&json, "backups");
+    json_write_array_begin(&json);
+    for (int i = 0; i < count; i++) {
+        if (status == VARVE_OK)
+            status = entry_describe(service, entries[i]->d_name, &path, &json);
+        free(entries[i]);
+    }
+    json_write_array_end(&json);
+    json_write_object_end(&json);
+    free(entries);
+    buf_deinit(&path);
+    if (status == VARVE_OK)
+        return json_writer_status(&json);
+    logger_print(service->logger, VARVE_LOG_WARNING, "cannot list backup_dir = %s: %s", dir,
+                 status_reason(status));
+    return status == VARVE_NOT_FOUND ? VARVE_IO : status;
+}
+
+struct listed {
+    struct buf path, text; /* of the backup, and of its file BACKUP */
+    struct backup_list list;
+};
+
+static void listed_deinit(struct listed *listed)
+{
+    buf_deinit(&listed->path);
+    buf_deinit(&listed->text);
+    backup_list_deinit(&listed->list);
+}
+
+static enum varve_status listed_read(const struct service *service, const char *name,
+                                     struct listed *listed)
+{
+    struct varve_error error = {.offset = STATUS_NO_OFFSET};
+    enum varve_status status = backup_find(service, name, &listed->path);
+    if (status == VARVE_OK)
+        status =
+            backup_read_list(env_posix(), (const char *)listed->path.data, &listed->list, &error);
+    if (status == VARVE_OK) /* a list has only one encoding */
+        status = backup_list_encode(&listed->list, &listed->text);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_failure(service, "reading backup", name, status, &error);
+    return status;
+}
+
+enum varve_status backup_folder_describe(const struct service *service, const char *name,
+                                         struct buf *out)
+{
+    struct listed listed = {0};
+    struct json_writer json;
+    char whole[PATH_MAX];
+    enum varve_status status = listed_read(service, name, &listed);
+    if (status == VARVE_OK) {
+        const char *path = (const char *)listed.path.data;
+        json_writer_init(&json, out);
+        json_write_object_begin(&json);
+        json_member_text(&json, "id", name);
+        json_member_bytes_lossy(&json, "path",
+                                varve_slice_str(realpath(path, whole) != NULL ? whole : path));
+        served_files_describe(&json, &listed.list, buf_slice(&listed.text));
+        json_write_object_end(&json);
+        status = json_writer_status(&json);
+    }
+    listed_deinit(&listed);
+    return status;
+}
+
+enum varve_status backup_folder_open_file(const struct service *service, const char *name,
+                                          struct varve_slice file, int *ret_fd, uint64_t *ret_bytes)
+{
+    struct listed listed = {0};
+    enum varve_status status = listed_read(service, name, &listed);
+    const struct backup_file *found = served_files_find(&listed.list, file);
+    *ret_bytes = found != NULL ? found->bytes : listed.text.size;
+    if (status == VARVE_OK)
+        status = found != NULL || slice_is(file, BACKUP_LIST_NAME)
+                     ? served_files_open((const char *)listed.path.data, file, ret_fd)
+                     : VARVE_NOT_FOUND;
+    listed_deinit(&listed);
+    return status;
+}
+
+bool backup_name_may_be_new(struct varve_slice name)
+{
+    return backup_name_is_valid(name) && !slice_is(name, "ls") && !slice_is(name, "get") &&
+           !slice_is(name, "rm");
+}
+
 bool backup_name_is_valid(struct varve_slice name)
 {
     static const char reserved[] = ".partial";
@@ -297,7 +444,7 @@ bool backup_name_is_valid(struct varve_slice name)
     for (size_t i = 0; i < name.size; i++) {
         uint8_t c = name.data[i];
         bool fits = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') ||
-                    c == '.' || c == '_' || c == '-';
+                    c == '.' || c == '_' || c == '-' || c == ':' || c == '+';
         if (!fits)
             return false;
     }

@@ -10,6 +10,7 @@
 #include <varve/backup.h>
 #include <varve/slice.h>
 
+#include "base/buf.h"
 #include "base/status.h"
 
 struct service;
@@ -17,11 +18,28 @@ struct varve_backup_info;
 
 #define BACKUP_NAME_BYTES 65u /* including the NUL */
 bool backup_name_is_valid(struct varve_slice name);
+/* The same, but refuses the words that `varve backup` takes for its commands. */
+bool backup_name_may_be_new(struct varve_slice name);
 
 /* Makes a backup and logs the result. It reads the whole store, so it may take long. Thread safe.
  * Statuses are those of varve_backup_create. */
 MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
                                                 bool salvage, struct varve_backup_info *ret_info);
+
+/* These wait for the folder's disk, and log why they fail. `name` is valid. VARVE_NOT_FOUND: there
+ * is no such backup, or no such file in it. Thread safe. */
+
+/* Appends {"backups":[{"name",…}]}, in the order of the names. */
+MUST_CHECK enum varve_status backup_folder_list(const struct service *service, struct buf *json);
+/* Appends {"id","path","files"}, for client/download.h. */
+MUST_CHECK enum varve_status backup_folder_describe(const struct service *service, const char *name,
+                                                    struct buf *json);
+/* Like checkpoints_open_file. */
+MUST_CHECK enum varve_status backup_folder_open_file(const struct service *service,
+                                                     const char *name, struct varve_slice file,
+                                                     int *ret_fd, uint64_t *ret_bytes);
+/* Fails like varve_backup_remove. */
+MUST_CHECK enum varve_status backup_folder_remove(const struct service *service, const char *name);
 
 /*
  * Submits a job that removes incomplete backups and finds the newest backup. Call it once, when the

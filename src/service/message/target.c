@@ -78,7 +78,7 @@ static enum varve_status check_key(struct varve_slice key, struct problem *ret_p
     return VARVE_OK;
 }
 
-static enum varve_status refuse_method(struct problem *ret_problem, const char *allow)
+enum varve_status target_refuse_method(struct problem *ret_problem, const char *allow)
 {
     enum varve_status status =
         problem_set(ret_problem, PROBLEM_METHOD_NOT_ALLOWED, "this path supports %s", allow);
@@ -89,7 +89,7 @@ static enum varve_status refuse_method(struct problem *ret_problem, const char *
 static enum varve_status check_key_method(enum request_method method, struct problem *ret_problem)
 {
     if (method >= METHOD_POST)
-        return refuse_method(ret_problem, allow_key);
+        return target_refuse_method(ret_problem, allow_key);
     return VARVE_OK;
 }
 
@@ -148,7 +148,7 @@ static enum varve_status parse_path_key(struct target *target, enum request_meth
     }
     if (slice_is(target->key, "batch")) {
         target->kind = method == METHOD_POST ? TARGET_BATCH : TARGET_KEY;
-        return method > METHOD_POST ? refuse_method(ret_problem, allow_batch) : VARVE_OK;
+        return method > METHOD_POST ? target_refuse_method(ret_problem, allow_batch) : VARVE_OK;
     }
     target->kind = TARGET_KEY;
     return check_key_method(method, ret_problem);
@@ -166,7 +166,7 @@ static enum varve_status parse_raw(struct target *target, enum request_method me
     target->kind = TARGET_RAW;
     enum varve_status status = decode_key(target, "/raw/", ret_problem);
     if (status == VARVE_OK && method == METHOD_OTHER)
-        return refuse_method(ret_problem, allow_raw);
+        return target_refuse_method(ret_problem, allow_raw);
     return status == VARVE_OK ? parse_params(&target->query, query, names, ret_problem) : status;
 }
 

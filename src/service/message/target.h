@@ -135,6 +135,9 @@ MUST_CHECK enum varve_status target_parse(struct target *target, enum request_me
                                           struct varve_slice raw, struct problem *ret_problem);
 void target_deinit(struct target *target); /* accepts a zeroed target */
 
+/* Sets a 405. `allow` is static. */
+enum varve_status target_refuse_method(struct problem *ret_problem, const char *allow);
+
 /* Returns the host[:port] of a raw target in absolute form. The slice is empty, with NULL as data,
  * if the target has another form. */
 struct varve_slice target_authority(struct varve_slice raw);

@@ -1,20 +1,15 @@
 /*
  * What a node tells of its cluster, and offers to its peers. GET /cluster is answered from memory,
- * in every state. The files of a checkpoint are streams, so scanners read them, a chunk at a time.
+ * in every state.
  */
 #include "service/routes/routes.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
-#include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/checkpoints.h"
-#include "service/config/limits.h"
 #include "service/http/exchange.h"
-#include "service/http/stream.h"
 #include "service/message/headers.h"
 #include "json/json_writer.h"
 
@@ -323,74 +318,22 @@ const struct route cluster_checkpoint_route = {
 
 /* GET /admin/cluster/checkpoint/ID/FILE */
 
-struct download {
-    int fd; /* -1: not open */
-    uint64_t left_bytes;
-};
-
 static enum varve_status prepare_file(struct exchange *exchange)
 {
     return prepare_name(exchange, CLUSTER_FILE_PATH);
 }
 
-static void free_download(void *state)
+static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint64_t *ret_bytes)
 {
-    struct download *download = state;
-    if (download->fd >= 0)
-        close(download->fd);
-    free(download);
-}
-
-static void run_open(struct thread_job *job)
-{
-    struct exchange *exchange = exchange_of_job(job);
-    struct download *download = exchange->state;
     struct varve_slice id = {0}, name = exchange->target.key;
     (void)slice_take_part(&name, '/', &id);
-    exchange_job_done(exchange, checkpoints_open_file(cluster_checkpoints(cluster_of(exchange)), id,
-                                                      name, &download->fd, &download->left_bytes));
-}
-
-static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
-{
-    struct download *download = exchange->state;
-    const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
-    if (wanted == 0)
-        return VARVE_END;
-    enum varve_status status = buf_reserve(chunk, wanted);
-    if (status != VARVE_OK)
-        return status;
-    const ssize_t size = read(download->fd, chunk->data, wanted);
-    if (size <= 0)
-        return size < 0 ? status_of_errno(errno) : status_raise(VARVE_CORRUPT);
-    chunk->size = (size_t)size;
-    download->left_bytes -= chunk->size;
-    return download->left_bytes > 0 ? VARVE_OK : VARVE_END;
-}
-
-static enum exchange_step send_file(struct exchange *exchange, enum varve_status status)
-{
-    const struct download *download = exchange->state;
-    if (status == VARVE_NOT_FOUND)
-        return refuse(exchange, PROBLEM_NOT_FOUND, "there is no such checkpoint, or no such file");
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
-    if (exchange->method != METHOD_HEAD && download->left_bytes > 0)
-        return stream_begin_bytes(exchange, read_chunk);
-    exchange->response.is_length_only = exchange->method == METHOD_HEAD;
-    exchange->response.length = download->left_bytes;
-    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
+    return checkpoints_open_file(cluster_checkpoints(cluster_of(exchange)), id, name, ret_fd,
+                                 ret_bytes);
 }
 
 static enum exchange_step handle_file(struct exchange *exchange)
 {
-    struct download *download = malloc(sizeof *download);
-    if (download == NULL)
-        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
-    *download = (struct download){.fd = -1};
-    exchange->state = download;
-    exchange->free_state = free_download;
-    return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
+    return route_send_file(exchange, open_file);
 }
 
 const struct route cluster_file_route = {

@@ -14,7 +14,7 @@ from harness import Case, Daemon, b64, percent
 
 JSON = [("Content-Type", "application/json")]
 BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0", "x" * 65,
-             "a.partial", ".partial")
+             "a.partial", ".partial", "ls", "get", "rm")
 
 
 def tool(*args):

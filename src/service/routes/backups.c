@@ -1,0 +1,307 @@
+/*
+ * Workers make, list and remove backups, because that waits for a disk, and may take long. The
+ * folder is always the configured one: the name in a request has no slash and no leading dot, so it
+ * cannot refer to a path outside the folder. Names with the suffix of an unfinished backup are
+ * refused, because the engine would remove such a backup. Details of folder errors go to the log,
+ * not to the client.
+ */
+#include "service/routes/routes.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "service/body/json_body.h"
+#include "service/config/limits.h"
+#include "service/core/backup_folder.h"
+#include "service/http/exchange.h"
+#include "service/http/stream.h"
+#include "json/json_writer.h"
+
+static const char *const no_params[] = {NULL};
+
+static enum varve_status require_folder(struct exchange *exchange)
+{
+    return exchange->loop->service->config->backup_dir[0] != '\0'
+               ? VARVE_OK
+               : problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
+                             "no folder for backups is configured (backup_dir)");
+}
+
+/* POST /admin/backup */
+
+static enum varve_status prepare_backup(struct exchange *exchange)
+{
+    return content_type_choose(&exchange->fields, REPRESENTATION_JSON, &exchange->representation,
+                               &exchange->problem);
+}
+
+static enum exchange_step respond_info(struct exchange *exchange, const char *name,
+                                       const struct varve_backup_info *info)
+{
+    struct json_writer w;
+    json_writer_init(&w, &exchange->response.body);
+    json_write_object_begin(&w);
+    json_member_text(&w, "name", name);
+    json_member_uint(&w, "revision", info->revision);
+    json_member_uint(&w, "files", info->files);
+    json_member_uint(&w, "bytes", info->bytes);
+    if (info->tables_damaged > 0)
+        json_member_uint(&w, "tables_damaged", info->tables_damaged);
+    json_write_object_end(&w);
+    enum varve_status status = json_writer_status(&w);
+    return status == VARVE_OK
+               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
+               : exchange_fail(exchange, status);
+}
+
+static enum exchange_step explain(struct exchange *exchange, enum varve_status status)
+{
+    struct problem *problem = &exchange->problem;
+    switch (status) {
+    case VARVE_EXISTS:
+        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name exists");
+        break;
+    case VARVE_LOCKED:
+        (void)problem_set(problem, PROBLEM_CONFLICT, "a backup with this name is being made");
+        break;
+    case VARVE_NOT_FOUND:
+    case VARVE_INVALID:
+        (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
+                          "the folder for backups cannot be used; the log says why");
+        break;
+    case VARVE_CORRUPT:
+        (void)problem_set(problem, PROBLEM_CORRUPTION,
+                          "a store file is damaged (see the server log); varve backup --salvage "
+                          "(\"salvage\": true) backs up everything else");
+        break;
+    case VARVE_IO:
+        (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
+                          "the backup could not be written or read; the log says why");
+        break;
+    case VARVE_CLOSED:
+        (void)problem_set(problem, PROBLEM_DRAINING,
+                          "the server is shutting down; no backup was made");
+        break;
+    default:
+        return exchange_fail(exchange, status);
+    }
+    return exchange_refuse(exchange);
+}
+
+/* exchange->value holds the arguments: one byte for the salvage flag, then the NUL-terminated
+ * name. */
+static void run_backup(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    const char *name = (const char *)exchange->value.data + 1;
+    bool salvage = exchange->value.data[0] != 0;
+    struct varve_backup_info info = {0};
+    enum varve_status status = backup_folder_make(exchange->loop->service, name, salvage, &info);
+    if (status == VARVE_OK)
+        (void)respond_info(exchange, name, &info);
+    else
+        (void)explain(exchange, status);
+    exchange_job_done(exchange, VARVE_OK);
+}
+
+static enum exchange_step handle_backup(struct exchange *exchange)
+{
+    char name[BACKUP_NAME_BYTES];
+    struct problem *problem = &exchange->problem;
+    bool salvage = false;
+    enum varve_status status =
+        json_body_parse_backup(buf_slice(&exchange->body), name, &salvage, problem);
+    if (status == VARVE_OK)
+        status = require_folder(exchange);
+    if (status != VARVE_OK)
+        return exchange_refuse(exchange);
+    status = buf_append(&exchange->value, &(const uint8_t){salvage}, 1);
+    if (status == VARVE_OK)
+        status = buf_append(&exchange->value, name, strlen(name) + 1);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    return exchange_work(exchange, THREAD_JOB_LOW, run_backup, exchange_is_answered);
+}
+
+const struct route backup_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .takes_body = true,
+    .needs_body = true,
+    .params = no_params,
+    .prepare = prepare_backup,
+    .handle = handle_backup,
+};
+
+/* Files, also those of checkpoints. They are streams, so scanners read them, a chunk at a time. */
+
+static enum exchange_step refuse_access(struct exchange *exchange, enum varve_status status)
+{
+    struct problem *problem = &exchange->problem;
+    if (status == VARVE_NOT_FOUND)
+        (void)problem_set(problem, PROBLEM_NOT_FOUND, "there is no such %s%s",
+                          slice_begins(exchange->target.path, varve_slice_str(BACKUP_PATH))
+                              ? "backup"
+                              : "checkpoint",
+                          exchange->state != NULL ? ", or no such file" : "");
+    else if (status == VARVE_LOCKED || status == VARVE_EXISTS)
+        (void)problem_set(
+            problem, PROBLEM_CONFLICT,
+            "the backup is in use, or has files that are not its own; the log says which");
+    else if (status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
+        (void)problem_set(problem, PROBLEM_CORRUPTION,
+                          "the backup is damaged, or has a newer format; the log says which");
+    else
+        return exchange_fail(exchange, status);
+    return exchange_refuse(exchange);
+}
+
+struct download {
+    route_open_fn *open;
+    int fd; /* -1: not open */
+    uint64_t left_bytes;
+};
+
+static void free_download(void *state)
+{
+    struct download *download = state;
+    if (download->fd >= 0)
+        close(download->fd);
+    free(download);
+}
+
+static void run_open(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    struct download *download = exchange->state;
+    exchange_job_done(exchange, download->open(exchange, &download->fd, &download->left_bytes));
+}
+
+static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
+{
+    struct download *download = exchange->state;
+    const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
+    if (wanted == 0)
+        return VARVE_END;
+    enum varve_status status = buf_reserve(chunk, wanted);
+    if (status != VARVE_OK)
+        return status;
+    const ssize_t size = read(download->fd, chunk->data, wanted);
+    if (size <= 0)
+        return size < 0 ? status_of_errno(errno) : status_raise(VARVE_CORRUPT);
+    chunk->size = (size_t)size;
+    download->left_bytes -= chunk->size;
+    return download->left_bytes > 0 ? VARVE_OK : VARVE_END;
+}
+
+static enum exchange_step send_file(struct exchange *exchange, enum varve_status status)
+{
+    const struct download *download = exchange->state;
+    if (status != VARVE_OK)
+        return refuse_access(exchange, status);
+    if (exchange->method != METHOD_HEAD && download->left_bytes > 0)
+        return stream_begin_bytes(exchange, read_chunk);
+    exchange->response.is_length_only = exchange->method == METHOD_HEAD;
+    exchange->response.length = download->left_bytes;
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
+}
+
+enum exchange_step route_send_file(struct exchange *exchange, route_open_fn *open)
+{
+    struct download *download = malloc(sizeof *download);
+    if (download == NULL)
+        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
+    *download = (struct download){.open = open, .fd = -1};
+    exchange->state = download;
+    exchange->free_state = free_download;
+    return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
+}
+
+/* /admin/backups. They need no store. */
+
+/* Puts the decoded name into exchange->value, with a NUL, followed by the name of a file, if any.
+ */
+static enum varve_status read_name(struct exchange *exchange)
+{
+    struct varve_slice file = slice_skip(exchange->target.path, strlen(BACKUP_PATH)), name = {0};
+    (void)slice_take_part(&file, '/', &name);
+    enum varve_status status = require_folder(exchange);
+    if (status != VARVE_OK)
+        return status;
+    status = percent_decode(name, false, &exchange->target.decoded, &name);
+    if (status == VARVE_INVALID || (status == VARVE_OK && !backup_name_is_valid(name)))
+        return problem_set(&exchange->problem, PROBLEM_NOT_FOUND, "no backup can have this name");
+    if (status == VARVE_OK)
+        status = buf_append_format(&exchange->value, "%.*s%c", (int)name.size,
+                                   (const char *)name.data, '\0');
+    if (status == VARVE_OK)
+        status = buf_append_slice(&exchange->value, file);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
+static void run_access(struct thread_job *job)
+{
+    struct exchange *exchange = exchange_of_job(job);
+    const struct service *service = exchange->loop->service;
+    const char *name = (const char *)exchange->value.data;
+    struct buf *out = &exchange->response.body;
+    exchange_job_done(exchange, exchange->value.size == 0 ? backup_folder_list(service, out)
+                                : exchange->method == METHOD_DELETE
+                                    ? backup_folder_remove(service, name)
+                                    : backup_folder_describe(service, name, out));
+}
+
+static enum exchange_step finish_access(struct exchange *exchange, enum varve_status status)
+{
+    if (status != VARVE_OK)
+        return refuse_access(exchange, status);
+    return exchange->method == METHOD_DELETE
+               ? exchange_respond(exchange, HTTP_NO_CONTENT, NULL)
+               : exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+}
+
+static enum exchange_step handle_access(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_access, finish_access);
+}
+
+static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint64_t *ret_bytes)
+{
+    const char *name = (const char *)exchange->value.data;
+    return backup_folder_open_file(exchange->loop->service, name,
+                                   slice_skip(buf_slice(&exchange->value), strlen(name) + 1),
+                                   ret_fd, ret_bytes);
+}
+
+static enum exchange_step handle_file(struct exchange *exchange)
+{
+    return route_send_file(exchange, open_file);
+}
+
+const struct route backup_list_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .params = no_params,
+    .prepare = require_folder,
+    .handle = handle_access,
+};
+
+const struct route backup_named_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .params = no_params,
+    .prepare = read_name,
+    .handle = handle_access,
+};
+
+const struct route backup_file_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .params = no_params,
+    .prepare = read_name,
+    .handle = handle_file,
+};
