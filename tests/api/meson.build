@@ -1,6 +1,7 @@
-# Tests of api/ and config/ with third-party tools. Tests whose tool is not installed are skipped.
+# Tests of api/ and config/ with third-party tools. Tests whose tool is not installed are skipped,
+# except those of the recipes.
 if is_variable('varved_exe')
-  foreach name : ['documents', 'collection', 'requests', 'metrics']
+  foreach name : ['documents', 'collection', 'requests', 'metrics', 'recipes']
     test('api-' + name, import('python').find_installation('python3'),
       args: [files('run.py'), name],
       depends: varved_exe,

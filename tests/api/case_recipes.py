@@ -1,0 +1,62 @@
+"""curl, wget, rclone, ccache and the rate limiter of api/recipes.md, without and with tokens."""
+
+import random
+import sys
+
+from recipes import RecipeCase
+
+PHOTO = random.Random(1).randbytes(3 << 20)
+
+
+class Open(RecipeCase):
+    def assert_downloads(self, command, begun):
+        """If the download resumes, the bytes that the file has at first stay."""
+        self.assertEqual(self.request("PUT", "files/photo.jpg", PHOTO).status, 200)
+        if begun:
+            (self.home / "photo.jpg").write_bytes(begun)
+        self.shell(command)
+        self.assertTrue((self.home / "photo.jpg").read_bytes() == begun + PHOTO[len(begun):])
+
+    def test_curl(self):
+        settings, upload = self.recipe("curl", "files")
+        self.write(".curlrc", settings)
+        self.request("DELETE", "files/photo.jpg")
+        (self.home / "photo.jpg").write_bytes(PHOTO)
+        self.shell(upload)
+        self.assertTrue(self.request("GET", "files/photo.jpg").body == PHOTO)
+        self.assert_downloads("curl -f -C - -O %sphoto.jpg" % upload.split()[-1], bytes(100001))
+
+    def test_wget(self):
+        settings, download = self.recipe("wget", "files")
+        self.write(".wgetrc", settings)
+        for begun in (b"", bytes(100001), bytes(len(PHOTO))):
+            self.assert_downloads(download, begun)
+
+    def test_rclone(self):
+        settings, download = self.recipe("rclone", "files")
+        self.write(".config/rclone/rclone.conf", settings)
+        self.assert_downloads(download, b"")
+
+    def test_ccache(self):
+        """Its own time limits are too short for a busy machine."""
+        settings = self.recipe("ccache", "ccache")[0].rstrip()
+        self.write(".config/ccache/ccache.conf",
+                   settings + "|connect-timeout=60000|operation-timeout=60000\n")
+        self.write("main.c", "int main(void) { return 42; }\n")
+        builds = []
+        for _ in range(2):
+            stats = self.shell("rm -rf .cache main.o && ccache cc -c main.c &&"
+                               " ccache --print-stats")
+            figures = dict(line.split("\t") for line in stats.splitlines())
+            builds.append((figures["cache_miss"], figures["direct_cache_hit"],
+                           figures["remote_storage_error"], (self.home / "main.o").read_bytes()))
+        self.assertEqual(builds, [("1", "0", "0", builds[0][3]), ("0", "1", "0", builds[0][3])])
+
+    def test_rate_limiter(self):
+        self.write("limit.py", self.recipe("A rate limiter", "rate")[0] +
+                   'print(*(is_allowed(user, 2, 3600) for user in "aabab"))')
+        self.assertEqual(self.shell(sys.executable + " limit.py"), "True True True False True\n")
+
+
+class WithTokens(Open):
+    has_tokens = True
