@@ -80,9 +80,9 @@ class Etcd:
         return make_request("POST", "/v3/kv/put", {"key": name, "value": ""}), name.encode()
 
 
-def note(table, row, server, figure):
+def note(table, row, server, figure, unit=""):
     with open(os.path.join(sys.argv[1], table), "a", encoding="utf-8") as file:
-        print(row, server.name, figure, sep="\t", file=file)
+        print(row, server.name + unit, figure, sep="\t", file=file)
 
 
 def follow(stack, server, prefix):
@@ -197,7 +197,7 @@ def main():
             rates = {row: run(kind, measure) for row, measure in loads.items()}
             for row, rate in rates.items():
                 note("rates", row, kind, rate)
-                note("shares", row, kind, 100 * rate / rates["no follower"])
+                note("shares", row, kind, 100 * rate / rates["no follower"], ", %")
             run(kind, delays)
         run(Varved, expiries)
 

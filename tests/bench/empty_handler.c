@@ -100,7 +100,7 @@ int main(int argc, char **argv)
     static const struct option options[] = {
         {"port", required_argument, NULL, 'p'}, {"threads", required_argument, NULL, 't'}, {0}};
     static uint16_t port = 7071;
-    unsigned threads_count = (unsigned)sysconf(_SC_NPROCESSORS_ONLN);
+    unsigned threads_count = ((unsigned)sysconf(_SC_NPROCESSORS_ONLN) + 1) / 2; /* as varved */
     pthread_t thread = {0};
     for (int flag = 0; (flag = getopt_long(argc, argv, "", options, NULL)) != -1;) {
         if (flag == 'p')

@@ -24,7 +24,8 @@ etcd_port=$((port + 4)) etcd_peer_port=$((port + 5))
 pids=
 
 install_peers() {
-    missing=$(missing_packages redis-server webdis etcd-server wrk curl)
+    missing=$(missing_packages redis-server webdis wrk curl)
+    command -v etcd >/dev/null || missing="$missing etcd-server"
     [ -n "$missing" ] || return 0
     # shellcheck disable=SC2086 # a list of names
     install_packages $missing || return 1

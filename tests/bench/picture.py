@@ -1,20 +1,16 @@
-"""Draws the table of figures in README.md as bars. After a change of that table:
-
-    python3 tests/bench/picture.py > tests/bench/figures.svg
-"""
+"""Draws the table of figures in README.md as bars, for results.py."""
 
 import html
-import pathlib
 import re
 
 WIDTH, BARS_LEFT, BAR_WIDTH, LINE = 720, 170, 420, 20
+TABLE = re.compile(r"\| varve \| others \|\n.*\n((?:\|.*\n)+)")
 FIGURE = re.compile(r"(.+?) ([\d,.]+)( us)?")
 
 
 def read_rows(page):
     """Yields the title of each row, and the name and operations per second of each store."""
-    table = re.search(r"\| varve \| others \|\n.*\n((?:\|.*\n)+)", page)[1]
-    for row in table.splitlines():
+    for row in TABLE.search(page)[1].splitlines():
         title, own, others = row.strip("| ").split(" | ")
         rates = []
         for cell in ["varve " + own, *others.split(", ")]:
@@ -47,8 +43,3 @@ def draw(rows):
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + LINE}" '
         'font-family="sans-serif" font-size="13" fill="#222">',
         '<rect width="100%" height="100%" fill="#fff"/>', *parts, "</svg>"])
-
-
-if __name__ == "__main__":
-    readme = pathlib.Path(__file__).resolve().parents[2] / "README.md"
-    print(draw(read_rows(readme.read_text(encoding="utf-8"))))

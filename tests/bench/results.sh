@@ -1,0 +1,39 @@
+#!/bin/sh
+# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The goals there, the
+# table in README.md and the picture follow.
+#
+#   sh tests/bench/results.sh [engine|lmdb|http|resp|ingest|import|changes]...
+#
+# Without arguments it runs all, which takes nine minutes on two processors. ROUNDS overrides the
+# number of rounds. The machine should run nothing else.
+title="results"
+. "$(dirname "$0")/../lib/script.sh"
+
+settings_of() {
+    case $1 in
+    engine) echo "ROUNDS=${ROUNDS:-1} THREADS=2" ;;
+    http) echo "ROUNDS=${ROUNDS:-3} SECONDS_EACH=1 CONNECTIONS='32 256'" ;;
+    resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
+    ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
+    lmdb | import | changes) echo "ROUNDS=${ROUNDS:-3}" ;;
+    *) return 1 ;;
+    esac
+}
+
+[ $# -gt 0 ] || set -- engine lmdb http resp ingest import changes
+prepare
+export SHOW_BUILD="$build"
+failed=
+for name; do
+    command="$(settings_of "$name") sh tests/bench/$name.sh" || fail "there is no benchmark $name"
+    echo "$command"
+    if (cd "$root" && eval "$command") >"$work/tables"; then
+        python3 -B "$root/tests/bench/results.py" "$name" "$command" "$work/tables" ||
+            failed="$failed $name"
+    else
+        failed="$failed $name"
+    fi
+    cat "$work/tables"
+done
+[ -z "$failed" ] || fail "these have failed:$failed"
+shown "tests/bench/RESULTS.md and README.md have the new figures"
