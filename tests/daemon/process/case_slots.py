@@ -87,6 +87,11 @@ class Groups(unittest.TestCase):
         cls.pool = concurrent.futures.ThreadPoolExecutor(4)
         cls.addClassCleanup(cls.pool.shutdown)
 
+    @classmethod
+    def tearDownClass(cls):
+        for node in cls.a + cls.b:
+            node.stop()
+
     def setUp(self):
         for name, node in ("a", self.a[0]), ("b", self.b[0]):
             self.set_map(node, HALVES)
@@ -99,12 +104,15 @@ class Groups(unittest.TestCase):
         return answer
 
     def set_map(self, node, slots, phase=None, **move):
-        """Returns the revision. Nothing but these tests changes a map at that moment."""
-        tag = call(node, "GET", "/cluster/slots").header("ETag")
+        """Returns the revision. Tries again if a node has just ended the move."""
         body = {"groups": self.groups, "slots": slots}
         body |= {"move": MOVE | {"phase": phase} | move} if phase else {}
-        answer = call(node, "PUT", "/admin/cluster/slots", body,
-                      [("If-Match", tag) if tag else ("If-None-Match", "*")])
+        for _ in range(2):
+            tag = call(node, "GET", "/cluster/slots").header("ETag")
+            answer = call(node, "PUT", "/admin/cluster/slots", body,
+                          [("If-Match", tag) if tag else ("If-None-Match", "*")])
+            if answer.status != 412:
+                break
         return self.expect(answer, 200).json()["revision"]
 
     def resp(self, node):
