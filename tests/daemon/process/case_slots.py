@@ -3,6 +3,7 @@ these tests take by hand."""
 
 import binascii
 import concurrent.futures
+import contextlib
 import hashlib
 import itertools
 import json
@@ -10,9 +11,9 @@ import os
 import signal
 import unittest
 
-from harness import budget_choose, make_request
+from harness import ClosedError, budget_choose, make_request
 from machines import Site, until
-from resp import ReplyError
+from resp import ReplyError, pack
 
 RAW = [("Content-Type", "application/octet-stream")]
 TOKENS = {"all": "read,write,admin", "peer": "admin", "user": "read,write"}
@@ -35,6 +36,9 @@ MOVING, STAYING, OTHER = keys_in(0, 999), keys_in(1000, 8191), keys_in(8192, 163
 
 def secret(token):
     return token * 20
+
+
+AUTHORIZATION = [("Authorization", "Bearer " + secret("all"))]
 
 
 def call(node, method, target, body=None, headers=(), token="all"):
@@ -197,7 +201,7 @@ class Groups(unittest.TestCase):
         self.expect(call(node, "LOCK", "/raw/%%7B%s%%7D" % STAYING[0], b"{}"), 200)
         with node.connect() as conn:
             conn.send(make_request("GET", "/changes?initial=true&key=" + STAYING[0], None,
-                                   [("Authorization", "Bearer " + secret("all"))]))
+                                   AUTHORIZATION))
             self.assertIn(b'"key":"%s"' % STAYING[0].encode(), conn.read_until(b'"synced"'))
         self.set_map(node, [[0, 16383, "b"]])
         self.assertEqual(self.listed(node, "group=a"), ([], ""))
@@ -283,8 +287,7 @@ class Groups(unittest.TestCase):
         self.assertEqual(self.resp(a).call("set", STAYING[1], 1), "OK")
 
         with a.connect() as conn:
-            conn.send(make_request("GET", "/changes?group=a", None,
-                                   [("Authorization", "Bearer " + secret("all"))]))
+            conn.send(make_request("GET", "/changes?group=a", None, AUTHORIZATION))
             self.assertIn(b"X-Varve-Slots: 0-8191\r\n", conn.read_until(b'"start"'))
             given = self.set_map(a, GIVEN, "given")
             conn.read_until(b'{"op":"end","code":"history_changed"}')
@@ -357,6 +360,34 @@ class Groups(unittest.TestCase):
         count = counter.result()
         self.set_map(a, HALVES)
         self.assertEqual(int(self.resp(a).call("get", "{%s}n" % MOVING[0]) or 0), count)
+
+    def test_a_node_that_is_behind_does_not_go_by_its_old_map(self):
+        """Requests reach a stopped node, while their key is given away and deleted."""
+        a, behind, key = self.a[0], self.a[1], MOVING[0]
+        self.expect(put(a, key), 200)
+        until(lambda: call(behind, "GET", "/kv/" + key).status == 200, "it has the key")
+        requests = [("GET", "/kv/" + key, None), ("GET", "/kv/range?prefix=%%7B%s%%7D" % key, None),
+                    ("POST", "/kv/batch", {"ops": [{"op": "get", "key": key}]}),
+                    ("GET", "/changes?wait=0&key=" + key, None),
+                    ("PUT", "/kv/" + key, {"value": ""})]
+        conns, commands = [behind.connect() for _ in requests], self.resp(behind)
+        behind.signal(signal.SIGSTOP)
+        try:
+            for _ in range(5):  # it takes the node some syncs to catch up
+                self.set_map(a, HALVES)
+            self.set_map(a, GIVEN, "given")
+            self.expect(batch(a, [("delete", key)], "?move=m1"), 200)
+            for conn, request in zip(conns, requests):
+                self.addCleanup(conn.close)
+                conn.send(make_request(*request, AUTHORIZATION))
+            commands.send(pack("get", key))
+        finally:
+            behind.signal(signal.SIGCONT)
+        for conn in conns:
+            with contextlib.suppress(ClosedError, ConnectionError):  # it was idle for too long
+                self.assertIn(conn.response().status, (421, 503))
+        self.assertRegex(str(commands.reply(raises=False)), "^(MOVED|TRYAGAIN) ")
+        until(lambda: call(behind, "GET", "/kv/" + key).status == 421, "it has settled its write")
 
     def test_the_newest_claim_replaces_a_hint(self):
         groups = self.groups | {"c": [{"url": self.site.groups[0].machines[0].free_url()}]}
