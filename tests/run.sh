@@ -60,6 +60,7 @@ packages_of() {
     api)
         echo check python3 python3-jsonschema curl openssl
         echo ccache wget rclone # clients of /raw/
+        echo chromium # for the console
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
@@ -91,6 +92,18 @@ install_prometheus() {
             done &&
             mv usr/bin/prometheus usr/bin/promtool ..
     ) && rm -r build-tools/package
+}
+
+# The same goes for nginx.
+install_nginx() {
+    command -v nginx >/dev/null && return 0
+    echo "Fetching nginx"
+    mkdir -p build-tools/nginx-package && (
+        cd build-tools/nginx-package &&
+            apt-get -qq -o APT::Sandbox::User=root download nginx </dev/null &&
+            dpkg-deb --extract ./nginx_*.deb . &&
+            mv usr/sbin/nginx ..
+    ) && rm -r build-tools/nginx-package
 }
 
 has_node() {
@@ -282,6 +295,7 @@ part_api() {
     fi
     step api-build build_release &&
         step api-tools find_programs node spectral redocly newman prometheus promtool &&
+        step api-browser find_programs chromium nginx &&
         run_tests api build-gcc --suite api
 }
 
@@ -463,6 +477,7 @@ install_packages $build_packages \
     $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
 if is_chosen api; then
     install_prometheus
+    install_nginx
 fi
 for part in gcc clang asan tsan api systemd; do
     if is_chosen "$part"; then

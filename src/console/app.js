@@ -34,31 +34,37 @@ async function navigate() {
     SCREENS.get(to).title)));
   document.title = `${title} · varve at ${location.host}`;
   $("#problem").hidden = true;
-  $("dialog").close();
+  fill($("dialog")).close();
   fill(main);
-  main.focus({preventScroll: true});
-  scrollTo(0, 0);
   await show(main, {...view, prefix: view.prefix || session.prefix}, visit.signal).catch(report);
 }
 
 async function enter(token) {
   await signIn(token);
   fill($("#who"), el("span", session.name), " · Sign out").hidden = !session.name;
-  if (!$("textarea")) navigate();
+  if (!$(".draft")) navigate();
 }
 
 // A draft outlives a revoked token.
 function askForToken() {
-  if (!$("textarea")) {
+  if (!$(".draft")) {
     visit.abort();
     fill(main, empty("This store needs a token", button("Sign in", askForToken, "primary")));
   }
   const input = el("input", {type: "password", required: true, ariaLabel: "Token"});
   ask("Sign in", [el("p", "Paste a token. It stays in this tab until you reload it."), input],
-    el("button.primary", "Sign in"), () => enter(input.value));
+    el("button.primary", "Sign in"), () => enter(input.value).catch((error) => {
+      throw error.status === 401 ? new Error("This token is unknown.") : error;
+    }));
 }
 
 $("#who").onclick = action(() => location.reload());
-addEventListener("hashchange", navigate);
+addEventListener("hashchange", ({oldURL}) => {
+  if ($(".draft") && !confirm("Discard your changes?")) return history.pushState(null, "", oldURL);
+  main.focus({preventScroll: true});
+  scrollTo(0, 0);
+  navigate();
+});
+addEventListener("beforeunload", (event) => $(".draft") && event.preventDefault());
 addEventListener("unauthorized", askForToken);
 enter("").catch(report);

@@ -37,7 +37,8 @@ export async function showKeys(main, {prefix, by, cursor}, signal) {
     const submit = el("button.danger", {disabled: true}, `Delete ${keys}`);
     typed.oninput = () => submit.disabled = readKey(typed.value) !== doomed;
     const question = el("p", "All keys that begin with ", el("code", showKey(doomed)),
-      session.group && ` in group ${session.group}`, " are deleted for good. Type it to go on.");
+      session.group && ` in group ${session.group}`,
+      " will be deleted for good. Type this prefix to confirm.");
     ask(`Delete ${keys}?`, [question, typed], submit, async () => {
       await request("kv", {prefix64: doomed, group: session.group}, {method: "DELETE"});
       search();
@@ -49,8 +50,8 @@ export async function showKeys(main, {prefix, by, cursor}, signal) {
       fill(counter, "Counting…");
       fill(counter, await count().finally(() => fill(counter, "Count")));
     });
-    return [counter, el("a.button", {href: address("live", {prefix})}, "Follow"),
-      prefix && may("write") && button("Delete all…", askToDelete, "risky")];
+    return el("div.group", counter, el("a.button", {href: address("live", {prefix})}, "Follow"),
+      prefix && may("write") && button("Delete all…", askToDelete, "risky"));
   }
 
   function drawNothing() {

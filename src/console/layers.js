@@ -23,10 +23,11 @@ function sediment({level, top, thickness}, height) {
   const colour = level >= 0 ? `level${Math.min(level, 6)}` : "bed";
   const paths = [];
   for (let year = 0, at = 0; at < thickness - 3; year++) {
-    const summer = 6 + ((year * 7 + top) % 5) * 1.5;
+    const season = 6 + ((year * 7 + top) % 5) * 1.5;
     paths.push(below(top + at, height, {class: colour}));
-    paths.push(below(top + at + summer, height, {opacity: 0.05 + (year % 3) * 0.02}));
-    at += summer + 2 + (year % 2);
+    const opacity = (level > 1 ? 0.08 : 0.04) + (year % 3) * 0.02;
+    paths.push(below(top + at + season, height, {opacity, fill: level > 1 ? "#fed" : "#420"}));
+    at += season + 2 + (year % 2);
   }
   return paths;
 }

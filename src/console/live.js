@@ -16,7 +16,7 @@ function drawLine(line) {
   }
   const bound = (name) => showKey(bytesOf(line, name), 100) || "…";
   const key = bytesOf(line, "key");
-  return row(time, el("span.badge." + (line.op === "put" ? "good" : "bad"), line.op.split("_")[0]),
+  return row(time, el("span." + (line.op === "put" ? "good" : "bad"), line.op.split("_")[0]),
     key ? keyLink(key) : `all from ${bound("start")} up to ${bound("end")}`,
     "size" in line && size(line.size), line.revision);
 }
@@ -25,7 +25,7 @@ export async function showLive(main, {prefix}, signal) {
   const input = keyInput("Prefix", prefix, "Keys that begin with…");
   const toggle = el("button.primary", "Start");
   const [state, note, list] = [el("p", {role: "status"}), el("div"), el("section.card.list")];
-  const counter = el("small");
+  const counter = el("span.muted");
   const feed = table("changes", ["Seen", "Change", "Key", "Size", "Revision"], []);
   let fresh = [];
   let count = 0;

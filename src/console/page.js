@@ -92,12 +92,14 @@ export const button = (text, run, kind = "") =>
 // A modal question. If `run` fails, it stays open and says why.
 export function ask(title, body, submit, run) {
   const dialog = $("dialog");
+  const close = () => fill(dialog).close();
   const failure = el("p.notice.bad", {role: "alert", hidden: true});
-  const onsubmit = action(() => run().then(() => dialog.close(), (error) => {
+  const onsubmit = action(() => run().then(close, (error) => {
+    if (error.status === 401) throw error;
     fill(failure, error.message).hidden = false;
   }));
   fill(dialog, el("form", {onsubmit}, el("h2", {id: "question"}, title), body, failure,
-    el("div.bar.end", button("Cancel", () => dialog.close()), submit))).showModal();
+    el("div.bar.end", button("Cancel", close), submit))).showModal();
 }
 
 // Waits for `ms`, and then for as long as the tab is hidden.

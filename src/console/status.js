@@ -97,7 +97,7 @@ function gauge(...parts) {
 
 function timeUntilFull() {
   const [first, last] = [samples[0], samples.at(-1)];
-  if (last.time - first.time < 30) return "measuring…";
+  if (last.time - first.time < 60) return "measuring…";
   const seconds = (last.free * (last.time - first.time)) / (first.free - last.free);
   if (!(seconds >= 0 && seconds < 365 * 86400)) return "not at this rate";
   return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
@@ -137,29 +137,35 @@ function drawStore(m) {
   }
   const note = levels.length ? "writes settle from memory into ever deeper levels"
     : "no level has settled yet; writes are in memory and in the log";
-  const layers = drawLayers({bytes: m.memtable_bytes, entries: m.memtable_entries}, levels);
-  return el("div.store", card("Layers", note, layers), drawDisk(m), drawWork(m));
+  const memory = {bytes: m.memtable_entries && m.memtable_bytes, entries: m.memtable_entries};
+  return el("div.store", card("Layers", note, drawLayers(memory, levels)), drawDisk(m),
+    drawWork(m));
 }
 
-function drawNodes({cluster, node, state, nodes}) {
+// A node that is not ready itself cannot tell whether a silent peer is down.
+function readNodes({node, state, nodes}) {
+  return nodes.map((peer) => {
+    const silent = peer.name !== node && peer.seen_ms > SILENT_S * 1000;
+    const guess = state === "ready" ? "down" : "unknown";
+    return {...peer, state: silent ? guess : peer.state.replace("_", " ")};
+  });
+}
+
+function drawNodes({cluster, node}, nodes) {
   const newest = Math.max(...nodes.map((peer) => peer.version));
-  const stateOf = (peer) => {
-    if (peer.name === node || peer.seen_ms < SILENT_S * 1000) return peer.state.replace("_", " ");
-    return state === "ready" ? "down" : "unknown";
-  };
-  const ready = nodes.filter((peer) => stateOf(peer) === "ready").length;
-  return card("Nodes", `${ready} of ${nodes.length} ready in ${cluster}`,
+  const ready = nodes.filter((peer) => peer.state === "ready").length;
+  return card(`Cluster ${cluster}`, `${ready} of ${plural(nodes.length, "node")} ready`,
     table("nodes", ["Node", "State", "Address", "Behind", "Seen"], nodes.map((peer) => row(
       [el("b", peer.name), peer.name === node && el("small", " this one")],
-      badge({ready: "good", down: "bad"}[stateOf(peer)] ?? "warn", stateOf(peer)),
+      badge({ready: "good", down: "bad"}[peer.state] ?? "warn", peer.state),
       consoleLink(peer.url, peer.url),
       plural(newest - peer.version, "entry", "entries"),
-      `${duration(peer.seen_ms / 1000)} ago`))));
+      peer.seen_ms < 2000 ? "just now" : `${duration(peer.seen_ms / 1000)} ago`))));
 }
 
 function drawGroups({groups, slots, move}, own) {
   const names = Object.keys(groups);
-  const colour = (name) => `group${names.indexOf(name) % 4}`;
+  const colour = (name) => `shard${names.indexOf(name) % 4}`;
   const rangesOf = (name) => slots.filter((range) => range[2] === name);
   const note = move
     ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
@@ -188,7 +194,7 @@ export async function showStatus(main, view, signal) {
   async function refresh() {
     const health = await json(get("health")).catch((error) =>
       error.body?.status in STATES ? error.body : Promise.reject(error));
-    const state = STATES[health.status];
+    let state = STATES[health.status];
     if (!may("read") || session.prefix) {
       fill(head, drawState(state, health.reason));
       return fill(body, el("p.notice", "Figures need a token that may read all keys."));
@@ -196,15 +202,22 @@ export async function showStatus(main, view, signal) {
     const text = await (await get("metrics")).text();
     const m = readMetrics(text);
     const cluster = "cluster_nodes" in m && await json(get("cluster"));
-    // The map needs a quorum, so the screen does not wait for it. Without shards it is a 404.
-    if (cluster.state === "ready") json(get("cluster/slots")).then((got) => map = got, () => {});
+    const nodes = cluster ? readNodes(cluster) : [];
+    const missing = nodes.filter((peer) => peer.state !== "ready").map((peer) => peer.name);
+    if (health.status === "ok" && missing.length) {
+      state = ["warn", `Ready, without node ${missing.join(", ")}`, state[2]];
+    }
+    // The map needs a quorum, so the screen hardly waits for it. Without shards it is a 404.
+    if (cluster.state === "ready") {
+      await Promise.any([rest(300), json(get("cluster/slots")).then((got) => map = got, () => {})]);
+    }
     addSample(m);
     const [, version] = text.match(/build_info\{version="(.*?)"/);
     const uptime = duration(now() - m.process_start_time_seconds);
     fill(head, drawState(state, health.reason, `Version ${version} · up for ${uptime}`));
     // A link keeps the keyboard's focus.
     const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
-    fill(body, cluster && drawNodes(cluster), map && drawGroups(map, cluster.cluster),
+    fill(body, cluster && drawNodes(cluster, nodes), map && drawGroups(map, cluster.cluster),
       drawTraffic(), "revision" in m && drawStore(m));
     body.querySelectorAll("a")[focused]?.focus({preventScroll: true});
   }

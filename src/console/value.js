@@ -93,18 +93,23 @@ function drawEditor(name, base, done, cancel) {
   // A textarea would turn CR into LF.
   const editable = !base.cut && text !== undefined && !text.includes("\r");
   const bom = editable && text.startsWith(BOM) ? BOM : "";
+  const obstacle = base.cut ? `over ${size(EDIT_BYTES)}` : "not UTF-8, or has carriage returns";
   const area = el("textarea", {ariaLabel: "Value", spellcheck: false, disabled: !editable,
     value: editable ? text.slice(bom.length) : "",
-    placeholder: editable ? "The value" : "Only a file can replace this value, because it is " +
-      (base.cut ? `over ${size(EDIT_BYTES)}.` : "not UTF-8, or has carriage returns.")});
-  const file = el("input", {type: "file", required: !editable});
+    placeholder: editable ? "Type the value, or choose a file"
+      : `Only a file can replace this value, because it is ${obstacle}.`});
+  const file = el("input", {type: "file", ariaLabel: "File", required: !editable});
   file.onchange = () => area.disabled = !editable || file.files.length > 0;
   const lifetimes = {Never: 0, "In a minute": 60, "In an hour": 3600, "In a day": 86400};
-  const ttl = el("select", base.expires_at && new Option(`As before, ${expiry(base)}`, "keep"),
+  const keep = new Option("", "keep");
+  const nameExpiry = () => keep.text = `As it is: ${expiry(base) || "never"}`;
+  const ttl = el("select", keep,
     Object.entries(lifetimes).map(([label, seconds]) => new Option(label, seconds)));
   const submit = el("button.primary", "Save");
   const conflict = el("div");
   let baseKey = name();
+  nameExpiry();
+  if (base === ABSENT) keep.remove();
 
   async function save() {
     const [key, upload] = [name(), file.files[0]];
@@ -115,17 +120,26 @@ function drawEditor(name, base, done, cancel) {
       if (error.status !== 412) throw error;
       if (!may("read")) throw new Error("Not saved: this key exists already.");
       [base, baseKey] = [await read(key, VIEW_BYTES), key];
-      const what = base === ABSENT ? "the key is gone" : "the key now has the value below";
+      const why = base === ABSENT ? "the key is gone meanwhile."
+        : "somebody else has written this key. It now holds:";
       fill(submit, "Save anyway");
-      return fill(conflict, el("p.notice.warn", {role: "alert"}, `Not saved: ${what}.`),
+      nameExpiry();
+      fill(conflict, el("p.notice.warn", {role: "alert"}, "Not saved, because ", why),
         base !== ABSENT && [drawFacts(base), drawContent(base)]);
+      return conflict.firstChild.scrollIntoView({block: "nearest"});
     }
-    await done(key);
+    await leave(done, key);
   }
 
-  return el("form", {onsubmit: action(save)}, area,
-    el("div.bar", el("label", "Expires", ttl), el("label.grow", "Or a file", file),
-      button("Cancel", cancel), submit), conflict);
+  function leave(next, key) {
+    form.className = "";
+    return form.isConnected && next(key);
+  }
+
+  const form = el("form", {onsubmit: action(save), oninput: () => form.className = "draft"}, area,
+    el("div.bar", el("label", "Expires", ttl), file,
+      el("div.group", button("Cancel", () => leave(cancel)), submit)), conflict);
+  return form;
 }
 
 export async function showValue(main, {key, by}, signal) {
@@ -141,7 +155,7 @@ export async function showValue(main, {key, by}, signal) {
   }
 
   function askToDelete({revision}) {
-    ask("Delete this key?", el("p", el("code", showKey(key, 200)), " is deleted for good."),
+    ask("Delete this key?", el("p", el("code", showKey(key, 200)), " will be deleted for good."),
       el("button.danger", "Delete"), async () => {
         const headers = {"If-Match": `"${revision}"`};
         await request("kv", {key64: key}, {method: "DELETE", headers}).catch(async (error) => {
@@ -159,9 +173,9 @@ export async function showValue(main, {key, by}, signal) {
       fill(main, title, empty("There is no such key", may("write") && button("Create it", edit)));
       return;
     }
-    fill(main, title, el("div.bar", drawFacts(value), el("span.grow"),
+    fill(main, title, el("div.bar", drawFacts(value), el("div.group",
       may("write") && button("Edit", edit, "primary"), button("Download", () => download(key)),
-      may("write") && button("Delete…", () => askToDelete(value), "risky")), drawContent(value));
+      may("write") && button("Delete…", () => askToDelete(value), "risky"))), drawContent(value));
     if (!main.contains(document.activeElement)) main.focus({preventScroll: true});
   }
 

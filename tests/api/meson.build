@@ -9,4 +9,10 @@ if is_variable('varved_exe')
       suite: 'api',
       timeout: 300)
   endforeach
+  test('api-console', import('python').find_installation('python3'),
+    args: [contract_py, 'console'],
+    depends: [varved_exe, varve_tool_exe],
+    env: http_env,
+    suite: 'api',
+    timeout: 300)
 endif

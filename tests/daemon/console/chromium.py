@@ -12,7 +12,7 @@ import tempfile
 import time
 import unittest
 
-TIMEOUT_S = 90
+TIMEOUT_S = int(os.environ.get("T", 90))
 FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
          "--no-first-run", "--disable-background-networking", "--disable-component-update",
          "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage", "--no-proxy-server",
@@ -65,14 +65,18 @@ class Browser:
         message, _, self.pending = self.pending.partition(b"\0")
         return json.loads(message)
 
-    def call(self, method, session=None, **params):
+    def send(self, method, session=None, **params):
         self.calls += 1
         command = {"id": self.calls, "method": method, "params": params}
         if session:
             command["sessionId"] = session
         self.process.stdin.write(json.dumps(command).encode() + b"\0")
         self.process.stdin.flush()
-        while (message := self.receive()).get("id") != self.calls:
+        return self.calls
+
+    def call(self, method, session=None, **params):
+        number = self.send(method, session, **params)
+        while (message := self.receive()).get("id") != number:
             if "method" in message and message.get("sessionId") in self.tabs:
                 self.tabs[message["sessionId"]].notice(message["method"], message["params"])
         if "error" in message:
@@ -82,10 +86,10 @@ class Browser:
 
 class Tab:
     """`faults` collects exceptions and violations of the page's policy, `requests` the method and
-    URL of all that it asks for."""
+    URL of all that it asks for. `accepts` is the reply to the page's next question."""
 
     def __init__(self, browser):
-        self.browser, self.faults, self.requests = browser, [], []
+        self.browser, self.faults, self.requests, self.accepts = browser, [], [], True
         self.target = browser.call("Target.createTarget", url="about:blank")["targetId"]
         self.session = browser.call("Target.attachToTarget", targetId=self.target,
                                     flatten=True)["sessionId"]
@@ -100,6 +104,9 @@ class Tab:
     def notice(self, event, params):
         if event == "Network.requestWillBeSent":
             self.requests.append((params["request"]["method"], params["request"]["url"]))
+        elif event == "Page.javascriptDialogOpening":
+            self.browser.send("Page.handleJavaScriptDialog", self.session, accept=self.accepts)
+            self.accepts = True
         elif event == "Runtime.exceptionThrown":
             self.faults.append(params["exceptionDetails"])
         elif event == "Log.entryAdded" and params["entry"]["source"] in ("security", "javascript"):

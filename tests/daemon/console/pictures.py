@@ -8,6 +8,7 @@ are those of Debian's packages fonts-inter and fonts-jetbrains-mono.
 """
 
 import contextlib
+import hashlib
 import json
 import math
 import os
@@ -16,7 +17,7 @@ import sys
 import threading
 import time
 
-sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+sys.path.insert(1, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from chromium import Browser, Tab  # noqa: E402
 from cluster import Etcd, Node  # noqa: E402
@@ -88,7 +89,7 @@ def take_status(tab, path):
     with traffic(daemon):
         tab.look(1120, 790, scale=1.5)
         tab.open(url_of(daemon))
-        time.sleep(45)
+        time.sleep(75)
         tab.save_picture(path)
 
 
@@ -107,6 +108,16 @@ def take_all(tab, folder):
     take("empty-keys", "No keys yet")
     tab.go("#new")
     take("new", "Expires")
+
+    daemon = Daemon()
+    with open(os.open(daemon.dir + "/tokens", os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
+        file.write("ada read sha256:%s\n" % hashlib.sha256(b"secret").hexdigest())
+    daemon.args += ["--token-file", daemon.dir + "/tokens"]
+    tab.open(url_of(daemon.start()))
+    take("sign-in", "Paste a token")
+    tab.type("dialog input", "secret")
+    tab.press("Enter")
+    take("signed-in", "Layers")
 
     daemon = lively_store()
     with traffic(daemon):
@@ -137,12 +148,14 @@ def take_all(tab, folder):
 
     etcd = Etcd()
     try:
-        nodes = [Node(etcd, name).start() for name in "abc"]
+        nodes = [Node(etcd, name, cluster_timeout_ms="5s").start() for name in "abc"]
         nodes[2].kill()
         fill(nodes[0], 20000, 100)
         nodes[0].request("POST", "/admin/flush?wait=true")
         tab.open(url_of(nodes[0]))
         take("cluster", "down")
+        etcd.process.kill()
+        take("cut-off", "Cut off")
     finally:
         etcd.remove()
 

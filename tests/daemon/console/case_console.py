@@ -1,0 +1,635 @@
+"""The console in a real Chromium. All tests share one tab. Each fails on an exception in the page,
+a violation of its policy, or a request to another server."""
+
+import contextlib
+import http.server
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import threading
+import unittest
+
+from case_access import digest, write_private
+from chromium import Browser, Tab
+from cluster import Etcd, Node
+from harness import Case, Daemon, free_port, percent
+
+RAW = [("Content-Type", "application/octet-stream")]
+ROOT = [("Authorization", "Bearer root-secret")]
+ATTACKS = ['<img src=x onerror="window.attacked=1">', "<script>window.attacked=1</script>",
+           '"><svg onload=window.attacked=1>', "javascript:window.attacked=1", "${attacked=1}"]
+ROWS = "tbody td:first-child"
+CHANGED_KEYS = "tbody td:nth-child(3)"
+
+browser = tab = None
+
+
+def setUpModule():
+    global browser, tab
+    browser = Browser()
+    unittest.addModuleCleanup(browser.close)
+    tab = Tab(browser)
+
+
+def origin_of(port, host="127.0.0.1"):
+    return "http://%s:%d" % (host, port)
+
+
+class ConsoleCase(Case):
+    def setUp(self):
+        super().setUp()
+        self.prefix = self.id().rpartition(".test_")[2] + "/"
+        self.origins, self.provokes_faults = [], False
+
+    def tearDown(self):
+        try:
+            self.assertIsNone(tab.run("window.attacked"))
+            self.assertEqual([] if self.provokes_faults else tab.faults, [])
+            allowed = ("about:", "data:", "blob:", *(origin + "/" for origin in self.origins))
+            self.assertEqual([url for _, url in tab.requests if not url.startswith(allowed)], [])
+        finally:
+            tab.open("about:blank")
+            tab.faults, tab.requests = [], []
+
+    def own_daemon(self, *args):
+        self.daemon = Daemon(args)
+        self.addCleanup(self.daemon.remove)
+        return self.daemon
+
+    def open(self, fragment="", port=None, path="/ui"):
+        self.origins.append(origin_of(port or self.daemon.port))
+        tab.open(self.origins[-1] + path + fragment)
+
+    def show(self, key):
+        """Shows a value in the page that is open."""
+        tab.go("#value?key=" + percent(key))
+        tab.see("revision", "main p")
+
+    def edit(self, key):
+        self.show(key)
+        tab.click("Edit")
+        tab.see("Save")
+
+    def save(self):
+        tab.click("Save")
+        tab.see("Edit", "button")
+
+    def item(self, key):
+        return self.request("GET", "/kv/" + percent(key)).json()
+
+    def wait_for(self, selector, texts):
+        tab.until("JSON.stringify([...document.querySelectorAll(%s)].map((e) => e.textContent))"
+                  " == JSON.stringify(%s)" % (json.dumps(selector), json.dumps(texts)))
+
+    def writes(self):
+        tab.run("0")  # receives the events so far
+        return [url for method, url in tab.requests if method != "GET"]
+
+
+class Keys(ConsoleCase):
+    def test_markup_stays_text(self):
+        self.open("#live?prefix=" + self.prefix)
+        tab.click("Start")
+        tab.see("Following")
+        keys = sorted(self.prefix + attack for attack in ATTACKS)
+        for key in keys:
+            self.put(key.encode(), json.dumps({key: key}).encode())
+        self.wait_for(CHANGED_KEYS, keys[::-1])
+        tab.go("#keys?by=none&prefix=" + self.prefix)
+        self.wait_for(ROWS, keys)
+        for key in keys:
+            self.show(key.encode())
+            self.assertEqual((tab.text("h1"), json.loads(tab.text("pre"))), (key, {key: key}))
+        for attack in map(percent, map(str.encode, ATTACKS)):
+            for fragment, text in (("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
+                                   ("keys?cursor=" + attack, "cursor"), (attack, "Ready")):
+                tab.go("#" + fragment)
+                tab.see(text)
+        for fragment, text in (("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")):
+            tab.go("#" + fragment)
+            tab.see(text)
+        self.assertEqual(tab.texts("main img, main script, main iframe"), [])
+
+    def test_any_key_can_be_made_found_and_deleted(self):
+        self.own_daemon().start()
+        self.open()
+        for key, shown in ((b"..", ".."), (b"%", "%"), (b"range", "range"), (b"\0", r"\x00"),
+                           (b"a+b &#?=%41", "a+b &#?=%41"), (b"\\x41\n", r"\\x41\x0a"),
+                           ("é\u202egnp.exe".encode(), r"é\u{202e}gnp.exe"),
+                           (b"\xed\xa0\x80\xc3", r"\xed\xa0\x80\xc3"),
+                           (b"\xff" * 4096, r"\xff" * 4096)):
+            with self.subTest(key=key[:20]):
+                tab.go("#new")
+                tab.type("input.key", shown)
+                tab.type("textarea", "größer")
+                self.save()
+                self.assertEqual(self.request("GET", "/kv?raw&key=" + percent(key)).body,
+                                 "größer".encode())
+                tab.go("#keys")
+                tab.click(shown[:100], "td a")
+                tab.click("Delete…")
+                self.assertEqual(tab.text("h1"), shown)
+                tab.click("Delete", "dialog button")
+                tab.see("No keys yet")
+
+    def test_the_server_pages_searches_and_counts(self):
+        names = ["%03d" % number for number in range(250)]
+        self.batch([self.put_op(name, b"") for name in names + ["a/1", "a/2", "b:1", "b:2"]])
+        self.open("#keys?prefix=" + self.prefix)
+        self.wait_for(ROWS, names[:100])
+        tab.click("Next page")
+        self.wait_for(ROWS, names[100:200])
+        tab.click("Next page")
+        self.wait_for(ROWS, names[200:] + ["a/", "b:1", "b:2"])
+        tab.run("history.back()")
+        self.wait_for(ROWS, names[100:200])
+        tab.type("input.key", self.prefix + "24")
+        self.wait_for(ROWS, names[240:])
+        self.assertFalse([url for _, url in tab.requests if "count_only" in url])
+        tab.click("Count")
+        tab.see("10 keys")
+        tab.go("#keys?by=:&prefix=" + self.prefix + "b")
+        self.wait_for(ROWS, [self.prefix + "b:"])
+        tab.click("b:", "td a")
+        self.wait_for(ROWS, ["1", "2"])
+
+    def test_deleting_a_folder_wants_its_prefix(self):
+        self.batch([self.put_op(name, b"") for name in ("a", "a/1", "a/b/2", "a0")])
+        self.open("#keys?prefix=" + self.prefix + "a/")
+        tab.click("Delete all")
+        tab.type("dialog input", self.prefix + "a")
+        tab.click("Delete 2 keys", "dialog button")
+        tab.press("Enter")
+        self.assertEqual(self.writes(), [])
+        tab.type("dialog input", self.prefix + "a/")
+        tab.press("Enter")
+        tab.see("No key begins")
+        self.assertEqual([item["key"] for item in self.scan("prefix=" + self.prefix)["items"]],
+                         [self.prefix + "a", self.prefix + "a0"])
+        tab.go("#keys")
+        tab.see("Count")
+        self.assertNotIn("Delete", tab.text("main"))
+
+    def test_keyboard_alone(self):
+        def choose(text):
+            for _ in range(30):
+                tab.press("Tab")
+                if tab.run("document.activeElement.textContent") == text:
+                    return tab.press("Enter")
+            raise AssertionError("Tab never reaches " + text)
+        self.own_daemon().start()
+        self.put(b"shop/price", b"1")
+        self.open()
+        for text in ("Keys", "shop/", "price", "Edit"):
+            tab.see(text, "a, button")
+            choose(text)
+        tab.until("document.activeElement.tagName == 'TEXTAREA'")
+        tab.call("Input.insertText", text="1")
+        choose("Save")
+        tab.see("Edit", "button")
+        self.assertEqual(self.get(b"shop/price"), b"11")
+        choose("Delete…")
+        tab.press("Escape")
+        tab.until("!document.querySelector('dialog').open")
+        tab.until("document.activeElement.textContent == 'Delete…'")
+        tab.press("Enter")
+        tab.see("for good")
+        choose("Delete")
+        tab.see("No key begins")
+
+    def test_a_narrow_screen_does_not_scroll_sideways(self):
+        key = self.key("x" * 300)
+        self.put(key, b"y" * 5000, "?ttl=86400")
+        tab.look(width=360, scheme="dark")
+        self.addCleanup(tab.look)
+        self.open()
+        for fragment, text in (("status", "Layers"), ("keys?prefix=" + self.prefix, "xxx"),
+                               ("value?key=" + key.decode(), "yyy"), ("new", "Expires"),
+                               ("live", "Start")):
+            tab.go("#" + fragment)
+            tab.see(text)
+            self.assertLessEqual(tab.run("document.documentElement.scrollWidth"), 360, fragment)
+
+
+class Values(ConsoleCase):
+    def test_an_unchanged_save_keeps_bytes_and_expiry(self):
+        self.open()
+        for number, value in enumerate((
+                b'{ "id": 90071992547409931, "id": 1.10,\n\t"a": [ ] }\n', b"", b"\n\n a\0b ",
+                "\ufeff\ufeffé😀\u202e".encode())):
+            key = self.key(str(number))
+            self.put(key, value, "?ttl_ms=86400123" if number % 2 else "")
+            before = self.item(key)
+            self.edit(key)
+            self.save()
+            after = self.item(key)
+            self.assertGreater(after.pop("revision"), before.pop("revision"))
+            self.assertEqual(after, before)
+        self.edit(key)
+        tab.type("textarea", "new")
+        tab.run("document.querySelector('select').value = 0")
+        self.save()
+        self.assertEqual(self.get(key), "\ufeffnew".encode())
+        self.assertNotIn("expires_at", self.item(key))
+
+    def test_views(self):
+        self.put(self.key(), '{"id":90071992547409931,"id":[1.10,{}],"s":"\\",\u202e"}'.encode())
+        self.open()
+        self.show(self.key())
+        self.assertEqual(tab.text("pre"), '{\n  "id": 90071992547409931,\n  "id": [\n    1.10,\n'
+                                          '    {}\n  ],\n  "s": "\\",\\u{202e}"\n}')
+        tab.click("Hex")
+        tab.see('0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  {"id":9007199254\n0010')
+        self.put(self.key("large"), b"a" + "é".encode() * (1 << 20))
+        self.show(self.key("large"))
+        self.assertEqual((tab.text("main p b"), tab.text("pre")), ("2 MiB", "a" + "é" * 32767))
+
+    def test_only_a_file_replaces_what_a_textarea_would_alter(self):
+        path, content = browser.dir + "/upload", bytes(range(256)) * 3
+        with open(path, "wb") as file:
+            file.write(content)
+        self.open()
+        for name, value in (("cr", b"a\r\nb"), ("bytes", b"\xff"), ("big", b"a" * (2 ** 20 + 1))):
+            self.put(self.key(name), value, "?ttl=86400")
+            before = self.item(self.key(name))
+            self.edit(self.key(name))
+            tab.see("", "textarea:disabled")
+            tab.click("Save")
+            tab.choose_file(path)
+            self.save()
+            self.assertEqual(self.get(self.key(name)), content)
+            self.assertEqual(self.item(self.key(name))["expires_at"], before["expires_at"])
+        self.assertEqual(len(self.writes()), 3)
+
+        browser.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=browser.dir)
+        tab.click("Download")
+        self.daemon.until(lambda: os.path.exists(browser.dir + "/big") and
+                          os.path.getsize(browser.dir + "/big") == len(content))
+        with open(browser.dir + "/big", "rb") as file:
+            self.assertEqual(file.read(), content)
+
+    def test_two_editors(self):
+        key = self.key("k")
+        self.put(key, b"first")
+        self.open()
+        self.edit(key)
+        tab.type("textarea", "mine")
+        self.put(key, b"theirs", "?ttl=86400")
+        tab.click("Save")
+        tab.see("theirs", "pre")
+        self.assertEqual((self.get(key), tab.run("document.querySelector('textarea').value")),
+                         (b"theirs", "mine"))
+        self.assertEqual(len(self.writes()), 1)
+        self.save()
+        self.assertEqual(self.get(key), b"mine")
+        self.assertIn("expires_at", self.item(key))
+
+        self.put(key, b"later")
+        tab.click("Delete…")
+        tab.click("Delete", "dialog button")
+        tab.see("Not deleted")
+        tab.go("#new?prefix=" + key.decode())
+        tab.click("Save")
+        tab.see("Not saved")
+        self.assertEqual(self.get(key), b"later")
+
+    def test_a_draft_outlives_another_screen_and_a_lost_server(self):
+        self.own_daemon().start()
+        self.put(b"k", b"1")
+        self.open()
+        self.edit(b"k")
+        tab.type("textarea", "2")
+        tab.accepts = False
+        tab.click("Keys")
+        self.daemon.until(lambda: tab.run("1") and tab.accepts, "the page does not ask")
+        tab.until("location.hash.startsWith('#value')")
+        self.daemon.kill()
+        tab.click("Save")
+        tab.see("may or may not have happened")
+        self.daemon.start()
+        self.assertEqual(self.get(b"k"), b"1")
+        self.save()
+        self.assertEqual(self.get(b"k"), b"2")
+
+
+class Tokens(ConsoleCase):
+    def setUp(self):
+        super().setUp()
+        self.own_daemon().args += ["--token-file", self.write_tokens("editor")]
+        self.daemon.start()
+        for key in ("shop/a", "other"):
+            self.request("PUT", "/kv/" + key, b"stored", ROOT + RAW)
+
+    def write_tokens(self, editor):
+        lines = (("root", "read,write,admin", ""), ("reader", "read", ""), ("writer", "write", ""),
+                 (editor, "read,write", ""), ("shop", "read,write", "prefix=shop/"))
+        write_private(self.daemon.dir + "/tokens", "".join(
+            "%s %s %s %s\n" % (name, scopes, digest(name + "-secret"), prefix)
+            for name, scopes, prefix in lines))
+        return self.daemon.dir + "/tokens"
+
+    def sign_in(self, name):
+        tab.type("dialog input", name + "-secret")
+        tab.press("Enter")
+        tab.see(name, "#who")
+
+    def test_it_is_kept_nowhere_and_limits_what_is_offered(self):
+        self.open("#value?key=other")
+        tab.type("dialog input", "wrong")
+        tab.press("Enter")
+        tab.see("unknown", "dialog")
+        self.sign_in("reader")
+        tab.see("stored", "pre")
+        self.assertEqual(tab.texts("main .bar button"), ["Download"])
+        tab.go("#keys?prefix=shop/")
+        self.wait_for("main .button, main button", ["Count", "Follow"])
+        self.assertEqual(tab.run("[document.cookie, localStorage.length, sessionStorage.length, "
+                                 "document.querySelectorAll('[type=password]').length]"),
+                         ["", 0, 0, 0])
+        self.assertNotIn("secret", repr(tab.requests) + tab.run("location.href"))
+
+        tab.click("Sign out")
+        self.sign_in("writer")
+        self.wait_for("nav a", ["Status", "New key"])
+        tab.click("New key")
+        tab.type("input.key", "made")
+        tab.click("Save")
+        tab.see("Saved made")
+
+    def test_one_for_a_prefix_starts_there(self):
+        self.open()
+        self.sign_in("shop")
+        self.wait_for(ROWS, ["a"])
+        tab.click("Live")
+        tab.click("Start")
+        tab.see("Following")
+        tab.click("Status")
+        tab.see("Figures need")
+        self.assertIn("Ready", tab.text("h1"))
+        self.assertFalse([url for _, url in tab.requests if "/metrics" in url])
+
+    def test_a_draft_outlives_a_revoked_one(self):
+        self.open()
+        self.sign_in("editor")
+        self.edit(b"other")
+        tab.type("textarea", "draft")
+        self.revoke()
+        tab.click("Save")
+        self.sign_in("root")
+        self.assertEqual(len(self.writes()), 1)
+        self.save()
+        self.assertEqual(self.request("GET", "/kv/other?raw", None, ROOT).body, b"draft")
+
+    def test_a_revoked_one_ends_live(self):
+        self.open("#live")
+        self.sign_in("editor")
+        tab.click("Start")
+        tab.see("Following")
+        self.revoke()
+        tab.see("Sign in", "dialog")
+
+    def revoke(self):
+        self.write_tokens("another")
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.until(lambda: self.request(
+            "GET", "/token", None, [("Authorization", "Bearer editor-secret")]).status == 401)
+
+
+class Live(ConsoleCase):
+    def followers(self):
+        return self.request("GET", "/stats").json()["changes"]["followers"]
+
+    def start(self):
+        self.own_daemon()
+        self.daemon.args += ["--backup-dir", self.daemon.dir + "/backups"]
+        os.mkdir(self.daemon.args[-1])
+        self.daemon.start()
+        self.open("#live?prefix=" + self.prefix)
+        tab.see("Not following")
+        self.assertFalse([url for _, url in tab.requests if "/changes" in url])
+        tab.click("Start")
+        tab.see("Following")
+
+    def expect(self, *names):
+        self.wait_for(CHANGED_KEYS, [self.prefix + name for name in names])
+
+    def test_it_resumes_after_a_pause_a_restart_and_a_restore(self):
+        self.start()
+        self.put(b"elsewhere", b"")
+        self.put(self.key("1"), b"")
+        self.expect("1")
+        self.assertEqual(self.request("POST", "/admin/backup", {"name": "b"}).status, 200)
+        tab.click("Pause")
+        self.daemon.until(lambda: self.followers() == 0)
+        self.delete(self.key("2"))
+        tab.click("Resume")
+        self.expect("2", "1")
+        self.daemon.kill()
+        tab.see("Reconnecting")
+        self.daemon.start()
+        self.put(self.key("3"), b"")
+        self.expect("3", "2", "1")
+        self.assertNotIn("lost", tab.text("main"))
+
+        self.daemon.stop()
+        shutil.rmtree(self.daemon.data_dir)
+        subprocess.run([os.environ["VARVE_TOOL"], "restore", self.daemon.dir + "/backups/b",
+                        self.daemon.data_dir], check=True, capture_output=True)
+        self.daemon.start()
+        tab.see("History was lost")
+        tab.see("Following")
+        self.put(self.key("4"), b"")
+        self.expect("4", "3", "2", "1")
+        # The revisions of a restored store are larger than any others.
+        revision = self.item(self.key("4"))["revision"]
+        self.assertEqual(tab.texts("tbody td:nth-child(5)")[0], str(revision))
+
+    def test_it_keeps_the_last_lines(self):
+        self.start()
+        self.batch([self.put_op(str(number), b"") for number in range(2000)])
+        self.expect(*map(str, range(1999, 1499, -1)))
+        tab.see("2,000 changes")
+
+    def test_a_hidden_tab_holds_no_stream(self):
+        self.start()
+        other = browser.call("Target.createTarget", url="about:blank")["targetId"]
+        try:
+            tab.until("document.hidden")
+            self.daemon.until(lambda: self.followers() == 0)
+            self.put(self.key("1"), b"")
+        finally:
+            browser.call("Target.closeTarget", targetId=other)
+            tab.call("Page.bringToFront")
+        self.expect("1")
+        tab.click("Keys")
+        self.daemon.until(lambda: self.followers() == 0)
+
+
+class Status(ConsoleCase):
+    def test_figures_and_silence(self):
+        self.own_daemon().start()
+        self.batch([self.put_op(str(number), b"") for number in range(7)])
+        self.request("POST", "/admin/flush?wait=true")
+        self.open(path="/ui/")
+        tab.see("7 entries · 1 table", ".layers li")
+        self.assertIn("Ready", tab.text("h1"))
+        self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
+        self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
+        self.daemon.kill()
+        tab.see("These figures are", ".state")
+        tab.see("7 entries", ".stale")
+        self.daemon.start()
+        tab.see("Ready", "h1")
+        tab.until("!document.querySelector('.stale')")
+
+    def test_traffic_is_the_difference_of_samples(self):
+        """The page gets metrics whose counts are known."""
+        def metrics(fast, slow, failed):
+            name = 'varve_http_request_duration_seconds_bucket{method="GET",route="%s",code="%d"'
+            rows = (("/kv/:key", 200, fast, fast + slow), ("/raw/:key", 503, failed, failed),
+                    ("/health", 503, 0, fast))
+            return 'varve_build_info{version="1"} 1\nvarve_commands_total 0\n' + "".join(
+                name % (route, code) + ',le="%s"} %d\n' % bucket for route, code, low, all_ in rows
+                for bucket in (("0.001", low), ("0.101", all_), ("+Inf", all_))
+            ) + "process_start_time_seconds 1\n"
+        self.open("#keys")
+        tab.run("""{
+            const [real, texts] = [fetch, %s];
+            fetch = async (url, options) => url.pathname != "/metrics" ? real(url, options)
+                : new Response(texts.length > 1 ? texts.shift() : texts[0]);
+        }""" % json.dumps([metrics(5000, 0, 50), metrics(5077, 20, 53)]))
+        tab.click("Status")
+        self.wait_for(".tile + .tile b", ["3", "630 µs", "96 ms"])
+
+    def test_a_cluster_with_a_node_down(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        nodes = [Node(etcd, name) for name in "ab"]
+        for node in nodes:
+            self.addCleanup(node.remove)
+            node.start()
+        self.open(port=nodes[0].port)
+        self.wait_for(".nodes .badge", ["ready", "ready"])
+        nodes[1].kill()
+        self.wait_for(".nodes .badge", ["ready", "down"])
+        tab.see("Ready, without node b", "h1")
+
+
+class Surroundings(ConsoleCase):
+    def test_behind_nginx_with_a_path(self):
+        program = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
+        if program is None:
+            self.skipTest("nginx is not installed")
+        port, folder = free_port(), self.daemon.dir
+        write_private(folder + "/nginx.conf", """
+            daemon off; master_process off; pid nginx.pid; events {}
+            http {
+                access_log off; gzip on; gzip_types *; gzip_min_length 1; %s
+                server {
+                    listen 127.0.0.1:%d;
+                    location /db/one/ {
+                        proxy_pass http://127.0.0.1:%d/;
+                        proxy_http_version 1.1;
+                        proxy_set_header Host $http_host;
+                    }
+                }
+            }""" % (" ".join("%s_temp_path nginx-%s;" % (kind, kind) for kind in (
+                "client_body", "proxy", "fastcgi", "uwsgi", "scgi")), port, self.daemon.port))
+        nginx = subprocess.Popen([program, "-p", folder, "-c", "nginx.conf", "-e", "nginx.log"])
+        self.addCleanup(nginx.wait)
+        self.addCleanup(nginx.kill)
+        self.daemon.until(lambda: os.path.exists(folder + "/nginx.pid"), "nginx does not start")
+        key = self.key("../a//b")
+        for path in ("/db/one/ui", "/db/one/ui/"):
+            self.open("#live", port, path)
+            tab.click("Start")
+            tab.see("Following")
+            self.put(key, b"old")
+            tab.click(key.decode(), "td a")
+            tab.click("Edit")
+            tab.type("textarea", path)
+            self.save()
+            self.assertEqual(self.get(key), path.encode())
+            tab.click("Delete…")
+            tab.click("Delete", "dialog button")
+            tab.see("No key begins")
+        self.origins = [origin_of(port) + "/db/one"]
+
+    @contextlib.contextmanager
+    def another_site(self):
+        class Page(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response(200)
+                self.send_header("Content-Type", "text/html")
+                self.end_headers()
+                self.wfile.write(b"<body>another site")
+
+            def log_message(self, *_):
+                pass
+        with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Page) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            try:
+                yield origin_of(server.server_port, "localhost")
+            finally:
+                server.shutdown()
+
+    def test_another_site_can_link_but_not_frame_read_or_write(self):
+        self.provokes_faults = True
+        self.own_daemon().start()
+        self.put(self.key(), b"window.attacked = 1")
+        own = origin_of(self.daemon.port)
+        value = "%s/kv/%s" % (own, self.prefix)
+        with self.another_site() as site:
+            self.origins = [own, site]
+            tab.open(site)
+            self.assertEqual(tab.run("""Promise.all([
+                fetch("%s").then(() => "read", () => "refused"),
+                fetch("%s/kv/batch", {method: "POST", mode: "no-cors", body: new Blob(['%s'])})
+                    .then(() => "sent", () => "sent"),
+                ...[["script", "%s?raw"], ["iframe", "%s/ui"]].map(([tag, src]) => new Promise(
+                    (done) => document.body.append(Object.assign(document.createElement(tag),
+                        {src, onload: () => done(tag), onerror: () => done("refused")})))),
+            ])""" % (value, own, json.dumps({"ops": [self.op("delete", "")]}), value, own)),
+                ["refused", "sent", "refused", "iframe"])
+            self.assertIsNone(tab.run("window.attacked"))
+            self.assertIsNotNone(self.get(self.key()))
+            self.assertEqual(re.findall(r'requests_total.*"/ui",code="(\d+)"',
+                                        self.request("GET", "/metrics").body.decode()), ["403"])
+            tab.run("void setTimeout(() => location = '%s/ui#value?key=%s')" % (own, self.prefix))
+            tab.see("window.attacked = 1", "pre")
+
+    def test_no_value_runs_as_a_page_or_a_script(self):
+        values = {"a.html": b"<html><script>window.attacked = 1</script>",
+                  "a.svg": b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked = 1"/>',
+                  "a.js": b"window.attacked = 1", "a.json": b'"<img src=x onerror=attacked=1>"'}
+        self.provokes_faults = True
+        browser.call("Browser.setDownloadBehavior", behavior="deny")
+        self.open(path="/health")  # a document of this origin without any policy
+        for name, value in values.items():
+            self.put(self.key(name), value)
+        for form in ("/raw/%s", "/kv/%s?raw", "/kv/%s?encoding=utf8", "/kv/%s"):
+            self.assertEqual(tab.run("""new Promise((done) => document.body.append(
+                Object.assign(document.createElement("script"), {src: "%s",
+                    onload: () => done("ran"), onerror: () => done("refused")})))"""
+                                     % (form % (self.prefix + "a.js"))), "refused")
+        for form in ("/raw/%s", "/kv/%s?raw", "/kv/%s?encoding=utf8"):
+            for name in values:
+                url = self.origins[0] + form % (self.prefix + name)
+                if "errorText" not in tab.call("Page.navigate", url=url):  # else it is a download
+                    tab.until("location.href == '%s' && document.readyState == 'complete'" % url)
+                self.assertEqual(tab.run("[document.contentType, window.attacked ?? 0]"),
+                                 ["application/json", 0])
+
+    def test_the_policy_refuses_markup_and_other_servers(self):
+        """This also shows that the other tests would notice."""
+        self.provokes_faults = True
+        self.open("#keys")
+        self.assertEqual(tab.run("""(() => {
+            try { document.body.innerHTML = "<b>"; } catch (error) { return error.name; }
+        })()"""), "TypeError")
+        self.assertEqual(tab.run("fetch('%s/health', {mode: 'no-cors'}).catch(() => 'refused')"
+                                 % origin_of(self.daemon.port, "localhost")), "refused")
+        self.daemon.until(lambda: tab.run("1") and "connect-src" in repr(tab.faults))
