@@ -51,8 +51,8 @@ export function readKey(text) {
 
 // The three views of a value are lists of [text, class].
 
-export const asText = (text, kind) =>
-  text.split(INVISIBLE).map((part, at) => (at % 2 ? [escape(part), "escape"] : [part, kind]));
+export const asText = (text, kind) => !INVISIBLE.test(text) ? [[text, kind]]
+  : text.split(INVISIBLE).map((part, at) => (at % 2 ? [escape(part), "escape"] : [part, kind]));
 
 // Indents the tokens. JSON.parse would round numbers and drop repeated members.
 export function asJson(text) {

@@ -7,7 +7,8 @@ import {asHex, asJson, asText, decode, readKey, showKey, size, to64} from "./tex
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;
 const UPLOAD_BYTES = 64 << 20;
-const COLOURED_PARTS = 4000;
+const PIECE_BYTES = 3 << 18;
+const COLOURED_PARTS = 3000;
 const BOM = "\ufeff";
 const ABSENT = {revision: "0"};
 
@@ -33,19 +34,27 @@ async function read(key, limit, signal) {
     revision: response.headers.get("X-Varve-Revision")};
 }
 
+// In pieces, so that the page stays responsive.
+async function toBase64(blob) {
+  const [reader, pieces] = [new FileReader(), []];
+  for (let at = 0; at < blob.size; at += PIECE_BYTES) {
+    reader.readAsDataURL(blob.slice(at, at + PIECE_BYTES));
+    await new Promise((resolve) => reader.onloadend = resolve);
+    if (reader.error) throw reader.error;
+    pieces.push(new Blob([reader.result.split(",")[1]]));
+  }
+  return pieces;
+}
+
 // A PUT could not keep the exact expiry; an item in a batch can.
 async function write(key, content, {revision, expires_at, expires_at_ms}, ttl) {
-  const reader = new FileReader();
-  await new Promise((resolve, reject) => {
-    reader.onloadend = () => reader.error ? reject(reader.error) : resolve();
-    reader.readAsDataURL(new Blob([content]));
-  });
   const lifetime = ttl === "keep" ? {expires_at, expires_at_ms}
     : {op: "put", ttl: Number(ttl) || undefined};
-  const item = {key64: to64(key), value: reader.result.split(",")[1] ?? "", ...lifetime};
-  const check = `{"op":"check","key64":"${item.key64}","revision":${revision}}`;
-  await request("kv/batch", {}, {method: "POST", headers: {"Content-Type": "application/x-ndjson"},
-    body: new Blob([check, "\n", JSON.stringify(item)])});
+  const item = JSON.stringify({key64: to64(key), ...lifetime}).slice(0, -1);
+  const body = new Blob([`{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`,
+    `${item},"value":"`, ...await toBase64(new Blob([content])), '"}']);
+  const headers = {"Content-Type": "application/x-ndjson"};
+  await request("kv/batch", {}, {method: "POST", headers, body});
 }
 
 async function download(key) {

@@ -248,7 +248,7 @@ class Values(ConsoleCase):
         self.assertEqual((tab.text("main p b"), tab.text("pre")), ("2 MiB", "a" + "é" * 32767))
 
     def test_only_a_file_replaces_what_a_textarea_would_alter(self):
-        path, content = browser.dir + "/upload", bytes(range(256)) * 3
+        path, content = browser.dir + "/upload", bytes(range(251)) * 4000
         with open(path, "wb") as file:
             file.write(content)
         self.open()

@@ -6,7 +6,6 @@ Usage: VARVED=build/src/programs/varved python3 tests/daemon/console/limits.py
 """
 
 import contextlib
-import json
 import random
 import sys
 import time
@@ -20,8 +19,7 @@ VALUES = {
     "json": (b"[" + b'{"a":[1,"b"]},' * MIB * 2)[:16 * MIB],
     "bytes": random.Random(1).randbytes(16 * MIB),
     "controls": b"a\1" * (8 * MIB),
-    "lines": b"A line of text, as in a log.\n" * (MIB // 29),
-    "line": json.dumps(list(range(200000)), separators=(",", ":")).encode()[:MIB],
+    "line": b"x" * 16 * MIB,
 }
 NEXT_FRAME = "new Promise((done) => requestAnimationFrame(() => setTimeout(done)))"
 
@@ -77,10 +75,6 @@ def main(tab):
         with measure(fragment):
             tab.go("#" + fragment)
             tab.see("", selector)
-        if "/line" in fragment:
-            with measure("editing its 1 MiB"):
-                tab.click("Edit")
-                tab.see("", "textarea:enabled")
 
     with open(daemon.dir + "/upload", "wb") as file:
         file.write(VALUES["bytes"])
