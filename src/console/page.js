@@ -71,7 +71,7 @@ export function report(error) {
   if (error.status === 401) return dispatchEvent(new Event("unauthorized"));
   const url = error.urls?.[0];
   const link = url && consoleLink(url, `Open it in group ${error.group}`, location.hash);
-  fill($("#problem"), error.message, " ", link).hidden = false;
+  fill($("#problem"), link ? "Another group holds this. " : error.message, link).hidden = false;
 }
 
 // Makes an event handler that shows its failure, and ignores events while it runs.

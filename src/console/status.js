@@ -6,7 +6,7 @@ import {consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
 import {duration, latency, number, plural, size} from "./text.js";
 
 const WINDOW_S = 300;
-const SILENT_S = 6;
+const SILENT_MS = 10000;
 const SLOTS = 16384;
 
 // The states of /health: tone, title and cure.
@@ -142,12 +142,12 @@ function drawStore(m) {
     drawWork(m));
 }
 
-// A node that is not ready itself cannot tell whether a silent peer is down.
+// A node that is not ready itself does not hear from its peers.
 function readNodes({node, state, nodes}) {
   return nodes.map((peer) => {
-    const silent = peer.name !== node && peer.seen_ms > SILENT_S * 1000;
-    const guess = state === "ready" ? "down" : "unknown";
-    return {...peer, state: silent ? guess : peer.state.replace("_", " ")};
+    if (peer.name !== node && state !== "ready") return {...peer, state: "unknown"};
+    if (peer.name !== node && peer.seen_ms > SILENT_MS) return {...peer, state: "silent"};
+    return {...peer, state: peer.state.replace("_", " ")};
   });
 }
 
@@ -157,13 +157,13 @@ function drawNodes({cluster, node}, nodes) {
   return card(`Cluster ${cluster}`, `${ready} of ${plural(nodes.length, "node")} ready`,
     table("nodes", ["Node", "State", "Address", "Behind", "Seen"], nodes.map((peer) => row(
       [el("b", peer.name), peer.name === node && el("small", " this one")],
-      badge({ready: "good", down: "bad"}[peer.state] ?? "warn", peer.state),
+      badge({ready: "good", silent: "bad"}[peer.state] ?? "warn", peer.state),
       consoleLink(peer.url, peer.url),
       plural(newest - peer.version, "entry", "entries"),
       peer.seen_ms < 2000 ? "just now" : `${duration(peer.seen_ms / 1000)} ago`))));
 }
 
-function drawGroups({groups, slots, move}, own) {
+function drawGroups({groups, slots, move}, own, down) {
   const names = Object.keys(groups);
   const colour = (name) => `shard${names.indexOf(name) % 4}`;
   const rangesOf = (name) => slots.filter((range) => range[2] === name);
@@ -171,6 +171,7 @@ function drawGroups({groups, slots, move}, own) {
     ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
     : `${number(SLOTS)} slots`;
   return card("Groups", note,
+    down > 0 && el("p.notice.bad", `${plural(down, "other group")} cannot be reached.`),
     gauge(...slots.map(([first, last, name]) => [colour(name), (last + 1 - first) / SLOTS])),
     table("groups", ["Group", "Slots", "Nodes"], names.map((name) => row(
       [badge(colour(name), name), name === own && el("small", " this one")],
@@ -217,7 +218,8 @@ export async function showStatus(main, view, signal) {
     fill(head, drawState(state, health.reason, `Version ${version} · up for ${uptime}`));
     // A link keeps the keyboard's focus.
     const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
-    fill(body, cluster && drawNodes(cluster, nodes), map && drawGroups(map, cluster.cluster),
+    fill(body, cluster && drawNodes(cluster, nodes),
+      map && drawGroups(map, cluster.cluster, m.cluster_groups_down),
       drawTraffic(), "revision" in m && drawStore(m));
     body.querySelectorAll("a")[focused]?.focus({preventScroll: true});
   }

@@ -82,7 +82,10 @@ function drawContent(value) {
   const choose = (name) => {
     const parts = views[name]();
     const plain = parts.splice(COLOURED_PARTS).map(([text]) => text).join("");
-    fill(pre, parts.map(([text, kind]) => kind ? el("span." + kind, text) : text), plain);
+    // Blocks that are out of sight need no layout.
+    const [next, ...blocks] = plain.match(/(?:[^\n]*\n?){1,200}/g);
+    fill(pre, parts.map(([text, kind]) => kind ? el("span." + kind, text) : text), next,
+      blocks.map((block) => block && el("div", block)));
     pre.className = name.toLowerCase();
     for (const tab of tabs) tab.ariaPressed = tab.textContent === name;
   };

@@ -63,11 +63,11 @@ class Etcd:
 class Node(Daemon):
     """The node "a" creates the cluster. By default no request times out, even on a slow machine."""
 
-    def __init__(self, etcd, name, **settings):
+    def __init__(self, etcd, name, cluster="test", **settings):
         self.resp_port = free_port()
         settings = {"cluster_timeout_ms": "50s", **settings}
         super().__init__(env={"VARVE_" + key.upper(): text for key, text in settings.items()})
-        self.args += ["--cluster=test", "--node-name", name, *etcd.node_args,
+        self.args += ["--cluster", cluster, "--node-name", name, *etcd.node_args,
                       "--peer-url=http://127.0.0.1:%d" % self.port,
                       "--resp-listen=127.0.0.1:%d" % self.resp_port,
                       "--cluster-create=" + ("true" if name == "a" else "false")]
@@ -84,3 +84,15 @@ class Node(Daemon):
 
     def figures(self):
         return self.request("GET", "/stats").json()["cluster"]
+
+
+def shard(**nodes):
+    """Gives the first half of the slots to one group and the rest to another. Each is given by its
+    name and one of its nodes."""
+    first, second = nodes
+    slots = {"slots": [[0, 8191, first], [8192, 16383, second]],
+             "groups": {name: [{"url": "http://127.0.0.1:%d" % node.port}]
+                        for name, node in nodes.items()}}
+    for node in nodes.values():
+        answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
+        assert answer.status == 200, answer

@@ -14,7 +14,7 @@ import unittest
 
 from case_access import digest, write_private
 from chromium import Browser, Tab
-from cluster import Etcd, Node
+from cluster import Etcd, Node, shard
 from harness import Case, Daemon, free_port, percent
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -504,18 +504,52 @@ class Status(ConsoleCase):
         tab.click("Status")
         self.wait_for(".tile + .tile b", ["3", "630 µs", "96 ms"])
 
-    def test_a_cluster_with_a_node_down(self):
+
+class Clusters(ConsoleCase):
+    def group(self, cluster, names):
         etcd = Etcd()
         self.addCleanup(etcd.remove)
-        nodes = [Node(etcd, name) for name in "ab"]
+        nodes = [Node(etcd, name, cluster) for name in names]
         for node in nodes:
             self.addCleanup(node.remove)
             node.start()
-        self.open(port=nodes[0].port)
+        return nodes
+
+    def test_nodes_and_groups(self):
+        (self.daemon, peer), (foreign,) = self.group("east", "ab"), self.group("west", "a")
+        self.open()
         self.wait_for(".nodes .badge", ["ready", "ready"])
-        nodes[1].kill()
-        self.wait_for(".nodes .badge", ["ready", "down"])
+        peer.kill()
+        self.wait_for(".nodes .badge", ["ready", "silent"])
         tab.see("Ready, without node b", "h1")
+        self.assertEqual(tab.texts(".groups"), [])
+
+        shard(east=self.daemon, west=foreign)
+        self.wait_for(".groups td:nth-child(2)", ["0–8191", "8192–16383"])
+        own, other = b"x/{bar}", b"x/{foo}"  # in the slots 5061 and 12182
+        self.daemon.until(lambda: foreign.request("PUT", "/kv/x/{foo}", b"far", RAW).status == 200)
+        tab.go("#live")
+        tab.click("Start")
+        tab.see("only the keys of this node's group, east")
+        tab.see("Following")
+        self.put(own, b"near")
+        self.wait_for(CHANGED_KEYS, [own.decode()])
+        self.edit(own)
+        self.save()
+        tab.go("#keys?prefix=x/")
+        self.wait_for(ROWS, ["{bar}"])
+        tab.see("only the keys of this node's group, east")
+        tab.click("Delete all")
+        tab.type("dialog input", "x/")
+        tab.click("Delete 1 key", "dialog button")
+        tab.see("No key begins")
+        tab.go("#value?key=" + percent(other))
+        self.origins.append(origin_of(foreign.port))
+        tab.click("Open it in group west")
+        tab.see("far", "pre")
+        self.daemon.kill()
+        tab.click("Status")
+        tab.see("1 other group cannot be reached")
 
 
 class Surroundings(ConsoleCase):

@@ -1,10 +1,10 @@
 """Takes pictures of the console.
 
-Usage: pictures.py status FILE    the status of a lively store, as README.md shows it
+Usage: pictures.py status FILE    the status of a lively store: config/console.png
        pictures.py all FOLDER     each screen: light, dark and narrow, for a look after a change
 
-The environment variable VARVED names the daemon's program. The fonts of the picture in README.md
-are those of Debian's packages fonts-inter and fonts-jetbrains-mono.
+The environment variable VARVED names the daemon's program. `status` needs Debian's packages
+pngquant and fonts-inter.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ import json
 import math
 import os
 import random
+import subprocess
 import sys
 import threading
 import time
@@ -20,7 +21,7 @@ import time
 sys.path.insert(1, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from chromium import Browser, Tab  # noqa: E402
-from cluster import Etcd, Node  # noqa: E402
+from cluster import Etcd, Node, shard  # noqa: E402
 from harness import Daemon, b64  # noqa: E402
 
 LOOKS = {"light": (1180, 860, "light"), "dark": (1180, 860, "dark"), "narrow": (360, 1300, "light")}
@@ -87,10 +88,12 @@ def url_of(daemon):
 def take_status(tab, path):
     daemon = lively_store()
     with traffic(daemon):
-        tab.look(1120, 790, scale=1.5)
+        tab.look(1120, 776, scale=2)
         tab.open(url_of(daemon))
         time.sleep(75)
         tab.save_picture(path)
+    subprocess.run(["pngquant", "--force", "--strip", "--speed=1", "--output", path, path],
+                   check=True)
 
 
 def take_all(tab, folder):
@@ -146,18 +149,25 @@ def take_all(tab, folder):
     daemon.kill()
     take("silent", "No response")
 
-    etcd = Etcd()
-    try:
-        nodes = [Node(etcd, name, cluster_timeout_ms="5s").start() for name in "abc"]
+    with contextlib.ExitStack() as stack:
+        etcds = [Etcd(), Etcd()]
+        for etcd in etcds:
+            stack.callback(etcd.remove)
+        nodes = [Node(etcds[0], name, "east", cluster_timeout_ms="5s").start() for name in "abc"]
         nodes[2].kill()
         fill(nodes[0], 20000, 100)
         nodes[0].request("POST", "/admin/flush?wait=true")
         tab.open(url_of(nodes[0]))
-        take("cluster", "down")
-        etcd.process.kill()
+        take("cluster", "silent")
+        shard(east=nodes[0], west=Node(etcds[1], "a", "west").start())
+        take("groups", "Groups")
+        tab.go("#keys")
+        take("group-keys", "order/")
+        tab.go("#value?key=foo")
+        take("foreign-key", "Open it")
+        tab.go("#status")
+        etcds[0].process.kill()
         take("cut-off", "Cut off")
-    finally:
-        etcd.remove()
 
 
 if __name__ == "__main__":
