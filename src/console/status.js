@@ -70,10 +70,10 @@ function drawTraffic() {
     const line = steps.map((step, at) => `${at} ${30 - (26 * step) / top}`).join("L");
     return el("div.tile", el("small", name), el("b", isNaN(value) ? "–" : format(value)),
       svg("svg", {viewBox: `0 0 ${steps.length - 1} 36`, preserveAspectRatio: "none"},
-        svg("path", {d: `M-1 40L${line}L${steps.length} 40`})));
+        svg("path", {d: `M${line}h9V40H-9V30`})));
   };
   const rate = (from, to) => (to.requests - from.requests) / (to.time - from.time);
-  return card("Traffic", `in the last ${duration(last.time - first.time)}`, el("div.tiles",
+  return card("Traffic", `over the last ${duration(last.time - first.time)}`, el("div.tiles",
     tile("Requests a second", rate, number),
     tile("Server errors", (from, to) => to.errors - from.errors, number),
     tile("HTTP latency, p50", (from, to) => quantile(0.5, from, to), latency),
@@ -99,7 +99,7 @@ function timeUntilFull() {
   const [first, last] = [samples[0], samples.at(-1)];
   if (last.time - first.time < 60) return "measuring…";
   const seconds = (last.free * (last.time - first.time)) / (first.free - last.free);
-  if (!(seconds >= 0 && seconds < 365 * 86400)) return "not at this rate";
+  if (!(seconds >= 0 && seconds < 365 * 86400)) return "not in a year";
   return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
 }
 
@@ -111,7 +111,7 @@ function drawDisk(m) {
     gauge(["own", used / whole], ["other", (whole - free - used) / whole]),
     facts(["This store", size(used)],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
-      ["Full", timeUntilFull()],
+      ["Full at this rate", timeUntilFull()],
       ["Last backup", backup ? `${duration(now() - backup)} ago` : "none"]));
 }
 
@@ -171,7 +171,7 @@ function drawGroups({groups, slots, move}, own, down) {
     ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
     : `${number(SLOTS)} slots`;
   return card("Groups", note,
-    down > 0 && el("p.notice.bad", `${plural(down, "other group")} cannot be reached.`),
+    down > 0 && el("p.notice.bad", `No healthy node is found in ${plural(down, "group")}.`),
     gauge(...slots.map(([first, last, name]) => [colour(name), (last + 1 - first) / SLOTS])),
     table("groups", ["Group", "Slots", "Nodes"], names.map((name) => row(
       [badge(colour(name), name), name === own && el("small", " this one")],

@@ -549,7 +549,7 @@ class Clusters(ConsoleCase):
         tab.see("far", "pre")
         self.daemon.kill()
         tab.click("Status")
-        tab.see("1 other group cannot be reached")
+        tab.see("No healthy node is found in 1 group")
 
 
 class Surroundings(ConsoleCase):

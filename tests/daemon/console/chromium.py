@@ -12,7 +12,7 @@ import tempfile
 import time
 import unittest
 
-TIMEOUT_S = int(os.environ.get("T", 90))
+TIMEOUT_S = 90
 FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
          "--no-first-run", "--disable-background-networking", "--disable-component-update",
          "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage", "--no-proxy-server",
