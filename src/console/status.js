@@ -95,11 +95,13 @@ function gauge(...parts) {
   }));
 }
 
+// By the slower half of the samples, so that one large file is not taken for a trend.
 function timeUntilFull() {
-  const [first, last] = [samples[0], samples.at(-1)];
-  if (last.time - first.time < 60) return "measuring…";
-  const seconds = (last.free * (last.time - first.time)) / (first.free - last.free);
-  if (!(seconds >= 0 && seconds < 365 * 86400)) return "not in a year";
+  const [first, middle, last] = [samples[0], samples[samples.length >> 1], samples.at(-1)];
+  if (last.time - first.time < 60 || middle === last) return "measuring…";
+  const rate = (from, to) => Math.max(from.free - to.free, 0) / (to.time - from.time);
+  const seconds = last.free && last.free / Math.min(rate(first, middle), rate(middle, last));
+  if (seconds > 365 * 86400) return "not in a year";
   return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
 }
 

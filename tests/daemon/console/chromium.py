@@ -143,10 +143,11 @@ class Tab:
 
     def open(self, url):
         """Loads a new document, even if only the fragment differs."""
-        for step in ("about:blank", url)[url == "about:blank":]:
+        if self.run("window.isOld = true, location.href") != "about:blank" != url:
+            self.open("about:blank")
             self.run("window.isOld = true")
-            self.call("Page.navigate", url=step)
-            self.until("!window.isOld && document.readyState == 'complete'")
+        self.call("Page.navigate", url=url)
+        self.until("!window.isOld && document.readyState == 'complete'")
 
     def go(self, fragment):
         """Follows a link within the page."""

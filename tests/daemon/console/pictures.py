@@ -90,7 +90,9 @@ def take_status(tab, path):
     with traffic(daemon):
         tab.look(1120, 776, scale=2)
         tab.open(url_of(daemon))
-        time.sleep(75)
+        time.sleep(60)
+        daemon.request("POST", "/admin/flush?wait=true")
+        time.sleep(15)
         tab.save_picture(path)
     subprocess.run(["pngquant", "--force", "--strip", "--speed=1", "--output", path, path],
                    check=True)
