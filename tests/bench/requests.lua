@@ -71,6 +71,24 @@ kinds["varved-batch"] = function(number, bytes, keys)
     return wrk.format("POST", "/kv/batch", JSON, '{"ops":[' .. table.concat(ops, ",") .. "]}")
 end
 
+kinds["plain-get"] = function(number)
+    return wrk.format("GET", "/raw/" .. name(number))
+end
+
+local noise
+
+-- All keys get the same value, which does not compress.
+kinds["plain-put"] = function(number, bytes)
+    if not noise then
+        local parts = {}
+        for i = 1, bytes do
+            parts[i] = string.char(math.random(0, 255))
+        end
+        noise = table.concat(parts)
+    end
+    return wrk.format("PUT", "/raw/" .. name(number) .. "?sync=false", nil, noise)
+end
+
 kinds["webdis-put"] = function(number, bytes)
     return wrk.format("PUT", "/SET/" .. name(number):gsub("/", "%%2F"), nil, encoded(bytes))
 end
