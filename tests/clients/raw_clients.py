@@ -78,7 +78,7 @@ class Open(RecipeCase):
         self.write("project/make.bzl", BAZEL_RULE)
         self.write("project/BUILD", 'load(":make.bzl", "make")\nmake(name = "it")\n'
                    'platform(name = "here")\n')
-        bazel = "cd project && bazel --batch --output_user_root=%s/root " % self.home
+        bazel = "cd project && bazel --batch "
         self.assert_second_build_is_a_hit(
             bazel + "build --host_platform=:here --platforms=:here :it", bazel + "clean",
             "project/bazel-bin/out", "1 remote cache hit")
