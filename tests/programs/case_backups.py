@@ -104,22 +104,22 @@ class Backups(unittest.TestCase):
             self.assertEqual(self.daemon.request("GET", "/admin/backups/" + rest).status, 404, rest)
 
     def test_a_download_is_checked_and_resumed(self):
-        table = sorted(path.name for path in self.folder.glob("first/*.sst"))[-1]
+        manifest = next(self.folder.glob("first/manifest-*")).name  # it comes after the data
         asked = []
 
         def damage(path, body):
             asked.append(path.rpartition("/")[2])
-            return body[::-1] if asked[-1] == table and asked.count(table) == 1 else body
+            return body[::-1] if asked[-1] == manifest and asked.count(manifest) == 1 else body
 
         url = self.proxy(damage)
         self.assertIn("checksum", self.backup("get", "first", self.copy, code=7, url=url))
-        self.assertFalse({table, "BACKUP", "CURRENT"} & set(os.listdir(self.copy)))
-        kept = sorted(self.copy.glob("*.sst"))
-        os.truncate(kept[0], 1000)  # as after a kill
+        self.assertFalse({manifest, "BACKUP", "CURRENT"} & set(os.listdir(self.copy)))
+        *whole, cut = sorted(self.copy.glob("0*"), key=os.path.getsize)
+        os.truncate(cut, 1000)  # as after a kill
         self.backup("get", "first", self.copy, url=url)
         self.assert_whole()
-        self.assertEqual([asked.count(path.name) for path in kept[:2]], [2, 1])
-        with open(kept[1], "r+b") as file:
+        self.assertEqual([asked.count(path.name) for path in (cut, *whole)], [2] + [1] * len(whole))
+        with open(cut, "r+b") as file:
             file.write(b"rot")
         self.backup("get", "first", self.copy)
         self.assert_whole()
