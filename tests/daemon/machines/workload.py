@@ -9,6 +9,7 @@ A write of unknown outcome may take effect until its node has completed a later 
 
 import bisect
 import collections
+import contextlib
 import itertools
 import random
 import threading
@@ -19,7 +20,6 @@ from harness import ProtocolError, make_request
 from history import RAW, pad, read_page, read_put
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
 from machines import until
-from resp import ReplyError
 from stream import Follower, check_stream
 
 CLIENTS_PER_NODE = 2
@@ -32,6 +32,7 @@ RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damage
                  "ERR the store is closed", "ERR the command was cancelled", "ERR input/output",
                  "ERR out of file descriptors")
 RESP_UNKNOWN = "ERR the write may or may not have happened"
+REFUSED = object()
 
 # `value` is None if the outcome is unknown.
 Count = collections.namedtuple("Count", "begin end adds value")
@@ -127,6 +128,23 @@ class Client(history.Client):
         return [("get", key), ("put", key, value)], [("set", key, pad(value), "px", ttl_ms, "get")]
 
 
+def count_by_http(conn, key, adds):
+    """Returns the counter's value, REFUSED, or None if the outcome is unknown."""
+    op = {"op": "add", "key": key} if adds else {"op": "get", "key": key, "encoding": "utf8"}
+    answer = conn.request("POST", "/kv/batch", {"ops": [op]})
+    if answer.json().get("code") in REFUSALS | {"outcome_unknown"}:
+        return REFUSED if answer.json()["code"] in REFUSALS else None
+    history.expect(answer, 200)
+    return int(answer.json()["results"][0].get("value", 0))
+
+
+def count_by_resp(conn, key, adds):
+    reply, = conn.pipeline([("incr" if adds else "get", key)])
+    if str(reply) == RESP_UNKNOWN:
+        return None
+    return REFUSED if str(reply).startswith(RESP_REFUSALS) else int(reply or 0)
+
+
 class Run(history.Run):
     """One history. Its clients work from its creation until finish()."""
 
@@ -161,19 +179,13 @@ class Run(history.Run):
 
     def _count(self, node):
         key, adds = self.random.choice(list(self.counts)), self.random.random() < 0.7
+        connect, ask = self.random.choice([(node.connect, count_by_http),
+                                           (node.resp, count_by_resp)])
         begin, value = None, None
-        try:
-            with node.resp() as conn:
-                begin = time.monotonic_ns()
-                value = int(conn.call("incr" if adds else "get", key) or 0)
-        except (OSError, ProtocolError):
-            pass
-        except ReplyError as error:
-            if str(error).startswith(RESP_REFUSALS):
-                return
-            if str(error) != RESP_UNKNOWN:
-                raise
-        if begin and (adds or value is not None):
+        with contextlib.suppress(OSError, ProtocolError), connect() as conn:
+            begin = time.monotonic_ns()
+            value = ask(conn, key, adds)
+        if begin and value is not REFUSED and (adds or value is not None):
             self.counts[key].append(Count(begin, time.monotonic_ns(), adds, value))
 
     def _keep(self, node):
