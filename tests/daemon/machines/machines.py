@@ -125,6 +125,12 @@ class Disk:
     def free(self):
         with contextlib.suppress(FileNotFoundError):
             os.remove(self.path + "/filler")
+            self.sync()
+
+    def sync(self):
+        """What the test itself has changed must survive the next power cut."""
+        if self.image:
+            call("sync", "--file-system", self.path)
 
 
 class Member:
@@ -223,8 +229,7 @@ class Node(Daemon):
 
     def empty(self):
         shutil.rmtree(self.data_dir, ignore_errors=True)
-        if self.disk.image:
-            call("sync", "--file-system", self.disk.path)
+        self.disk.sync()
 
     def fill_disk(self):
         if self.disk.image:
