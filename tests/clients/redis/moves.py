@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 
 from machines import Site, until
 
@@ -77,9 +78,9 @@ def main(site):
     varve = [os.environ["VARVE"], "--url", a.nodes[0].url, "cluster"]
     run(*varve, "shard", a.nodes[0].url, b.nodes[0].url)
     port = a.nodes[0].resp_port
-    # Data that makes a move last.
-    run("redis-benchmark", "--cluster", "-p", port, "-q", "-t", "set", "-n", 40000, "-P", 50,
-        "-c", 8, "-d", 500, "-r", 1 << 30)
+    run(*varve[:-1], "import", script="".join(  # so that a move lasts
+        '{"key":"%d","value":"%s"}\n' % (key, "x" * 1000) for key in range(40000)) +
+        '{"count":40000}\n')
     clients = [
         Client("redis-cli", cli_rounds(port)), Client("redis-benchmark", benchmark_rounds(port)),
         Client("redis-py", program_rounds(os.environ.get("PYTHON", "/usr/bin/python3"), "-I",
@@ -88,10 +89,12 @@ def main(site):
           for name in ("ioredis", "node-redis"))]
     let_each_finish_a_round(clients, "before the moves")
     for slots, group in MOVES:
-        before = [client.done for client in clients]
+        before, began = [client.done for client in clients], time.monotonic()
         run(*varve, "move", slots, "--to", group)
-        print("rounds that ended while %s moved to %s:" % (slots, group), ", ".join(
-            "%s %d" % (client.name, client.done - done) for client, done in zip(clients, before)))
+        print("%s moved to %s in %.1f s; rounds that ended meanwhile: %s" % (
+            slots, group, time.monotonic() - began, ", ".join(
+                "%s %d" % (client.name, client.done - done)
+                for client, done in zip(clients, before))))
         let_each_finish_a_round(clients, "during or after the move of " + slots)
     figures = [node.request("GET", "/stats").json()["cluster"] for node in a.nodes + b.nodes]
     print("redirected: %d, held: %d" % tuple(sum(node[name] for node in figures)

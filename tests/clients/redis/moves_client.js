@@ -22,11 +22,9 @@ async function main() {
     await Promise.all(keys.map(async key => {
       assert.strictEqual(await client.incr(key), number);
       assert.strictEqual(await client.get(key), String(number));
-      // node-redis does not follow MOVED within a transaction.
-      if (name === 'ioredis') {
-        const replies = await client.multi().incr(`{${key}}a`).incr(`{${key}}b`).exec();
-        assert.deepStrictEqual(replies, [[null, number], [null, number]]);
-      }
+      const replies = await client.multi().incr(`{${key}}a`).incr(`{${key}}b`).exec();
+      const reply = name === 'ioredis' ? [null, number] : number;
+      assert.deepStrictEqual(replies, [reply, reply]);
     }));
     console.log('ok');
   }
