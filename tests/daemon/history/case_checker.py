@@ -174,6 +174,11 @@ class Planted(unittest.TestCase):
         self.passes(write, get(6, 7, "a", done(0, ABSENT)), get(8, 9, "a", read("y", 1)))
         self.caught(write, get(6, 7, "a", read("y", 1)), get(8, 9, "a", done(0, ABSENT)))
 
+    def test_unknown_outcome_that_only_a_command_has_read(self):
+        write = put(4, INFINITE, "a", "y", None)
+        self.passes(write, get(6, 7, "a", read("y", None)))
+        self.caught(write, get(2, 3, "a", read("y", None)))
+
     def test_delete_without_a_response(self):
         start = (put(0, 1, "a", "x", done(1)), delete(2, 9, "a", None))
         self.passes(*start, get(3, 4, "a", read("x", 1)), get(5, 6, "a", done(0, ABSENT)))

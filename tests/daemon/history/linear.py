@@ -198,7 +198,7 @@ class Checker:
         self.place = {key: at for at, key in enumerate(keys)}
         self.revisions = Revisions(history)
         self.revision = {op.number: self.revisions.of_op(op) for op in history}
-        # Unanswered operations whose values were never read. They may have had no effect.
+        # Unanswered operations whose revision no response names. They may have had no effect.
         self.optional = {op.number for op in history
                          if op.outcome is None and self.revision[op.number] is None}
         self.idle = self._find_idle()
@@ -213,8 +213,11 @@ class Checker:
         expires may act as a delete."""
         telling = {part[1] for op in self.history for index, part in enumerate(op.parts)
                    if self._is_telling(op, index)}
+        seen = {result[1] for op in self.history if op.outcome and op.outcome[0] == "done"
+                for result in op.outcome[2] if result and result[0] == "value"}
         return {number for number in self.optional
                 if all(part[0] != "delete" and part[1] not in telling and not expires(part[-1])
+                       and part[-1] not in seen
                        for part in self.history[number].parts if part[0] != "check")}
 
     def _is_telling(self, op, index):
