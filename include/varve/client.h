@@ -18,8 +18,7 @@
  *
  * In a sharded store any node will do: the client finds the group of each key. Atomicity, snapshots
  * and revisions then hold within a group. Where a call concerns all groups, its revision is the sum
- * of theirs, and the token needs the scope `read`. The calls for status and administration concern
- * only the node in use, and its group.
+ * of theirs. The calls for status and administration concern only the node in use, and its group.
  *
  * Every call that talks to the server may also return:
  * VARVE_CLOSED: there is no server, or it did not respond in time. No write was sent.

@@ -263,8 +263,7 @@ static bool read_hint(struct varve_slice text, unsigned *ret_slot, struct slot_g
     return is_read;
 }
 
-/* The new owner's map saves a 421 for each of its other slots. A token may lack the scope for it.
- */
+/* The new owner's map saves a 421 for each of its other slots. */
 static enum varve_status follow_hint(struct varve_client *client, unsigned *ret_slot)
 {
     struct slot_group listed = {0};
@@ -277,7 +276,7 @@ static enum varve_status follow_hint(struct varve_client *client, unsigned *ret_
     status = group_read(client, group);
     client->groups->owners[*ret_slot] = index_of(client, group);
     client->groups->is_surveyed = false;
-    return client->failure.http_status == 403 ? VARVE_OK : status;
+    return status;
 }
 
 /* A group that is gone may have given its slots away, or have other addresses now. */

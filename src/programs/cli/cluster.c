@@ -141,6 +141,15 @@ static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t 
     return worst == CLI_OTHER ? cli_fail(worst, "out of memory") : worst;
 }
 
+/* Only during a move may a slot be without an owner. */
+static bool has_lost_slots(const struct groups *groups)
+{
+    for (unsigned i = 0; i < groups->count; i++)
+        if (groups->at[i].is_read && groups->at[i].map->move.phase != SLOT_NO_MOVE)
+            return false;
+    return !groups->is_surveyed;
+}
+
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 {
     const bool retry = client->retry;
@@ -150,9 +159,12 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     if (status == VARVE_OK && is_ready(view) && groups_survey(client, true) != VARVE_OK &&
         client->groups == NULL && client->failure.http_status != 404)
         status = client->failure.status; /* other failures show with their groups */
+    const struct varve_client_failure survey = client->failure;
     enum cli_exit result = status != VARVE_OK       ? cli_fail_store(cli, status, NULL)
                            : client->groups != NULL ? show_groups(cli, client->groups, view)
                                                     : health_of(view);
+    if (result == CLI_OK && client->groups != NULL && has_lost_slots(client->groups))
+        result = cli_fail(CLI_REFUSED, "%s", survey.text);
     if (status == VARVE_OK && GIVEN(cli, json))
         result = print_document(view) == VARVE_OK ? result : CLI_OTHER;
     else if (status == VARVE_OK && client->groups == NULL)

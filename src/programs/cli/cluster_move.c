@@ -44,6 +44,12 @@ struct mover {
     uint64_t position;
     uint64_t keys, frozen_ms;
     struct progress progress;
+    /* While A's next pages are read, a thread sends the lines before them to B. */
+    pthread_t sender;
+    bool has_sender;
+    struct varve_client *sender_client;
+    struct buf sent;
+    enum varve_status sender_status;
 };
 
 /* Copying. Items and changes pass from A to B as text, because a batch takes them nearly as they
@@ -75,9 +81,9 @@ static enum varve_status fail_malformed(struct mover *mover)
 }
 
 /* Sends client->target, with the move's id. */
-static enum varve_status send_to(struct mover *mover, struct group *group, struct request *request)
+static enum varve_status send_to(const struct mover *mover, struct varve_client *client,
+                                 struct group *group, struct request *request)
 {
-    struct varve_client *client = mover->client;
     if (cli_interrupted)
         return request_fail(client, VARVE_CLOSED, "interrupted");
     client->nodes = &group->nodes;
@@ -91,7 +97,7 @@ static enum varve_status send_to(struct mover *mover, struct group *group, struc
 static enum varve_status read_page(struct mover *mover, struct group *group, struct page *ret_page)
 {
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-    enum varve_status status = send_to(mover, group, &request);
+    enum varve_status status = send_to(mover, mover->client, group, &request);
     if (status != VARVE_OK)
         return status;
     if (mover->client->response.size == 0)
@@ -162,10 +168,10 @@ static struct varve_slice first_batch(struct varve_slice lines, size_t max_bytes
 }
 
 /* Sends the lines, one batch at a time, in batches that are as small as the group demands. */
-static enum varve_status send_lines(struct mover *mover, struct group *group)
+static enum varve_status send_batches(struct mover *mover, struct varve_client *client,
+                                      struct group *group, struct varve_slice rest)
 {
-    struct varve_client *client = mover->client;
-    for (struct varve_slice rest = buf_slice(&mover->lines); rest.size > 0;) {
+    while (rest.size > 0) {
         struct request request = {.method = "POST",
                                   .writes = true,
                                   .has_body = true,
@@ -176,7 +182,7 @@ static enum varve_status send_lines(struct mover *mover, struct group *group)
             return request_fail(client, VARVE_NO_MEMORY, "out of memory");
         enum varve_status status = target_begin(client, "/kv/batch");
         if (status == VARVE_OK)
-            status = send_to(mover, group, &request);
+            status = send_to(mover, client, group, &request);
         if (status == VARVE_TOO_LARGE && count > 1)
             mover->batch_bytes = batch.size / 2;
         else if (status != VARVE_OK)
@@ -184,9 +190,45 @@ static enum varve_status send_lines(struct mover *mover, struct group *group)
         else
             rest = slice_skip(rest, batch.size);
     }
-    buf_clear(&mover->lines);
-    mover->line_count = 0;
     return VARVE_OK;
+}
+
+static void *run_sender(void *context)
+{
+    struct mover *mover = context;
+    mover->sender_status =
+        send_batches(mover, mover->sender_client, mover->to, buf_slice(&mover->sent));
+    return NULL;
+}
+
+/* Waits until all lines that were handed to the sender are written. Returns the first failure. */
+static enum varve_status join_sender(struct mover *mover, enum varve_status status)
+{
+    if (!mover->has_sender)
+        return status;
+    pthread_join(mover->sender, NULL);
+    mover->has_sender = false;
+    if (status == VARVE_OK)
+        mover->client->failure = mover->sender_client->failure;
+    return status == VARVE_OK ? mover->sender_status : status;
+}
+
+/* Begins to send the lines to B, after those before them. */
+static enum varve_status start_sender(struct mover *mover)
+{
+    enum varve_status status = join_sender(mover, VARVE_OK);
+    if (status == VARVE_OK && mover->sender_client == NULL)
+        status = client_copy(mover->client, &mover->sender_client);
+    if (status != VARVE_OK)
+        return status;
+    const struct buf spare = mover->sent;
+    mover->sent = mover->lines;
+    mover->lines = spare;
+    mover->lines.size = mover->line_count = 0;
+    status = thread_start(&mover->sender, run_sender, mover);
+    mover->has_sender = status == VARVE_OK;
+    return mover->has_sender ? VARVE_OK
+                             : request_fail(mover->client, status, "%s", status_reason(status));
 }
 
 static bool is_batch_full(const struct mover *mover)
@@ -224,7 +266,8 @@ static enum varve_status delete_keys(struct mover *mover, struct group *group)
     uint64_t revision = 0;
     do {
         if ((status = add_keys(mover, group, true, &revision)) == VARVE_OK)
-            status = send_lines(mover, group);
+            status = send_batches(mover, mover->client, group, buf_slice(&mover->lines));
+        mover->lines.size = mover->line_count = 0;
     } while (status == VARVE_OK && mover->cursor.size > 0);
     return status;
 }
@@ -251,7 +294,7 @@ static enum varve_status add_changes(struct mover *mover, uint64_t revision)
             status = page.revision > mover->position ? add_lines(mover, &page, false)
                                                      : fail_malformed(mover);
         if (status == VARVE_OK && is_batch_full(mover))
-            status = send_lines(mover, mover->to);
+            status = start_sender(mover);
         mover->position = page.revision;
     }
     return status;
@@ -260,7 +303,7 @@ static enum varve_status add_changes(struct mover *mover, uint64_t revision)
 static enum varve_status copy_changes(struct mover *mover, uint64_t revision)
 {
     enum varve_status status = add_changes(mover, revision);
-    return status == VARVE_OK ? send_lines(mover, mover->to) : status;
+    return join_sender(mover, status == VARVE_OK ? start_sender(mover) : status);
 }
 
 /* A page is never older than the changes before it. It may be newer than those after it, but they
@@ -276,7 +319,7 @@ static enum varve_status copy_keys(struct mover *mover)
         if (status == VARVE_OK)
             status = add_changes(mover, revision);
         if (status == VARVE_OK && is_batch_full(mover))
-            status = send_lines(mover, mover->to);
+            status = start_sender(mover);
     } while (status == VARVE_OK && mover->cursor.size > 0);
     return status;
 }
@@ -304,7 +347,7 @@ static uint64_t count_keys(struct mover *mover)
         .method = "GET", .may_take_long = true, .headers = {"Accept: application/json"}};
     if (!progress_is_wanted(false) ||
         target_begin(client, "/kv/range?count_only=true") != VARVE_OK ||
-        send_to(mover, mover->from, &request) != VARVE_OK)
+        send_to(mover, client, mover->from, &request) != VARVE_OK)
         return 0;
     json_t *response =
         json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
@@ -324,7 +367,7 @@ static enum varve_status copy(struct mover *mover)
     if (status == VARVE_OK) {
         *slice_copy((uint8_t *)mover->history, now.history) = 0;
         mover->position = now.revision;
-        status = copy_keys(mover);
+        status = join_sender(mover, copy_keys(mover));
     }
     progress_end(&mover->progress);
     return status == VARVE_OK ? catch_up(mover) : status;
@@ -529,6 +572,8 @@ static enum varve_status run(const struct cli *cli, struct mover mover, bool abo
     }
     enum varve_status status = (aborts ? run_abort : run_move)(cli, &mover);
     const struct varve_client_failure cause = mover.client->failure;
+    varve_client_close(mover.sender_client);
+    buf_deinit(&mover.sent);
     buf_deinit(&mover.lines);
     buf_deinit(&mover.cursor);
     if (status == VARVE_OK || mover.id[0] == '\0')

@@ -1,6 +1,8 @@
 /* A store behind a server, accessed with libvarve-client. */
 #include <stdlib.h>
 
+#include "client/request.h"
+#include "programs/common/print_line.h"
 #include "programs/common/store.h"
 
 struct server {
@@ -86,8 +88,12 @@ static enum varve_status server_discard_damaged(struct store *store, bool accept
 static enum varve_status server_backup(struct store *store, const char *name, bool salvages,
                                        struct varve_client_backup *ret_backup)
 {
-    return (salvages ? varve_client_backup_salvage : varve_client_backup)(client_of(store), name,
-                                                                          ret_backup);
+    enum varve_status status = (salvages ? varve_client_backup_salvage
+                                         : varve_client_backup)(client_of(store), name, ret_backup);
+    const char *group = request_header(client_of(store), "X-Varve-Group");
+    if (status == VARVE_OK && group != NULL)
+        print_line(stderr, "warning: this backup holds only group %s of a sharded store", group);
+    return status;
 }
 
 static const struct varve_client_failure *server_failure(const struct store *store)
