@@ -47,6 +47,9 @@ OUT_OF_REACH = {
         node-takes-results-of-an-older-entry node-trims-what-one-disk-has node-keeps-a-wrong-file
         node-writes-without-a-fence node-reads-after-a-failed-barrier
         replica-drops-by-unsynced-time replica-position-not-with-data""",
+    "needs several groups": """
+        move-keeps-what-an-attempt-left move-stops-before-the-freeze move-skips-deletes
+        pages-of-other-slots""",
     "needs a follower": """
         follower-skips-a-dropped-segment lost-commit-not-noticed feed-use-not-recorded
         wake-up-misses-a-subtree kept-segments-fill-the-disk""",

@@ -15,6 +15,7 @@ contract_py = files('contract.py')
 if is_variable('varved_exe')
   http_env = environment({
     'VARVED': varved_exe.full_path(),
+    'VARVE': varve_exe.full_path(),
     'VARVE_TOOL': varve_tool_exe.full_path(),
     'COUNTERS': counters_exe.full_path(),
     'LOCKSTEP': lockstep_exe.full_path(),
@@ -56,6 +57,15 @@ if is_variable('varved_exe')
     suite: 'api',
     priority: 2,
     timeout: 300)
+  foreach name : ['groups', 'moves']
+    test('daemon-' + name, import('python').find_installation('python3'),
+      args: [contract_py, name],
+      depends: [varved_exe, varve_exe, varve_tool_exe],
+      env: http_env,
+      suite: 'api',
+      priority: 2,
+      timeout: 600)
+  endforeach
   # Framing depends on the position of a request in memory, which must be the same with TLS.
   test('daemon-over-tls', import('python').find_installation('python3'),
     args: [contract_py, 'protocol.Framing', 'protocol.Chunks', 'protocol.Pipelining'],

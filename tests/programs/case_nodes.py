@@ -1,6 +1,7 @@
 """varve with the URLs of several nodes: when it goes on to the next one, and what it says of them.
 Scripted servers stand in for nodes in each state."""
 
+import contextlib
 import http.server
 import json
 import threading
@@ -12,8 +13,8 @@ from case_watch import HISTORY, lines_of
 HANG_UP = None
 
 
-def problem(code, status=503):
-    return status, json.dumps({"code": code, "detail": "it says " + code}).encode()
+def problem(code, status=503, **more):
+    return status, json.dumps({"code": code, "detail": "it says " + code, **more}).encode()
 
 
 def view(state, *others):
@@ -24,26 +25,29 @@ def view(state, *others):
 
 
 class Case(harness.Case):
-    def scripted(self, *responses):
-        """A server that sends these responses, and then repeats the last. Returns its URL and the
-        targets that it was asked for."""
+    def scripted(self, *responses, slots=lambda: problem("not_found", 404)):
+        """A server that sends these responses, and then repeats the last. Each is status, body and
+        any header fields. Returns its URL and the targets that it was asked for."""
         asked = []
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def respond(self):
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 if self.path == "/cluster/slots":
-                    response = problem("not_found", 404)
+                    response = slots()
                 else:
                     response = responses[min(len(asked), len(responses) - 1)]
                     asked.append(self.path)
                 if response is not HANG_UP:
                     self.send_response(response[0])
                     self.send_header("Content-Length", len(response[1]))
+                    for field in response[2:]:
+                        self.send_header(*field)
                     if response[0] == 503:
                         self.send_header("Retry-After", 1)
                     self.end_headers()
-                    self.wfile.write(response[1])
+                    with contextlib.suppress(OSError):
+                        self.wfile.write(response[1])
 
             do_GET = do_PUT = respond
 
@@ -108,6 +112,52 @@ class Failover(Case):
         self.assertEqual([json.loads(line).get("key") for line in lines], [None, "a", "b"])
         self.assertIn("since=%s.2" % HISTORY, asked[0])
         self.varve([fetched, self.dead], "watch", "--since=1", code=4)
+
+
+class Groups(Case):
+    """What real groups do is in case_groups.py."""
+
+    SHARES = {"a": "0-99", "b": "100-16383"}
+
+    def stream(self, name, keys, slots=None, is_whole=True):
+        items = [{"key": key, "value": "QQ==", "encoding": "base64", "revision": 1} for key in keys]
+        end = [{"count": len(keys), "revision": 5}] if is_whole else []
+        return 200, lines_of(*items, *end), ("X-Varve-Slots", slots or self.SHARES[name])
+
+    def store(self, of_a, of_b):
+        def slots_of(name):
+            text = json.dumps({"groups": {one: [{"url": url}] for one, url in urls.items()},
+                               "slots": [[0, 99, "a"], [100, 16383, "b"]]})
+            return 200, text.encode(), ("ETag", '"1"'), ("X-Varve-Group", name)
+
+        urls = {"a": self.scripted(problem("needs_group", 400), *of_a,
+                                   slots=lambda: slots_of("a"))[0],
+                "b": self.scripted(*of_b, slots=lambda: slots_of("b"))[0]}
+        return [urls["a"]]
+
+    def test_streams_are_merged_once_all_cover_their_slots(self):
+        keys = ["k%05d" % i for i in range(9000)]
+        few, many = keys[::3], [key for i, key in enumerate(keys) if i % 3]
+        urls = self.store([self.stream("a", few)],
+                          [self.stream("b", keys, "0-16383"), self.stream("b", many)])
+        *items, _ = map(json.loads, self.varve(urls, "export").splitlines())
+        self.assertEqual([item["key"] for item in items], keys)
+
+    def test_a_group_that_fails_ends_the_range(self):
+        keys = ["k%05d" % i for i in range(9000)]
+        for failure, code in ((problem("corruption", 500), 7),
+                              (self.stream("b", keys, is_whole=False), 3)):
+            urls = self.store([self.stream("a", keys)], [failure])
+            self.assertNotIn(b'"count"', self.varve(urls, "export", code=code))
+
+    def test_malformed_hints_and_maps_are_refused(self):
+        good = {"slot": 1, "group": "b", "urls": ["http://127.0.0.1:%d" % self.daemon.port]}
+        for change in ({"slot": 16384}, {"slot": -1}, {"group": "x" * 99}, {"urls": []},
+                       {"urls": [1]}, {"urls": ["file:///etc/passwd"]}, {"urls": ["http://" * 99]}):
+            url, _ = self.scripted(problem("wrong_group", 421, **good | change))
+            self.varve([url], "get", "k", code=7)
+        url, _ = self.scripted(problem("needs_group", 400), slots=lambda: (200, b"{}"))
+        self.varve([url], "count", code=7)
 
 
 class Status(Case):

@@ -1,0 +1,126 @@
+"""The measurements of shards.sh. Writes files for table.py to the folder that is its argument."""
+
+import concurrent.futures
+import contextlib
+import json
+import os
+import random
+import re
+import subprocess
+import sys
+import time
+
+from groups import SLOTS, slot_of, start_groups, urls_of, varve
+from harness import b64
+from history import RAW
+from machines import Site
+
+ROUNDS, SECONDS, MEGABYTES, NODES = (
+    int(os.environ.get(name) or default) for name, default in
+    (("ROUNDS", 2), ("SECONDS_EACH", 2), ("MEGABYTES", 100), ("NODES", 1)))
+WORK = sys.argv[1]
+SCRIPT = """
+local keys, requests = {%s}, {}
+function init()
+    for i, key in ipairs(keys) do
+        requests[i] = wrk.format("PUT", "/kv/" .. key,
+                                 {["Content-Type"] = "application/octet-stream"}, ("v"):rep(100))
+    end
+end
+function request() return requests[math.random(#requests)] end
+"""
+
+
+def note(table, row, column, value):
+    with open("%s/%s" % (WORK, table), "a", encoding="utf-8") as file:
+        print(row, column, value, sep="\t", file=file)
+
+
+def processor_seconds(programs):
+    ticks = 0
+    for program in programs:
+        with open("/proc/%d/stat" % program.process.pid, encoding="ascii") as file:
+            ticks += sum(map(int, file.read().rpartition(") ")[2].split()[11:13]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def start(site, names):
+    groups = [site.group(name, nodes=NODES, members=NODES) for name in names]
+    start_groups(groups)
+    return groups
+
+
+def shard(groups):
+    varve(urls_of(groups[0]), "cluster", "shard", *map(urls_of, groups))
+
+
+def load(groups, number):
+    """Returns how many PUTs the group has taken."""
+    keys = ['"k%d"' % i for i in range(10000 * len(groups))
+            if slot_of("k%d" % i) * len(groups) // SLOTS == number]
+    path = "%s/%d.lua" % (WORK, number)
+    with open(path, "w", encoding="ascii") as file:
+        file.write(SCRIPT % ",".join(keys))
+    text = subprocess.run(["wrk", "-t1", "-c32", "-d%d" % SECONDS, "-s", path,
+                           groups[number].nodes[0].url],
+                          capture_output=True, text=True, check=True).stdout
+    if "Non-2xx" in text:
+        raise AssertionError(text)
+    return int(re.search(r"(\d+) requests in", text)[1])
+
+
+def measure_writes(row, groups):
+    machines = [machine for group in groups for machine in group.machines]
+    programs = {"varved": [machine.node for machine in machines],
+                "etcd": [machine.member for machine in machines]}
+    before = {name: processor_seconds(some) for name, some in programs.items()}
+    count = sum(load(groups, number) for number in range(len(groups)))
+    note("writes", row, "PUTs per second of a group", count / SECONDS / len(groups))
+    for name, some in programs.items():
+        note("writes", row, "us of %s for each, on a machine" % name,
+             (processor_seconds(some) - before[name]) * 1e6 / count / NODES)
+
+
+def longest_wait(groups, command):
+    """Writes one key, at whichever group has it, until the command has ended."""
+    longest, at = 0, 0
+    while not command.done():
+        begin = time.monotonic()
+        while (status := groups[at].nodes[0].request("PUT", "/kv/busy", b"v", [RAW]).status) != 200:
+            at ^= status == 421
+        longest = max(longest, time.monotonic() - begin)
+        time.sleep(0.005)
+    return longest
+
+
+def measure_moves(groups, value_bytes):
+    url, count = urls_of(groups[0]), MEGABYTES * 1000000 // value_bytes
+    varve(url, "import", given="".join(
+        '{"key":"k%09d","value":"%s"}\n' % (i, b64(random.randbytes(value_bytes)))
+        for i in range(count)) + '{"count":%d}\n' % count)
+    shard(groups)
+    row = "values of %d bytes" % value_bytes
+    for turn in range(1, ROUNDS + 1):
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            command = pool.submit(varve, url, "cluster", "move", "0-%d" % (SLOTS - 1), "--json",
+                                  "--to", groups[turn % 2].name)
+            note("moves", row, "longest wait of a write, ms", longest_wait(groups, command) * 1000)
+        move = json.loads(command.result())
+        note("moves", row, "MB per second, from start to end", MEGABYTES * 1000 / move["ms"])
+        note("moves", row, "frozen, ms", move["frozen_ms"])
+
+
+def main():
+    with contextlib.closing(Site(isolates=False)) as site:
+        plain, one, *three = start(site, ["plain", "one", "a", "b", "c"])
+        shard([one])
+        shard(three)
+        for _ in range(ROUNDS):
+            for row, groups in (("no map", [plain]), ("1 group", [one]), ("3 groups", three)):
+                measure_writes(row, groups)
+    for value_bytes in (1000, 100000):
+        with contextlib.closing(Site(isolates=False)) as site:
+            measure_moves(start(site, "ab"), value_bytes)
+
+
+main()

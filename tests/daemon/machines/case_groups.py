@@ -1,0 +1,169 @@
+"""varve and a sharded store: it follows the map, and makes, grows and shrinks the store."""
+
+import json
+import os
+import random
+import shutil
+import subprocess
+import unittest
+
+from groups import (SLOTS, export, settled_claims, slot_of, start_groups, start_varve, urls_of,
+                    varve)
+from harness import b64
+from machines import Site, call
+
+KEYS = 12000
+
+
+def lines_of(objects):
+    return "".join(json.dumps(one) + "\n" for one in objects)
+
+
+def contents(items):
+    return [(item["key"], item["value"], "expires_at" in item) for item in items]
+
+
+class Life(unittest.TestCase):
+    """One store, from its first map to the removal of a group."""
+
+    def setUp(self):
+        site = Site(isolates=False)
+        self.addCleanup(site.close)
+        self.groups = self.a, self.b, self.c = [
+            site.group(name, nodes=1, members=1, cluster_timeout_ms="50s", http_threads=1)
+            for name in "abc"]
+        self.c.nodes[0].settings |= {"max_body_bytes": "128KiB", "max_value_bytes": "64KiB"}
+        self.backups = self.b.nodes[0].settings["backup_dir"] = site.dir + "/backups"
+        os.mkdir(self.backups)
+        start_groups(self.groups)
+        self.url = urls_of(self.a)
+        # Long keys, so that a listing does not fit into the buffers on its way.
+        self.keys = ["k/%05d/%s" % (i, "x" * 80) for i in range(KEYS)]
+        self.items = [{"key": key, "value": b64(random.randbytes(i % 20)),
+                       **({"expires_at": 4000000000} if i % 7 == 0 else {})}
+                      for i, key in enumerate(self.keys)]
+
+    def cluster(self, *args, code=0):
+        return varve(self.url, "cluster", *args, code=code)
+
+    def test_life(self):
+        for stage in (self.shard, self.follow_the_map, self.refuse_what_spans_groups, self.grow,
+                      self.shrink, self.restore, self.delete_ranges):
+            stage()
+
+    def shard(self):
+        self.assertIn("not sharded", self.cluster("rebalance", code=4))
+        varve(urls_of(self.b), "put", "k", "v")
+        self.assertIn("b has keys", self.cluster("shard", self.url, urls_of(self.b), code=4))
+        self.assertIn("named a", self.cluster("shard", self.url, self.url, code=4))
+        varve(urls_of(self.b), "del", "k")
+        for _ in range(2):
+            self.cluster("shard", self.url, urls_of(self.b))
+        self.assertEqual(settled_claims(self.groups[:2]),
+                         {"a": set(range(8192)), "b": set(range(8192, SLOTS))})
+        self.assertIn("already", self.cluster("shard", urls_of(self.c), self.url, code=4))
+        self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
+        status = json.loads(self.cluster("status", "--json"))
+        self.assertEqual(status["groups"]["b"]["slots"], [[8192, 16383]])
+
+    def follow_the_map(self):
+        given = lines_of([*self.items, {"count": KEYS}])
+        varve(self.url, "import", given=lines_of([*self.items[:50], {"count": 50}]))
+        varve(self.url, "import", "--if-absent", given=given)
+        self.assertEqual(contents(export(urls_of(self.b))), contents(self.items))
+        self.assertEqual(varve(self.url, "ls", "-r", "--limit=2500").split(), self.keys[:-2501:-1])
+        self.assertEqual(varve(self.url, "ls", "k/0001").split(), self.keys[10:20])
+        self.assertEqual(varve(self.url, "count", "--start=k/00100"), "%d\n" % (KEYS - 100))
+        for key in ("{a}1", "{b}1"):  # in the groups b and a
+            varve(self.url, "put", key, "one")
+            varve(self.url, "batch", given=lines_of({"op": "put", "key": key + more, "value": ""}
+                                                    for more in "xy"))
+            self.assertEqual(varve(self.url, "get", key), "one")
+            self.assertEqual(varve(self.url, "ls", key).split(), [key, key + "x", key + "y"])
+            for more in ((), ("--group", "ab"[slot_of(key) >= 8192])):
+                with start_varve(self.url, "watch", "--initial", "{" if more else key,
+                                 *more) as watch:
+                    lines = [json.loads(watch.stdout.readline()) for _ in range(2)]
+                    watch.kill()
+                self.assertEqual(lines[1]["key"], key)
+            varve(self.url, "del", "--yes", "--prefix", key)
+            varve(self.url, "get", key, code=1)
+
+    def refuse_what_spans_groups(self):
+        varve(self.url, "batch", code=4,
+              given=lines_of({"op": "delete", "key": key} for key in self.keys[:10]))
+        varve(self.url, "batch", code=4, given=lines_of([{"op": "delete_range", "prefix": "k"}]))
+        self.assertIn("--group", varve(self.url, "watch", code=4))
+        self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=b", code=4))
+        self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=a", code=4))
+        self.assertIn("no group", self.cluster("move", "1", "--to=c", code=4))
+        for wrong in (["move", "1,3", "--to=b"], ["move", "16384", "--to=b"], ["move", "1"], [],
+                      ["move", "1", "--to=b", "--dry-run"], ["rebalance", "--abort"], ["other"]):
+            self.cluster(*wrong, code=2)
+        self.cluster("rebalance", "--empty=a,b", code=4)
+        self.assertEqual(varve(self.url, "count"), "%d\n" % KEYS)
+
+    def rebalance(self, *args):
+        moves = map(json.loads, self.cluster("rebalance", "--json", *args).splitlines())
+        self.assertAlmostEqual(sum(move["keys"] for move in moves) / KEYS, 1 / 3, delta=0.02)
+        self.assertEqual(contents(export(self.url)), contents(self.items))
+        return sorted(map(len, settled_claims(self.groups).values()))
+
+    def grow(self):
+        varve(urls_of(self.c), "put", "k", "v")
+        self.assertIn("c has keys", self.cluster("add", urls_of(self.c), code=4))
+        varve(urls_of(self.c), "del", "k")
+        for _ in range(2):
+            self.cluster("add", urls_of(self.c))
+        self.assertEqual(self.cluster("rebalance", "--dry-run").count("would move"), 2)
+        with start_varve(self.url, "ls") as listing, \
+                start_varve(self.url, "export") as stream:
+            first = stream.stdout.readline(), listing.stdout.readline()
+            self.assertEqual(self.rebalance(), [5461, 5461, 5462])
+            # Pages from before and after a move would leave keys out. A stream has its snapshot.
+            listed = (first[1] + listing.stdout.read()).split()
+            self.assertIn("have moved", listing.stderr.read())
+            self.assertEqual((listing.wait(), listed), (4, self.keys[:len(listed)]))
+            *items, _ = map(json.loads, (first[0], *stream.stdout))
+            self.assertEqual(contents(items), contents(self.items))
+        self.assertEqual(self.cluster("rebalance"), "")
+        self.assertIn("--empty c", self.cluster("remove", "c", code=4))
+
+    def shrink(self):
+        slots = settled_claims(self.groups)["c"]
+        key = next(key for key in map("new{}".format, range(100)) if slot_of(key) in slots)
+        with start_varve(self.url, "shell", stdin=subprocess.PIPE) as shell:
+            print("put %s v\nget %s" % (key, key), file=shell.stdin, flush=True)
+            while shell.stdout.readline() not in ("v\n", ""):
+                pass
+            varve(self.url, "del", key)
+            self.assertEqual(self.rebalance("--empty=c"), [0, 8192, 8192])
+            self.c.nodes[0].kill()
+            # This client still believes that the key is in the group that is gone.
+            output, errors = shell.communicate("put %s w\ncount\ndel %s\n" % (key, key))
+        self.assertEqual(shell.returncode, 0, errors)
+        self.assertIn("%d\n" % (KEYS + 1), output)
+        self.assertIn("group c", self.cluster("status", code=4))
+        self.cluster("remove", "c")
+        self.assertNotIn("group c", self.cluster("status"))
+
+    def restore(self):
+        machine = self.b.machines[0]
+        varve(machine.node.url, "backup", "monday")
+        varve(self.url, "put", next(key for key in map("lost{}".format, range(100))
+                                    if slot_of(key) in settled_claims([self.a, self.b])["b"]), "")
+        machine.node.kill()
+        machine.member.kill()
+        for folder in (machine.node.data_dir, machine.member.data_dir):
+            shutil.rmtree(folder)
+        call(os.environ["VARVE_TOOL"], "restore", self.backups + "/monday", machine.node.data_dir)
+        machine.node.settings["cluster_create"] = "true"
+        start_groups([self.b])
+        self.cluster("add", machine.node.url)
+        self.assertEqual(contents(export(self.url)), contents(self.items))
+
+    def delete_ranges(self):
+        varve(self.url, "del", "--yes", "--prefix=k/0")
+        self.assertEqual(contents(export(self.url)), contents(self.items[10000:]))
+        varve(self.url, "del", "--yes", "--all")
+        self.assertEqual(varve(self.url, "count"), "0\n")
