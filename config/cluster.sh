@@ -4,8 +4,11 @@
 # ports 7171 to 7173 and 7271 to 7273. Data and logs are in ./cluster-data, and the next run goes on
 # with them. Ctrl-C ends it cleanly. For real machines there is CLUSTER.md.
 #
+# With --groups N it runs N such clusters as one sharded store (SHARDS.md), on the ports that follow,
+# with Redis's protocol from port 6381 on. Their data is in ./cluster-data-N.
+#
 # BUILD_DIR names another folder for build and data. VARVED names a finished varved, so that nothing
-# is built.
+# is built; with groups, varve must lie beside it.
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
 
@@ -14,7 +17,12 @@ fail() {
     exit 1
 }
 
-[ $# -eq 0 ] || fail "takes no arguments"
+case "$*" in
+"") groups=1 ;;
+"--groups "[1-9] | --groups=[1-9]) groups=$(echo "$*" | tr -cd 1-9) ;;
+*) fail "usage: cluster.sh [--groups N], with N from 1 to 9" ;;
+esac
+count=$((3 * groups))
 if [ -n "${VARVED:-}" ]; then
     varved=$(command -v "$VARVED") || fail "VARVED: there is no program $VARVED"
     varved=$(realpath "$varved")
@@ -31,8 +39,14 @@ fi
 install_packages curl
 install_etcd || fail "cannot get Debian's package etcd-server"
 
-mkdir -p cluster-data
-cd cluster-data
+varve=${varved%/*}/varve
+data=cluster-data
+if [ "$groups" -gt 1 ]; then
+    [ -x "$varve" ] || fail "there is no program $varve"
+    data=$data-$groups
+fi
+mkdir -p "$data"
+cd "$data"
 exec 9>lock
 flock -n 9 || fail "another run uses $PWD"
 
@@ -66,36 +80,58 @@ stop_all() {
     done
 }
 
+# describe NUMBER: the node's name and group, and the numbers of the group's other machines.
+describe() {
+    first=$((($1 - 1) / 3 * 3 + 1))
+    second=$((first + $1 % 3))
+    third=$((first + ($1 + 1) % 3))
+    if [ "$groups" -eq 1 ]; then
+        group=trial
+        node=$(echo abc | cut -c "$1")
+    else
+        group=$(echo abcdefghi | cut -c $((first / 3 + 1)))
+        node=$group$(($1 - first + 1))
+    fi
+}
+
 start_etcd() {
-    members=etcd1=http://127.0.0.1:7271,etcd2=http://127.0.0.1:7272,etcd3=http://127.0.0.1:7273
+    describe "$1"
+    members=
+    for member in "$1" "$second" "$third"; do
+        members=$members${members:+,}etcd$member=http://127.0.0.1:$((7270 + member))
+    done
     # shellcheck disable=SC2086 # a flag or nothing
     start "etcd$1" etcd --name="etcd$1" --data-dir="etcd$1" --initial-cluster="$members" \
-        --listen-client-urls="http://127.0.0.1:717$1" \
-        --advertise-client-urls="http://127.0.0.1:717$1" \
-        --listen-peer-urls="http://127.0.0.1:727$1" \
-        --initial-advertise-peer-urls="http://127.0.0.1:727$1" \
+        --listen-client-urls="http://127.0.0.1:$((7170 + $1))" \
+        --advertise-client-urls="http://127.0.0.1:$((7170 + $1))" \
+        --listen-peer-urls="http://127.0.0.1:$((7270 + $1))" \
+        --initial-advertise-peer-urls="http://127.0.0.1:$((7270 + $1))" \
         --pre-vote --heartbeat-interval=50 --election-timeout=500 --snapshot-count=1000 \
         --quota-backend-bytes=4294967296 ${catch_up:+$catch_up=500}
 }
 
-# start_node NAME NUMBER: cluster_create is ignored once the cluster exists.
+# cluster_create is ignored once the cluster exists.
 start_node() {
-    etcd=http://127.0.0.1:717
-    cat >"$1.conf" <<END
-data_dir = $PWD/$1
-listen = 127.0.0.1:707$2
-cluster = trial
-node_name = $1
-cluster_create = $([ "$1" = a ] && echo true || echo false)
-peer_url = http://127.0.0.1:707$2
-etcd_endpoints = $etcd$2,$etcd$(($2 % 3 + 1)),$etcd$((($2 + 1) % 3 + 1))
+    describe "$1"
+    etcd=http://127.0.0.1
+    cat >"$node.conf" <<END
+data_dir = $PWD/$node
+listen = 127.0.0.1:$((7070 + $1))
+cluster = $group
+node_name = $node
+cluster_create = $([ "$1" = "$first" ] && echo true || echo false)
+peer_url = http://127.0.0.1:$((7070 + $1))
+etcd_endpoints = $etcd:$((7170 + $1)),$etcd:$((7170 + second)),$etcd:$((7170 + third))
 END
-    start "$1" "$varved" --config "$1.conf"
+    [ "$groups" -eq 1 ] || echo "resp_listen = 127.0.0.1:$((6380 + $1))" >>"$node.conf"
+    start "$node" "$varved" --config "$node.conf"
 }
 
 wait_until_ready() {
     deadline=$(($(date +%s) + 120))
-    for port in 7071 7072 7073; do
+    for number in $(seq "$count"); do
+        describe "$number"
+        port=$((7070 + number))
         while
             for process in $processes; do
                 is_running "$process" && continue
@@ -103,7 +139,7 @@ wait_until_ready() {
                 fail "${process%:*} has ended; its log is $PWD/${process%:*}.log"
             done
             ! curl -fs -m 2 --noproxy '*' "http://127.0.0.1:$port/cluster" |
-                grep -q '^{"cluster":"trial","node":"[abc]","state":"ready"'
+                grep -q "^{.cluster.:.$group.,.node.:.$node.[^[]*.state.:.ready.*\\(.name.:.*\\)\\{3\\}"
         do
             [ "$(date +%s)" -lt "$deadline" ] || fail "port $port is not ready; logs are in $PWD"
             sleep 0.2
@@ -118,16 +154,38 @@ trap 'exit 0' INT TERM HUP
 [ "$(uname -m)" != aarch64 ] || export ETCD_UNSUPPORTED_ARCH=arm64
 catch_up=$(etcd --help 2>&1 | grep -o -e '--[a-z-]*snapshot-catchup-entries' | head -1)
 
-echo "Starting three etcds and three nodes; data and logs are in $PWD"
-for number in 1 2 3; do
-    start_etcd $number
+echo "Starting $count etcds and $count nodes; data and logs are in $PWD"
+for number in $(seq "$count"); do
+    start_etcd "$number"
 done
-start_node a 1
-start_node b 2
-start_node c 3
+for number in $(seq "$count"); do
+    start_node "$number"
+done
 wait_until_ready
 
-cat <<END
+# The last group is the last to get its map.
+if [ "$groups" -gt 1 ] &&
+    ! curl -fs -o /dev/null --noproxy '*' "http://127.0.0.1:$port/cluster/slots"; then
+    # shellcheck disable=SC2046 # a list of URLs
+    "$varve" --url "http://127.0.0.1:$port" cluster shard \
+        $(seq -f http://127.0.0.1:%g 7071 3 "$port") || fail "cannot shard the store"
+fi
+
+[ "$groups" -eq 1 ] || cat <<END
+The store is ready; Ctrl-C ends it. The console shows its groups: http://127.0.0.1:7073/ui
+In another terminal, write keys that land in different groups:
+  export VARVE_URL=http://127.0.0.1:7071,http://127.0.0.1:7072 PATH='${varved%/*}':\$PATH
+  for key in apple banana cherry date; do varve put \$key ripe; done
+  varve ls
+  varve cluster status
+A node says where a key is that its group does not have, and Redis's cluster clients follow that:
+  curl http://127.0.0.1:7074/kv/apple
+  redis-cli -c -p 6384 get apple
+Move slots while they are used, and then even the shares out again:
+  varve cluster move 0-999 --to b
+  varve cluster rebalance
+END
+[ "$groups" -gt 1 ] || cat <<END
 The cluster is ready; Ctrl-C ends it. The console shows its nodes: http://127.0.0.1:7073/ui
 In another terminal, write on one node and read on another:
   curl -X PUT http://127.0.0.1:7071/kv/hello -d '{"value":"world","encoding":"utf8"}'
