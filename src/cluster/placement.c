@@ -192,6 +192,9 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
     unsigned slot = 0;
     if (routing->placement == NULL)
         return status;
+    /* A cursor may leave no key at all, and then no tag either. */
+    if (!routing->spans_slots && end.size > 0 && varve_slice_compare(start, end) >= 0)
+        return status;
     routing->has_range = true;
     if (!routing->spans_slots && is_one_key(start, end))
         status = check_slot(routing, slot_of_key(start), false);

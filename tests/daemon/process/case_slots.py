@@ -197,6 +197,7 @@ class Groups(unittest.TestCase):
         self.assertEqual(self.listed(node, query), (tagged[:2], "%d-%d" % (slot, slot)))
         cursor = call(node, "GET", "/kv/range?" + query).json()["next_cursor"]
         self.assertEqual(self.listed(node, query + "&cursor=" + cursor)[0], tagged[2:])
+        self.assertEqual(self.listed(node, query + "&after=~")[0], [])
         self.assertEqual(self.listed(node, "group=a"), (STAYING + tagged, "0-8191"))
         self.expect(call(node, "LOCK", "/raw/%%7B%s%%7D" % STAYING[0], b"{}"), 200)
         with node.connect() as conn:
