@@ -444,8 +444,8 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
 
 const struct command command_backup = {
     .name = "backup",
-    .operands = "[NAME] | ls | get NAME DIR | rm NAME",
-    .summary = "make, list, download or remove backups; for a local store, NAME is a path",
+    .operands = "[NAME]",
+    .summary = "make a backup; also backup ls, backup get NAME DIR and backup rm NAME",
     .options = WITH(salvage),
     .operands_max = 3,
     .needs = NEEDS_STORE,
