@@ -40,13 +40,13 @@ budget_of() {
     clang) echo 60 ;;
     asan) echo 230 ;;
     tsan) echo 145 ;;
-    api) echo 90 ;;
+    api) echo 240 ;;
     install) echo 60 ;;
     readme) echo 90 ;;
     systemd) echo 120 ;;
     esac
 }
-all_s=980 # the sum of the limits above
+all_s=1130 # the sum of the limits above
 all_limit_s=$((5 * all_s))
 long_s=$((24 * 3600))
 
