@@ -1,10 +1,15 @@
 /*
  * A binary search in an index block would spend most of its time on cache misses: each step reads
- * the offset of a separator in one place and its bytes in another. This index instead does a
- * branchless search in an array of numbers, a fraction of the index's size. Each number holds 8
- * bytes of a separator's user key. Bytes that all separators have in common are stored once and
- * skipped, so keys with a long common prefix still get different numbers. Only separators whose
- * number equals the target's are compared further, by their tails: what follows the 8 bytes.
+ * the offset of a separator in one place and its bytes in another. This index instead does
+ * branchless searches in arrays of numbers, a fraction of the index's size. Each number holds 8
+ * bytes of a separator's user key.
+ *
+ * The separators form groups of GROUP_SIZE. The first search finds the group by its last separator,
+ * which is stored whole. Every target that leads to a group lies between that separator and the
+ * last one of the group before, so it begins with the bytes that these two share. The numbers of
+ * the other separators skip those bytes. So they differ even if a table has several families of
+ * keys, each with a long prefix. Only separators whose number equals the target's are compared
+ * further, by their tails: what follows the 8 bytes.
  *
  *   tail: how many bytes of the user key the number holds (1 byte, at most 8), the rest of the user
  *         key, the tag (fixed64)
@@ -15,11 +20,20 @@
 
 #include <stdlib.h>
 
+#include "base/cache_line.h"
+#include "base/minmax.h"
 #include "format/block.h"
 
+#define GROUP_SIZE 32u
 #define PREFIX_BYTES sizeof(uint64_t)
 #define TAIL_BYTES_MIN (1u + ENTRY_TAG_BYTES)
 #define ENTRY_BYTES_MIN (3u + 1u + ENTRY_TAG_BYTES + 2u) /* three lengths, a key, a handle */
+
+struct index_group {
+    uint32_t last_at; /* where the last separator is in `keys` */
+    uint16_t last_bytes;
+    uint16_t skipped; /* the number of bytes that all targets of the group begin with */
+};
 
 static inline uint64_t big_endian(const uint8_t *at)
 {
@@ -156,54 +170,96 @@ static bool index_agrees(const struct sstable_index *index, const struct separat
                              buf_slice(&properties->largest)) >= 0;
 }
 
-static size_t numbered_bytes(const struct sstable_index *index, struct varve_slice user_key)
+static size_t group_count(size_t count)
 {
-    const size_t left = user_key.size - index->common_bytes;
-    return left < PREFIX_BYTES ? left : PREFIX_BYTES;
+    return (count + GROUP_SIZE - 1) / GROUP_SIZE;
 }
 
-static size_t tail_bytes(const struct sstable_index *index, struct varve_slice user_key)
+/* The number of the group's last separator. */
+static size_t group_last(size_t count, size_t group)
 {
-    return TAIL_BYTES_MIN + user_key.size - index->common_bytes - numbered_bytes(index, user_key);
+    return min_u64((group + 1) * GROUP_SIZE, count) - 1;
 }
 
-static uint8_t *tail_encode(const struct sstable_index *index, struct varve_slice separator,
-                            uint8_t *at)
+static struct varve_slice group_separator(const struct sstable_index *index, size_t group)
 {
-    const struct varve_slice user_key = entry_user_key(separator);
-    const size_t numbered = numbered_bytes(index, user_key);
-    const size_t skipped = index->common_bytes + numbered;
-    *at++ = (uint8_t)numbered;
-    memcpy(at, separator.data + skipped, separator.size - skipped);
-    return at + separator.size - skipped;
+    return varve_slice_of(index->keys + index->groups[group].last_at,
+                          index->groups[group].last_bytes);
+}
+
+static size_t numbered_bytes(struct varve_slice user_key, size_t skipped)
+{
+    return min_u64(user_key.size - skipped, PREFIX_BYTES);
+}
+
+/* Fills the groups and their numbers, and returns the size of their last separators. */
+static size_t groups_pack(struct sstable_index *index, const struct separators *separators)
+{
+    size_t bytes = 0;
+    struct varve_slice before = {0};
+    for (size_t g = 0; g < group_count(index->count); g++) {
+        const struct varve_slice last = separator_at(separators, group_last(index->count, g));
+        const struct varve_slice user_key = entry_user_key(last);
+        index->group_prefixes[g] = prefix_of(user_key, index->common_bytes);
+        index->groups[g] = (struct index_group){
+            .last_at = (uint32_t)bytes,
+            .last_bytes = (uint16_t)last.size,
+            .skipped = (uint16_t)(g > 0 ? common_size(before, user_key) : index->common_bytes)};
+        bytes += last.size;
+        before = user_key;
+    }
+    return bytes;
+}
+
+/* Numbers the separators, and sizes their tails, which begin at `end`. Returns where they end. */
+static size_t prefixes_pack(struct sstable_index *index, const struct separators *separators,
+                            size_t end)
+{
+    for (size_t i = 0; i < index->count; i++) {
+        const struct varve_slice user_key = entry_user_key(separator_at(separators, i));
+        const size_t skipped = index->groups[i / GROUP_SIZE].skipped;
+        index->prefixes[i] = prefix_of(user_key, skipped);
+        index->tail_begins[i] = (uint32_t)end;
+        if (i != group_last(index->count, i / GROUP_SIZE))
+            end += TAIL_BYTES_MIN + user_key.size - skipped - numbered_bytes(user_key, skipped);
+    }
+    return end;
+}
+
+static void keys_pack(struct sstable_index *index, const struct separators *separators)
+{
+    for (size_t i = 0; i < index->count; i++) {
+        const struct varve_slice separator = separator_at(separators, i);
+        const struct index_group *group = &index->groups[i / GROUP_SIZE];
+        if (i == group_last(index->count, i / GROUP_SIZE)) {
+            memcpy(index->keys + group->last_at, separator.data, separator.size);
+            continue;
+        }
+        const size_t numbered = numbered_bytes(entry_user_key(separator), group->skipped);
+        const size_t skipped = group->skipped + numbered;
+        uint8_t *tail = index->keys + index->tail_begins[i];
+        tail[0] = (uint8_t)numbered;
+        memcpy(tail + 1, separator.data + skipped, separator.size - skipped);
+    }
 }
 
 /* Builds the search arrays from the separators. */
 static enum varve_status index_pack(struct sstable_index *index,
                                     const struct separators *separators)
 {
-    const size_t count = separators->count;
-    const struct varve_slice first = entry_user_key(separator_at(separators, 0));
-    const struct varve_slice last = entry_user_key(separator_at(separators, count - 1));
-    size_t bytes = 0;
-    index->common_bytes = common_size(first, last); /* all other keys lie between these two */
-    for (size_t i = 0; i < count; i++)
-        bytes += tail_bytes(index, entry_user_key(separator_at(separators, i)));
-    index->prefixes = malloc(count * sizeof *index->prefixes);
-    index->tail_ends = malloc(count * sizeof *index->tail_ends);
-    index->common = malloc(index->common_bytes + bytes);
-    if (index->prefixes == NULL || index->tail_ends == NULL || index->common == NULL)
+    const size_t count = index->count = separators->count, groups = group_count(count);
+    index->common_bytes = common_size(entry_user_key(separator_at(separators, 0)),
+                                      entry_user_key(separator_at(separators, count - 1)));
+    index->prefixes = malloc((count + groups) * sizeof *index->prefixes);
+    index->tail_begins = malloc(count * sizeof *index->tail_begins);
+    index->groups = malloc(groups * sizeof *index->groups);
+    if (index->prefixes == NULL || index->tail_begins == NULL || index->groups == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    if (index->common_bytes != 0)
-        memcpy(index->common, first.data, index->common_bytes);
-    uint8_t *const tails = index->common + index->common_bytes, *at = tails;
-    for (size_t i = 0; i < count; i++) {
-        const struct varve_slice separator = separator_at(separators, i);
-        index->prefixes[i] = prefix_of(entry_user_key(separator), index->common_bytes);
-        at = tail_encode(index, separator, at);
-        index->tail_ends[i] = (uint32_t)(at - tails);
-    }
-    index->count = count;
+    index->group_prefixes = index->prefixes + count;
+    index->keys = malloc(prefixes_pack(index, separators, groups_pack(index, separators)));
+    if (index->keys == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    keys_pack(index, separators);
     return VARVE_OK;
 }
 
@@ -237,16 +293,22 @@ void sstable_index_deinit(struct sstable_index *index)
     free(index->prefixes);
     free(index->offsets);
     free(index->far);
-    free(index->tail_ends);
-    free(index->common);
+    free(index->tail_begins);
+    free(index->groups);
+    free(index->keys);
     *index = (struct sstable_index){0};
+}
+
+static size_t groups_bytes(size_t count)
+{
+    return group_count(count) * (PREFIX_BYTES + sizeof(struct index_group));
 }
 
 size_t sstable_index_memory_bytes(const struct sstable_index *index)
 {
     const size_t offset_bytes = index->far == NULL ? sizeof *index->offsets : sizeof *index->far;
-    return index->count * (sizeof *index->prefixes + offset_bytes + sizeof *index->tail_ends) +
-           offset_bytes + index->common_bytes + index->tail_ends[index->count - 1];
+    return index->count * (sizeof *index->prefixes + offset_bytes + sizeof *index->tail_begins) +
+           offset_bytes + groups_bytes(index->count) + index->tail_begins[index->count - 1];
 }
 
 /* `max` is an upper bound because only keys vary in size, and a key is no larger in memory than in
@@ -261,28 +323,28 @@ struct size_estimate sstable_index_memory_estimate(const struct sstable_properti
                                       entry_user_key(buf_slice(&properties->largest)));
     const size_t least = count * entry_bytes, saved = count * (common + PREFIX_BYTES);
     return (struct size_estimate){
-        .likely = block_bytes > least + saved ? block_bytes - saved : least,
-        .max = block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
+        .likely = groups_bytes(count) + (block_bytes > least + saved ? block_bytes - saved : least),
+        .max = groups_bytes(count) + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
     };
 }
 
+/* A separator that is the last of its group has no tail. */
 static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
 {
-    size_t begin = at != 0 ? index->tail_ends[at - 1] : 0;
-    return varve_slice_of(index->common + index->common_bytes + begin,
-                          index->tail_ends[at] - begin);
+    return varve_slice_of(index->keys + index->tail_begins[at],
+                          index->tail_begins[at + 1] - index->tail_begins[at]);
 }
 
-/* Compares the user key of separator `at` with `user_key`, which has the same shared prefix and the
+/* Compares the user key of separator `at` with `user_key`, which has the same skipped bytes and the
  * same prefix_of value. If the prefix_of value covers fewer than 8 bytes of one key, that key ends
  * there, and the other one has zeros in the remaining bytes. */
 static int tail_compare(const struct sstable_index *index, size_t at, struct varve_slice user_key)
 {
     const struct varve_slice tail = tail_at(index, at);
-    const size_t numbered = numbered_bytes(index, user_key);
+    const size_t common = index->groups[at / GROUP_SIZE].skipped;
+    const size_t numbered = numbered_bytes(user_key, common), skipped = common + numbered;
     if (tail.data[0] != numbered)
         return tail.data[0] < numbered ? -1 : 1;
-    const size_t skipped = index->common_bytes + numbered;
     return varve_slice_compare(varve_slice_of(tail.data + 1, tail.size - TAIL_BYTES_MIN),
                                varve_slice_of(user_key.data + skipped, user_key.size - skipped));
 }
@@ -297,12 +359,21 @@ static bool separator_is_before(const struct sstable_index *index, size_t at,
                             entry_key_tag(target); /* newer entries come first */
 }
 
+static bool group_is_before(const struct sstable_index *index, size_t group,
+                            struct varve_slice target)
+{
+    return entry_key_compare(group_separator(index, group), target) < 0;
+}
+
 bool sstable_index_user_key_is(const struct sstable_index *index, size_t at,
                                struct varve_slice user_key)
 {
-    const size_t common = index->common_bytes;
-    return user_key.size >= common && memcmp(user_key.data, index->common, common) == 0 &&
-           index->prefixes[at] == prefix_of(user_key, common) &&
+    const size_t group = at / GROUP_SIZE, skipped = index->groups[group].skipped;
+    const struct varve_slice last = entry_user_key(group_separator(index, group));
+    if (at == group_last(index->count, group))
+        return varve_slice_compare(last, user_key) == 0;
+    return user_key.size >= skipped && memcmp(user_key.data, last.data, skipped) == 0 &&
+           index->prefixes[at] == prefix_of(user_key, skipped) &&
            tail_compare(index, at, user_key) == 0;
 }
 
@@ -319,29 +390,43 @@ static inline size_t prefix_lower_bound(const uint64_t *prefixes, size_t begin, 
     return (size_t)(at - prefixes);
 }
 
-size_t sstable_index_find(const struct sstable_index *index, struct varve_slice target)
+/* The first position in [begin, end) that is not before the target; `end` if there is none. */
+__attribute__((always_inline)) static inline size_t
+search(const struct sstable_index *index, const uint64_t *prefixes, size_t begin, size_t end,
+       size_t skipped, struct varve_slice target,
+       bool (*is_before)(const struct sstable_index *index, size_t at, struct varve_slice target))
 {
-    const struct varve_slice user_key = entry_user_key(target);
-    const size_t common = index->common_bytes;
-    int order =
-        memcmp(user_key.data, index->common, user_key.size < common ? user_key.size : common);
-    if (order != 0)
-        return order < 0 ? 0 : index->count;
-    if (user_key.size < common)
-        return 0;
-    const uint64_t prefix = prefix_of(user_key, common);
-    size_t low = prefix_lower_bound(index->prefixes, 0, index->count, prefix);
-    if (low == index->count || index->prefixes[low] != prefix)
+    const uint64_t prefix = prefix_of(entry_user_key(target), skipped);
+    size_t low = prefix_lower_bound(prefixes, begin, end, prefix);
+    if (low == end || prefixes[low] != prefix)
         return low;
-    size_t high = prefix == UINT64_MAX
-                      ? index->count
-                      : prefix_lower_bound(index->prefixes, low, index->count, prefix + 1);
+    size_t high = prefix == UINT64_MAX ? end : prefix_lower_bound(prefixes, low, end, prefix + 1);
     while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (separator_is_before(index, middle, target))
+        const size_t middle = low + (high - low) / 2;
+        if (is_before(index, middle, target))
             low = middle + 1;
         else
             high = middle;
     }
     return low;
+}
+
+size_t sstable_index_find(const struct sstable_index *index, struct varve_slice target)
+{
+    const struct varve_slice user_key = entry_user_key(target);
+    const size_t common = index->common_bytes, groups = group_count(index->count);
+    const int order = memcmp(user_key.data, index->keys, min_u64(user_key.size, common));
+    if (order != 0)
+        return order < 0 ? 0 : index->count;
+    if (user_key.size < common)
+        return 0;
+    const size_t group =
+        search(index, index->group_prefixes, 0, groups, common, target, group_is_before);
+    if (group == groups)
+        return index->count;
+    const size_t first = group * GROUP_SIZE, last = group_last(index->count, group);
+    for (size_t at = first; at <= last; at += CACHE_LINE_BYTES / sizeof *index->prefixes)
+        __builtin_prefetch(&index->prefixes[at]);
+    return search(index, index->prefixes, first, last, index->groups[group].skipped, target,
+                  separator_is_before);
 }

@@ -7,14 +7,18 @@
 
 #include "format/sstable.h"
 
+struct index_group;
+
 struct sstable_index {
     size_t count;        /* number of data blocks, at least 1 */
     size_t common_bytes; /* length of the prefix that all separators' user keys share */
-    uint64_t *prefixes;  /* the next 8 bytes of each separator's user key, as a number */
-    uint32_t *offsets;   /* the offset of each block, then the end of the last block */
-    uint64_t *far;       /* replaces `offsets` when the data blocks end beyond 4 GiB */
-    uint32_t *tail_ends; /* where each separator's tail ends, counted from the first tail */
-    uint8_t *common;     /* the shared prefix, then all tails */
+    struct index_group *groups;
+    uint64_t *group_prefixes; /* the next 8 bytes of each group's last separator, as a number */
+    uint64_t *prefixes;       /* 8 bytes of each separator, after those that its group shares */
+    uint32_t *offsets;        /* the offset of each block, then the end of the last block */
+    uint64_t *far;            /* replaces `offsets` when the data blocks end beyond 4 GiB */
+    uint32_t *tail_begins;    /* where each separator's tail is in `keys` */
+    uint8_t *keys;            /* the last separators of all groups, then all tails */
 };
 
 /* Builds the index from the index block of a table with these properties, whose data blocks end at

@@ -214,7 +214,7 @@ TEST(prefixes_of_ones)
 static void ck_refused(struct fixture *f)
 {
     ck_status(index_open(f), VARVE_CORRUPT);
-    ck_assert_ptr_null(f->index.common);
+    ck_assert_ptr_null(f->index.keys);
 }
 
 TEST(blocks_with_gaps_or_overlaps_are_rejected)
