@@ -14,6 +14,7 @@
 #define FORMAT_BLOCK_H
 
 #include "base/buf.h"
+#include "base/cache_line.h"
 #include "format/entry.h"
 
 struct block_builder {
@@ -68,16 +69,38 @@ struct block_iterator {
     struct entry_iterator base; /* value points into the block */
     const uint8_t *data;
     uint32_t restarts_offset, restart_count;
+    uintptr_t following;  /* the likely address of the next block, or 0; only for prefetches */
     uint32_t at, next_at; /* offsets of this entry and the next */
-    struct buf key;       /* room for BLOCK_KEY_ROOM_BYTES is reserved at init */
+    struct buf key;       /* always has room for BLOCK_KEY_SLACK_BYTES more */
 };
 /* A short key suffix is copied with a fixed-size memcpy, which may write up to this many bytes
  * beyond the key. */
-#define BLOCK_KEY_SLACK_BYTES 16u
+#define BLOCK_KEY_SLACK_BYTES 32u
 #define BLOCK_KEY_ROOM_BYTES (ENTRY_KEY_BYTES_MAX + BLOCK_KEY_SLACK_BYTES)
 
-/* VARVE_CORRUPT (bad restart array), VARVE_NO_MEMORY. Calling init again without deinit keeps the
- * key buffer. */
+static inline void block_key_copy(uint8_t *to, const uint8_t *from, size_t size, const uint8_t *end)
+{
+    if (size <= BLOCK_KEY_SLACK_BYTES && end - from >= (ptrdiff_t)BLOCK_KEY_SLACK_BYTES)
+        memcpy(to, from, BLOCK_KEY_SLACK_BYTES);
+    else
+        memcpy(to, from, size);
+}
+
+/* The processor cannot predict the steps of a scan, so each step prefetches what comes this much
+ * later, in this block or the next. */
+#define BLOCK_PREFETCHED_BYTES 1024u
+static inline void block_iterator_prefetch(const struct block_iterator *it)
+{
+    const uintptr_t ahead = it->next_at + BLOCK_PREFETCHED_BYTES;
+    const uintptr_t address = ahead < it->restarts_offset
+                                  ? (uintptr_t)it->data + ahead
+                                  : it->following + (ahead - it->restarts_offset);
+    __builtin_prefetch((const void *)(address - CACHE_LINE_BYTES));
+    __builtin_prefetch((const void *)address);
+}
+
+/* VARVE_CORRUPT (bad restart array), VARVE_NO_MEMORY. Reserves room for the longest key, unless the
+ * iterator has a key buffer already. A smaller one grows, so moves may then lack memory too. */
 MUST_CHECK enum varve_status block_iterator_init(struct block_iterator *it,
                                                  struct varve_slice block);
 void block_iterator_deinit(struct block_iterator *it);
@@ -86,6 +109,34 @@ void block_iterator_seek_last(struct block_iterator *it);
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key);
 void block_iterator_next(struct block_iterator *it);
 void block_iterator_prev(struct block_iterator *it);
+
+/* Does what ops->next would do, without the calls through all layers, if the next entry is a valid
+ * one in the same block and has another user key. Otherwise changes nothing and returns false.
+ * Bounds of the layers between `outer` and the block are not checked. */
+static inline bool entry_iterator_step(struct entry_iterator *outer)
+{
+    struct block_iterator *it = outer->block;
+    if (it == NULL)
+        return false;
+    const uint8_t *const end = it->data + it->restarts_offset;
+    uint32_t shared = 0, own = 0, value = 0;
+    const uint8_t *at = block_entry_sizes(it->data + it->next_at, end, &shared, &own, &value);
+    const size_t size = (size_t)shared + own;
+    if (at == NULL || own <= ENTRY_TAG_BYTES || shared >= it->key.size - ENTRY_TAG_BYTES ||
+        size > ENTRY_KEY_BYTES_MAX || size + BLOCK_KEY_SLACK_BYTES > it->key.capacity ||
+        at[own - ENTRY_TAG_BYTES] > ENTRY_KIND_MAX)
+        return false;
+    uint8_t *const key = it->key.data + shared;
+    if (at[0] == key[0] && size == it->key.size && memcmp(at, key, own - ENTRY_TAG_BYTES) == 0)
+        return false;
+    block_iterator_prefetch(it);
+    block_key_copy(key, at, own, end);
+    it->key.size = it->base.key.size = outer->key.size = size;
+    it->base.value = outer->value = varve_slice_of(at + own, value);
+    it->at = it->next_at;
+    it->next_at = (uint32_t)(at + own + value - it->data);
+    return true;
+}
 
 /* Gives a zeroed iterator a caller-owned key buffer, BLOCK_KEY_ROOM_BYTES long. The iterator then
  * allocates nothing and needs no deinit. */

@@ -1,15 +1,11 @@
 /*
- * The hot path of reads and compactions. The current key is assembled in a buffer of fixed size;
+ * The hot path of reads and compactions. The current key is assembled in a buffer;
  * the value stays in the block. An entry's sizes are checked against the block and the buffer
  * before any byte is copied. The key of a restart point is stored as a whole, so the binary search
  * compares it in place.
  */
 #include "format/block.h"
 
-#include "base/cache_line.h"
-
-#define COPY_PIECE_BYTES BLOCK_KEY_SLACK_BYTES
-#define WALK_PREFETCHED_BYTES 1024u
 /* The number of restart points in a typical 4 KiB block. A CPU core can load this many cache lines
  * in parallel. */
 #define RESTARTS_PREFETCHED 8u
@@ -29,9 +25,8 @@ enum varve_status block_iterator_init(struct block_iterator *it, struct varve_sl
     if (fixed32_decode(block.data + restarts_offset) != 0)
         return status_raise(VARVE_CORRUPT);
     buf_clear(&it->key);
-    enum varve_status status = buf_reserve(&it->key, BLOCK_KEY_ROOM_BYTES);
-    if (status != VARVE_OK)
-        return status;
+    if (it->key.capacity == 0 && buf_reserve(&it->key, BLOCK_KEY_ROOM_BYTES) != VARVE_OK)
+        return VARVE_NO_MEMORY;
     it->data = block.data;
     it->restarts_offset = restarts_offset;
     it->restart_count = count;
@@ -71,10 +66,13 @@ static inline bool entry_load(struct block_iterator *it, uint32_t offset)
         iterator_fail(it);
         return false;
     }
-    if (own <= COPY_PIECE_BYTES && end - at >= (ptrdiff_t)COPY_PIECE_BYTES)
-        memcpy(it->key.data + shared, at, COPY_PIECE_BYTES);
-    else
-        memcpy(it->key.data + shared, at, own);
+    it->key.size = shared;
+    if (buf_reserve(&it->key, own + BLOCK_KEY_SLACK_BYTES) != VARVE_OK) {
+        it->base.valid = false;
+        it->base.status = VARVE_NO_MEMORY;
+        return false;
+    }
+    block_key_copy(it->key.data + shared, at, own, end);
     it->key.size = (size_t)key_bytes;
     it->at = offset;
     it->next_at = (uint32_t)(at + own + value - it->data);
@@ -133,7 +131,7 @@ static void walk_prefetch(const struct block_iterator *it)
     if (!it->base.valid)
         return;
     size_t left = it->restarts_offset - it->at;
-    size_t size = left < WALK_PREFETCHED_BYTES ? left : WALK_PREFETCHED_BYTES;
+    size_t size = left < BLOCK_PREFETCHED_BYTES ? left : BLOCK_PREFETCHED_BYTES;
     for (size_t ahead = CACHE_LINE_BYTES; ahead < size; ahead += CACHE_LINE_BYTES)
         __builtin_prefetch(it->data + it->at + ahead);
 }
@@ -141,10 +139,7 @@ static void walk_prefetch(const struct block_iterator *it)
 void block_iterator_next(struct block_iterator *it)
 {
     assert(it->base.valid);
-    if (it->restarts_offset - it->at > WALK_PREFETCHED_BYTES) {
-        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES - CACHE_LINE_BYTES);
-        __builtin_prefetch(it->data + it->at + WALK_PREFETCHED_BYTES);
-    }
+    block_iterator_prefetch(it);
     next_load(it);
 }
 

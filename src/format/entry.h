@@ -162,6 +162,7 @@ static inline enum varve_status entry_key_refuse(struct varve_slice internal_key
  * either end of the data and an error after a failure, and only a seek can continue. key and value
  * are valid until the next move, or longer where an implementation says so. Not thread safe.
  */
+struct block_iterator;
 struct entry_iterator;
 struct entry_iterator_ops {
     void (*seek_first)(struct entry_iterator *it);
@@ -178,6 +179,9 @@ struct entry_iterator {
     enum varve_status status;
     struct varve_slice key; /* an internal key */
     struct varve_slice value;
+    /* If not NULL, the current entry is that of this block, and entry_iterator_step (block.h) may
+     * move on within it. */
+    struct block_iterator *block;
 };
 
 static inline void entry_iterator_free(struct entry_iterator *it)

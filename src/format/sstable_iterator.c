@@ -24,6 +24,8 @@
 
 #define PREFETCH_BYTES_MIN ((uint64_t)32 << 10)
 #define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)
+/* Enough for most keys. Room for the longest one is too large for malloc's thread cache. */
+#define KEY_ROOM_BYTES 256u
 
 struct sstable_iterator {
     struct entry_iterator base;
@@ -302,7 +304,12 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
     *it = (struct sstable_iterator){.base.ops = &sstable_iterator_ops};
+    if (buf_reserve(&it->data.key, KEY_ROOM_BYTES) != VARVE_OK) {
+        free(it);
+        return VARVE_NO_MEMORY;
+    }
     index_cursor_init(&it->index, reader, fetcher, fill);
+    it->base.block = &it->data;
     it->pinned_at = it->index.count;
     it->end.at = it->index.count - 1;
     *ret_iterator = &it->base;

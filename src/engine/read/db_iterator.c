@@ -29,6 +29,7 @@
 #include <stdlib.h>
 
 #include "engine/core/store_clock.h"
+#include "format/block.h"
 #include "os/heap.h"
 #include "os/process.h"
 
@@ -167,8 +168,8 @@ static inline void garbage_report(struct varve_iterator *it)
 }
 
 /* Positions the iterator on a key whose newest visible entry has this tag. */
-static enum varve_status show(struct varve_iterator *it, struct varve_slice key,
-                              struct varve_slice value, uint64_t tag)
+static inline enum varve_status show(struct varve_iterator *it, struct varve_slice key,
+                                     struct varve_slice value, uint64_t tag)
 {
     garbage_report(it);
     it->garbage -= it->garbage > 0;
@@ -553,7 +554,7 @@ static enum varve_status check_on_key(const struct varve_iterator *it)
     return it->status != VARVE_OK ? it->status : status_raise(VARVE_INVALID);
 }
 
-enum varve_status varve_iterator_next(struct varve_iterator *it)
+__attribute__((noinline)) static enum varve_status next_in_any_state(struct varve_iterator *it)
 {
     enum varve_status status = check_on_key(it);
     if (status != VARVE_OK)
@@ -569,6 +570,23 @@ enum varve_status varve_iterator_next(struct varve_iterator *it)
         return fail(it, status);
     garbage_add(it, it->revision, it->hidden - hidden);
     return find_forward(it);
+}
+
+/* Most steps go from a key to a plain put of the next key. Whatever may hide an entry or end the
+ * scan is left to find_forward. */
+enum varve_status varve_iterator_next(struct varve_iterator *it)
+{
+    struct entry_iterator *merged = it->merged;
+    if (!it->on_key || it->backward || it->garbage != 0 || it->process != process_generation() ||
+        is_outdated(it) || !entry_iterator_step(merged))
+        return next_in_any_state(it);
+    /* In the block, the tag precedes the value. Its copy in the key may still be on its way. */
+    const uint64_t tag = fixed64_decode(merged->value.data - ENTRY_TAG_BYTES);
+    if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->sequence ||
+        it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it))
+        return find_forward(it);
+    it->expiry = (struct expiry){0};
+    return show(it, merged_user_key(it), merged->value, tag);
 }
 
 enum varve_status varve_iterator_prev(struct varve_iterator *it)

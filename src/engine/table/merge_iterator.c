@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #include "engine/core/key_prefix.h"
+#include "format/block.h"
 #include "os/heap.h"
 
 /* A child's current key, cached in one array with those of the other children. */
@@ -192,7 +193,8 @@ static void merge_next(struct entry_iterator *base)
     assert(base->valid);
     struct entry_iterator *winner = it->children[it->tree[0]];
     if (!it->backward) {
-        winner->ops->next(winner);
+        if (!entry_iterator_step(winner))
+            winner->ops->next(winner);
         merge_replay(it);
         return;
     }

@@ -108,6 +108,7 @@ static void run_show(struct run_iterator *it)
     it->base.status = child->status;
     it->base.key = child->key;
     it->base.value = child->value;
+    it->base.block = child->block;
 }
 
 /* While the child is at its end, moves to the first entry of the next table. */
