@@ -67,8 +67,7 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_v
 
 static void get_account(const struct lookup *lookup, enum varve_status status)
 {
-    struct get_counters *counters =
-        &lookup->env->core->counters.get_shards[current_processor() % CORE_GET_SHARDS];
+    struct get_counters *counters = &lookup->env->core->counters.get_shards[processor_share()];
     if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
         return;
     COUNT(counters->gets, 1);

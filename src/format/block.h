@@ -107,6 +107,27 @@ void block_iterator_deinit(struct block_iterator *it);
 void block_iterator_seek_first(struct block_iterator *it);
 void block_iterator_seek_last(struct block_iterator *it);
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key);
+
+/* Some restart points of a block, with 4 bytes of their keys. They are kept beside a cached block,
+ * so that a seek loads only the entries that it needs, and all of them at once. They are only
+ * advice: a seek checks where it begins. */
+#define BLOCK_MARKS 10u
+struct block_marks {
+    uint8_t count, restart_count;
+    uint16_t skipped; /* all keys of the block share their first `skipped` bytes */
+    uint16_t offsets[BLOCK_MARKS];
+    uint32_t numbers[BLOCK_MARKS];
+};
+/* False if marks would not help, or the block is malformed. */
+bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks);
+/* Like block_iterator_init and block_iterator_seek. `marks` are those of this block, or NULL. The
+ * iterator must have a key buffer. */
+MUST_CHECK enum varve_status block_iterator_init_marked(struct block_iterator *it,
+                                                        struct varve_slice block,
+                                                        const struct block_marks *marks);
+void block_iterator_seek_marked(struct block_iterator *it, const struct block_marks *marks,
+                                struct varve_slice internal_key);
+
 void block_iterator_next(struct block_iterator *it);
 void block_iterator_prev(struct block_iterator *it);
 

@@ -9,6 +9,9 @@
 /* The number of restart points in a typical 4 KiB block. A CPU core can load this many cache lines
  * in parallel. */
 #define RESTARTS_PREFETCHED 8u
+#define MARKS_PREFETCHED_BYTES 2048u
+/* If marks are more restart points apart, a binary search is faster than the walk. */
+#define MARKS_STEP_MAX 2u
 
 enum varve_status block_iterator_init(struct block_iterator *it, struct varve_slice block)
 {
@@ -145,7 +148,9 @@ void block_iterator_next(struct block_iterator *it)
 
 void block_iterator_seek_first(struct block_iterator *it)
 {
-    (void)restart_load(it, 0);
+    it->base.status = VARVE_OK;
+    it->key.size = 0;
+    (void)entry_load(it, 0); /* the first restart point */
     walk_prefetch(it);
 }
 
@@ -175,6 +180,12 @@ static void restarts_prefetch(const struct block_iterator *it)
     }
 }
 
+static inline void walk_to(struct block_iterator *it, struct varve_slice internal_key)
+{
+    while (it->base.valid && entry_key_compare(it->base.key, internal_key) < 0)
+        next_load(it);
+}
+
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key)
 {
     restarts_prefetch(it);
@@ -194,8 +205,76 @@ void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_
     }
     (void)restart_load(it, low);
     walk_prefetch(it);
-    while (it->base.valid && entry_key_compare(it->base.key, internal_key) < 0)
-        next_load(it);
+    walk_to(it, internal_key);
+}
+
+static uint32_t mark_number(const struct block_marks *marks, struct varve_slice internal_key)
+{
+    return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->skipped) >> 32);
+}
+
+bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
+{
+    uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
+    struct block_iterator it = {0};
+    struct varve_slice key = {0};
+    block_iterator_use_key_buffer(&it, key_room);
+    if (block.size > UINT16_MAX || block_iterator_init(&it, block) != VARVE_OK ||
+        it.restart_count > MARKS_STEP_MAX * (BLOCK_MARKS + 1) || !restart_key(&it, 0, &key))
+        return false;
+    block_iterator_seek_last(&it);
+    if (!it.base.valid)
+        return false;
+    struct block_marks marks = {
+        .restart_count = (uint8_t)it.restart_count,
+        .skipped = (uint16_t)user_key_common(entry_user_key(key), entry_user_key(it.base.key))};
+    const uint32_t step = (it.restart_count + BLOCK_MARKS) / (BLOCK_MARKS + 1);
+    for (uint32_t restart = step; restart < it.restart_count; restart += step) {
+        const uint32_t before = mark_number(&marks, key);
+        if (!restart_key(&it, restart, &key) || mark_number(&marks, key) <= before)
+            return false;
+        marks.offsets[marks.count] = (uint16_t)restart_offset(&it, restart);
+        marks.numbers[marks.count++] = mark_number(&marks, key);
+    }
+    *ret_marks = marks;
+    return true;
+}
+
+/* The end of the block was checked when the marks were made. Loading it would be a cache miss. */
+enum varve_status block_iterator_init_marked(struct block_iterator *it, struct varve_slice block,
+                                             const struct block_marks *marks)
+{
+    if (marks == NULL)
+        return block_iterator_init(it, block);
+    it->base = (struct entry_iterator){0};
+    it->data = block.data;
+    it->restart_count = marks->restart_count;
+    it->restarts_offset = (uint32_t)(block.size - (it->restart_count + 1) * sizeof(uint32_t));
+    return VARVE_OK;
+}
+
+void block_iterator_seek_marked(struct block_iterator *it, const struct block_marks *marks,
+                                struct varve_slice internal_key)
+{
+    if (marks == NULL) {
+        block_iterator_seek(it, internal_key);
+        return;
+    }
+    const uint32_t number = mark_number(marks, internal_key);
+    size_t before = 0;
+    for (size_t i = 0; i < marks->count; i++)
+        before += marks->numbers[i] < number;
+    const uint32_t from = before > 0 ? marks->offsets[before - 1] : 0;
+    const uint32_t until = before < marks->count ? marks->offsets[before] : it->restarts_offset;
+    for (uint32_t at = from; at <= until && at < from + MARKS_PREFETCHED_BYTES;
+         at += CACHE_LINE_BYTES)
+        __builtin_prefetch(it->data + at);
+    it->key.size = 0;
+    it->base.status = VARVE_OK;
+    if (entry_load(it, from) && from > 0 && entry_key_compare(it->base.key, internal_key) >= 0)
+        block_iterator_seek(it, internal_key); /* the target lacks the skipped bytes */
+    else
+        walk_to(it, internal_key);
 }
 
 void block_iterator_prev(struct block_iterator *it)

@@ -131,6 +131,31 @@ static inline int entry_key_compare(struct varve_slice a, struct varve_slice b)
     uint64_t tag_a = entry_key_tag(a), tag_b = entry_key_tag(b);
     return (tag_a < tag_b) - (tag_a > tag_b);
 }
+
+static inline size_t user_key_common(struct varve_slice a, struct varve_slice b)
+{
+    size_t same = 0;
+    while (same < a.size && same < b.size && a.data[same] == b.data[same])
+        same++;
+    return same;
+}
+
+/* Returns up to 8 bytes of the user key, from offset `skipped` on, as a big-endian number padded
+ * with zeros. Among keys that share the skipped bytes, a smaller number means a smaller key. */
+static inline uint64_t user_key_number(struct varve_slice user_key, size_t skipped)
+{
+    const size_t word = sizeof(uint64_t);
+    if (user_key.size >= skipped + word)
+        return __builtin_bswap64(fixed64_decode(user_key.data + skipped));
+    if (user_key.size > skipped && user_key.size >= word) /* the last 8 bytes, shifted */
+        return __builtin_bswap64(fixed64_decode(user_key.data + user_key.size - word))
+               << 8 * (skipped + word - user_key.size);
+    uint64_t number = 0;
+    for (size_t i = 0; skipped + i < user_key.size; i++)
+        number |= (uint64_t)user_key.data[skipped + i] << 8 * (word - 1 - i);
+    return number;
+}
+
 /* True for a valid internal key: 1 to VARVE_KEY_BYTES_MAX bytes of user key, a known kind. */
 static inline bool entry_key_is_valid(struct varve_slice internal_key)
 {

@@ -18,30 +18,25 @@ static inline enum varve_status found_take(const struct block_iterator *data,
     return VARVE_OK;
 }
 
-/* Searches a block for the target. *ret_after is true when the target is after all keys of the
- * block. The block stays pinned only on VARVE_OK. */
-__attribute__((always_inline)) static inline enum varve_status
-block_get(struct sstable_reader *reader, struct block_fetcher *fetcher, struct block_handle handle,
-          struct varve_slice target, bool fill, bool *ret_after, uint64_t *ret_tag,
-          struct varve_slice *ret_value, struct block_ref *ret_pin)
+/* Searches a pinned block for the target. *ret_after is true when the target is after all keys of
+ * the block. The block stays pinned, in *ret_pin, only on VARVE_OK. */
+static enum varve_status block_get(struct block_fetcher *fetcher, struct block_ref *pin,
+                                   struct varve_slice target, bool *ret_after, uint64_t *ret_tag,
+                                   struct varve_slice *ret_value, struct block_ref *ret_pin)
 {
-    struct block_ref pin = {0};
-    enum varve_status status = fetcher->fetch(fetcher, reader, handle, fill, &pin);
-    if (status != VARVE_OK)
-        return status;
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator data = {0};
     block_iterator_use_key_buffer(&data, key_room);
-    status = block_iterator_init(&data, pin.data);
+    enum varve_status status = block_iterator_init_marked(&data, pin->data, pin->marks);
     if (status == VARVE_OK) {
-        block_iterator_seek(&data, target);
+        block_iterator_seek_marked(&data, pin->marks, target);
         *ret_after = !data.base.valid && data.base.status == VARVE_OK;
         status = found_take(&data, target, ret_tag, ret_value);
     }
     if (status == VARVE_OK)
-        *ret_pin = pin;
+        *ret_pin = *pin;
     else
-        fetcher->release(fetcher, &pin);
+        fetcher->release(fetcher, pin);
     return status;
 }
 
@@ -57,11 +52,13 @@ static enum varve_status partitioned_get(struct sstable_reader *reader,
     enum varve_status status = index_cursor_find(&cursor, target, &at);
     for (bool goes_on = status == VARVE_OK; goes_on; at++) {
         struct block_handle handle = {0};
+        struct block_ref pin = {0};
         bool after = false;
         status = at < cursor.count ? index_cursor_handle(&cursor, at, &handle) : VARVE_NOT_FOUND;
         if (status == VARVE_OK)
-            status = block_get(reader, fetcher, handle, target, fill, &after, ret_tag, ret_value,
-                               ret_pin);
+            status = fetcher->fetch(fetcher, reader, handle, fill, &pin);
+        if (status == VARVE_OK)
+            status = block_get(fetcher, &pin, target, &after, ret_tag, ret_value, ret_pin);
         goes_on = after && varve_slice_compare(entry_user_key(index_cursor_separator(&cursor, at)),
                                                entry_user_key(target)) == 0;
     }
@@ -76,19 +73,17 @@ enum varve_status sstable_reader_get(struct sstable_reader *reader, struct block
     const struct sstable_index *index = sstable_reader_index(reader);
     if (index == NULL)
         return partitioned_get(reader, fetcher, target, fill, ret_tag, ret_value, ret_pin);
-    const size_t at = sstable_index_find(index, target);
-    if (at == index->count)
-        return VARVE_NOT_FOUND;
-    bool after = false;
-    enum varve_status status = block_get(reader, fetcher, sstable_index_handle(index, at), target,
-                                         fill, &after, ret_tag, ret_value, ret_pin);
-    if (!after)
-        return status;
-    /* The target is after this block's last key, but not after its separator. All keys of the next
-     * block are after the separator. So the next block can only have the target's user key if the
-     * separator has it too. */
-    if (at + 1 == index->count || !sstable_index_user_key_is(index, at, entry_user_key(target)))
-        return VARVE_NOT_FOUND;
-    return block_get(reader, fetcher, sstable_index_handle(index, at + 1), target, fill, &after,
-                     ret_tag, ret_value, ret_pin);
+    for (size_t at = sstable_index_find(index, target); at < index->count; at++) {
+        struct block_ref pin = {0};
+        bool after = false;
+        enum varve_status status = block_fetch_at(fetcher, reader, index, at, fill, &pin);
+        if (status == VARVE_OK)
+            status = block_get(fetcher, &pin, target, &after, ret_tag, ret_value, ret_pin);
+        /* If the target is after this block's last key, it is not after its separator. All keys of
+         * the next block are. So that block can only have the target's user key if the separator
+         * has it too. */
+        if (!after || !sstable_index_user_key_is(index, at, entry_user_key(target)))
+            return status;
+    }
+    return VARVE_NOT_FOUND;
 }

@@ -35,37 +35,6 @@ struct index_group {
     uint16_t skipped; /* the number of bytes that all targets of the group begin with */
 };
 
-static inline uint64_t big_endian(const uint8_t *at)
-{
-    uint64_t bytes = 0;
-    memcpy(&bytes, at, sizeof bytes);
-    return __builtin_bswap64(bytes);
-}
-
-/* Returns up to 8 bytes of the user key, from offset `skipped` on, as a big-endian number padded
- * with zeros. Among keys that share the skipped bytes, a smaller number means a smaller key. */
-static inline uint64_t prefix_of(struct varve_slice user_key, size_t skipped)
-{
-    const size_t size = user_key.size - skipped;
-    if (size >= PREFIX_BYTES)
-        return big_endian(user_key.data + skipped);
-    if (size != 0 && user_key.size >= PREFIX_BYTES) /* the last 8 bytes, shifted */
-        return big_endian(user_key.data + user_key.size - PREFIX_BYTES)
-               << 8 * (PREFIX_BYTES - size);
-    uint8_t padded[PREFIX_BYTES] = {0};
-    for (size_t i = 0; i < size; i++)
-        padded[i] = user_key.data[skipped + i];
-    return big_endian(padded);
-}
-
-static size_t common_size(struct varve_slice a, struct varve_slice b)
-{
-    size_t same = 0;
-    while (same < a.size && same < b.size && a.data[same] == b.data[same])
-        same++;
-    return same;
-}
-
 /* The separators as read from the index block, uncompressed. */
 struct separators {
     size_t count;
@@ -200,11 +169,11 @@ static size_t groups_pack(struct sstable_index *index, const struct separators *
     for (size_t g = 0; g < group_count(index->count); g++) {
         const struct varve_slice last = separator_at(separators, group_last(index->count, g));
         const struct varve_slice user_key = entry_user_key(last);
-        index->group_prefixes[g] = prefix_of(user_key, index->common_bytes);
+        index->group_prefixes[g] = user_key_number(user_key, index->common_bytes);
         index->groups[g] = (struct index_group){
             .last_at = (uint32_t)bytes,
             .last_bytes = (uint16_t)last.size,
-            .skipped = (uint16_t)(g > 0 ? common_size(before, user_key) : index->common_bytes)};
+            .skipped = (uint16_t)(g > 0 ? user_key_common(before, user_key) : index->common_bytes)};
         bytes += last.size;
         before = user_key;
     }
@@ -218,7 +187,7 @@ static size_t prefixes_pack(struct sstable_index *index, const struct separators
     for (size_t i = 0; i < index->count; i++) {
         const struct varve_slice user_key = entry_user_key(separator_at(separators, i));
         const size_t skipped = index->groups[i / GROUP_SIZE].skipped;
-        index->prefixes[i] = prefix_of(user_key, skipped);
+        index->prefixes[i] = user_key_number(user_key, skipped);
         index->tail_begins[i] = (uint32_t)end;
         if (i != group_last(index->count, i / GROUP_SIZE))
             end += TAIL_BYTES_MIN + user_key.size - skipped - numbered_bytes(user_key, skipped);
@@ -248,12 +217,14 @@ static enum varve_status index_pack(struct sstable_index *index,
                                     const struct separators *separators)
 {
     const size_t count = index->count = separators->count, groups = group_count(count);
-    index->common_bytes = common_size(entry_user_key(separator_at(separators, 0)),
-                                      entry_user_key(separator_at(separators, count - 1)));
+    index->common_bytes = user_key_common(entry_user_key(separator_at(separators, 0)),
+                                          entry_user_key(separator_at(separators, count - 1)));
     index->prefixes = malloc((count + groups) * sizeof *index->prefixes);
     index->tail_begins = malloc(count * sizeof *index->tail_begins);
     index->groups = malloc(groups * sizeof *index->groups);
-    if (index->prefixes == NULL || index->tail_begins == NULL || index->groups == NULL)
+    index->hints = calloc(count, sizeof *index->hints);
+    if (index->prefixes == NULL || index->tail_begins == NULL || index->groups == NULL ||
+        index->hints == NULL)
         return status_raise(VARVE_NO_MEMORY);
     index->group_prefixes = index->prefixes + count;
     index->keys = malloc(prefixes_pack(index, separators, groups_pack(index, separators)));
@@ -296,19 +267,22 @@ void sstable_index_deinit(struct sstable_index *index)
     free(index->tail_begins);
     free(index->groups);
     free(index->keys);
+    free(index->hints);
     *index = (struct sstable_index){0};
 }
 
-static size_t groups_bytes(size_t count)
+/* The memory that has no counterpart in the index block. */
+static size_t added_bytes(size_t count)
 {
-    return group_count(count) * (PREFIX_BYTES + sizeof(struct index_group));
+    return count * sizeof(void *) +
+           group_count(count) * (PREFIX_BYTES + sizeof(struct index_group));
 }
 
 size_t sstable_index_memory_bytes(const struct sstable_index *index)
 {
     const size_t offset_bytes = index->far == NULL ? sizeof *index->offsets : sizeof *index->far;
     return index->count * (sizeof *index->prefixes + offset_bytes + sizeof *index->tail_begins) +
-           offset_bytes + groups_bytes(index->count) + index->tail_begins[index->count - 1];
+           offset_bytes + added_bytes(index->count) + index->tail_begins[index->count - 1];
 }
 
 /* `max` is an upper bound because only keys vary in size, and a key is no larger in memory than in
@@ -319,12 +293,12 @@ struct size_estimate sstable_index_memory_estimate(const struct sstable_properti
 {
     const size_t count = (size_t)properties->data_block_count;
     const size_t entry_bytes = PREFIX_BYTES + 2 * sizeof(uint32_t) + TAIL_BYTES_MIN;
-    const size_t common = common_size(entry_user_key(buf_slice(&properties->smallest)),
-                                      entry_user_key(buf_slice(&properties->largest)));
+    const size_t common = user_key_common(entry_user_key(buf_slice(&properties->smallest)),
+                                          entry_user_key(buf_slice(&properties->largest)));
     const size_t least = count * entry_bytes, saved = count * (common + PREFIX_BYTES);
     return (struct size_estimate){
-        .likely = groups_bytes(count) + (block_bytes > least + saved ? block_bytes - saved : least),
-        .max = groups_bytes(count) + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
+        .likely = added_bytes(count) + (block_bytes > least + saved ? block_bytes - saved : least),
+        .max = added_bytes(count) + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
     };
 }
 
@@ -336,7 +310,7 @@ static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
 }
 
 /* Compares the user key of separator `at` with `user_key`, which has the same skipped bytes and the
- * same prefix_of value. If the prefix_of value covers fewer than 8 bytes of one key, that key ends
+ * same number. If the number covers fewer than 8 bytes of one key, that key ends
  * there, and the other one has zeros in the remaining bytes. */
 static int tail_compare(const struct sstable_index *index, size_t at, struct varve_slice user_key)
 {
@@ -373,7 +347,7 @@ bool sstable_index_user_key_is(const struct sstable_index *index, size_t at,
     if (at == group_last(index->count, group))
         return varve_slice_compare(last, user_key) == 0;
     return user_key.size >= skipped && memcmp(user_key.data, last.data, skipped) == 0 &&
-           index->prefixes[at] == prefix_of(user_key, skipped) &&
+           index->prefixes[at] == user_key_number(user_key, skipped) &&
            tail_compare(index, at, user_key) == 0;
 }
 
@@ -396,7 +370,7 @@ search(const struct sstable_index *index, const uint64_t *prefixes, size_t begin
        size_t skipped, struct varve_slice target,
        bool (*is_before)(const struct sstable_index *index, size_t at, struct varve_slice target))
 {
-    const uint64_t prefix = prefix_of(entry_user_key(target), skipped);
+    const uint64_t prefix = user_key_number(entry_user_key(target), skipped);
     size_t low = prefix_lower_bound(prefixes, begin, end, prefix);
     if (low == end || prefixes[low] != prefix)
         return low;
@@ -425,8 +399,12 @@ size_t sstable_index_find(const struct sstable_index *index, struct varve_slice 
     if (group == groups)
         return index->count;
     const size_t first = group * GROUP_SIZE, last = group_last(index->count, group);
-    for (size_t at = first; at <= last; at += CACHE_LINE_BYTES / sizeof *index->prefixes)
+    for (size_t at = first; at <= last; at += CACHE_LINE_BYTES / sizeof *index->prefixes) {
         __builtin_prefetch(&index->prefixes[at]);
+        __builtin_prefetch(&index->hints[at]);
+    }
+    __builtin_prefetch(&index->prefixes[last]);
+    __builtin_prefetch(&index->hints[last]);
     return search(index, index->prefixes, first, last, index->groups[group].skipped, target,
                   separator_is_before);
 }

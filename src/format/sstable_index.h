@@ -1,6 +1,6 @@
 /*
  * format/sstable_index.h: a table's index in memory. It is decoded from the index block once, when
- * the table is opened, and validated as a whole. Immutable, thread safe.
+ * the table is opened, and validated as a whole. Immutable but for the hints; thread safe.
  */
 #ifndef FORMAT_SSTABLE_INDEX_H
 #define FORMAT_SSTABLE_INDEX_H
@@ -19,6 +19,7 @@ struct sstable_index {
     uint64_t *far;            /* replaces `offsets` when the data blocks end beyond 4 GiB */
     uint32_t *tail_begins;    /* where each separator's tail is in `keys` */
     uint8_t *keys;            /* the last separators of all groups, then all tails */
+    _Atomic(void *) *hints;   /* one for each block, at first NULL; see block_fetcher.fetch_at */
 };
 
 /* Builds the index from the index block of a table with these properties, whose data blocks end at

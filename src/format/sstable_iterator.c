@@ -15,6 +15,7 @@
  * With bounds, the index says which blocks lie outside, so that a short range does not read a large
  * value behind its end. It is asked only when a move leaves a block.
  */
+#include <stdatomic.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
@@ -106,7 +107,8 @@ static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_
 }
 
 /* A block that is damaged in the readahead buffer is fetched, because it may still be cached. */
-static enum varve_status block_take(struct sstable_iterator *it, struct block_handle handle)
+static enum varve_status block_take(struct sstable_iterator *it, size_t at,
+                                    struct block_handle handle)
 {
     if (block_readahead_holds(&it->readahead, handle)) {
         enum varve_status status =
@@ -115,8 +117,11 @@ static enum varve_status block_take(struct sstable_iterator *it, struct block_ha
         if (status != VARVE_CORRUPT)
             return status;
     }
-    return it->index.fetcher->fetch(it->index.fetcher, it->index.reader, handle, it->index.fill,
-                                    &it->pin);
+    const struct index_cursor *index = &it->index;
+    return index->resident != NULL ? block_fetch_at(index->fetcher, index->reader, index->resident,
+                                                    at, index->fill, &it->pin)
+                                   : index->fetcher->fetch(index->fetcher, index->reader, handle,
+                                                           index->fill, &it->pin);
 }
 
 /* Pins block `at`. False when there is no such block or it is damaged; the iterator is then
@@ -140,14 +145,14 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
     block_drop(it);
     if (reads_ahead)
         readahead_fill(it, at, handle);
-    status = block_take(it, handle);
+    status = block_take(it, at, handle);
     if (status != VARVE_OK) {
         stop(it, status);
         return false;
     }
     it->pinned_at = at;
     prefetch_advance(it, at, handle);
-    status = block_iterator_init(&it->data, it->pin.data);
+    status = block_iterator_init_marked(&it->data, it->pin.data, it->pin.marks);
     if (status != VARVE_OK) {
         stop(it, status);
         return false;
@@ -199,12 +204,24 @@ static size_t bound_block(struct sstable_iterator *it, struct bound *bound)
     return bound->at;
 }
 
+/* Lets a scan of block `at` prefetch the next block, and the entry to that block what it needs for
+ * the one after. */
+static void following_locate(struct sstable_iterator *it, size_t at)
+{
+    const struct sstable_index *index = it->index.resident;
+    if (index == NULL || it->index.fetcher->locate == NULL || at + 2 >= index->count)
+        return;
+    it->data.following = it->index.fetcher->locate(&index->hints[at + 1]);
+    __builtin_prefetch(atomic_load_explicit(&index->hints[at + 2], memory_order_relaxed));
+}
+
 static void go_first_of_block(struct sstable_iterator *it, size_t at)
 {
     do {
         if (at > bound_block(it, &it->end)) {
             stop(it, VARVE_OK);
         } else if (block_enter(it, at)) {
+            following_locate(it, at);
             block_iterator_seek_first(&it->data);
             (void)entry_show(it); /* every block has an entry, or is reported as damaged */
         }
@@ -244,7 +261,7 @@ static void seek(struct entry_iterator *base, struct varve_slice internal_key)
         stop(it, status);
     const bool entered = status == VARVE_OK && block_enter(it, at);
     if (entered)
-        block_iterator_seek(&it->data, internal_key);
+        block_iterator_seek_marked(&it->data, it->pin.marks, internal_key);
     if ((entered && !entry_show(it)) || is_to_skip(it))
         /* The target is between the block's last key and its separator, or the block was skipped as
          * damaged. */

@@ -202,7 +202,7 @@ void sleep_us(uint64_t us)
         ;
 }
 
-unsigned current_processor(void)
+unsigned processor_share(void)
 {
-    return (unsigned)sched_getcpu();
+    return (unsigned)sched_getcpu() % PROCESSOR_SHARES;
 }

@@ -60,6 +60,18 @@ static enum varve_status counting_fetch(struct block_fetcher *fetcher,
     return status;
 }
 
+static enum varve_status counting_fetch_at(struct block_fetcher *fetcher,
+                                           struct sstable_reader *reader,
+                                           const struct sstable_index *index, size_t at, bool fill,
+                                           struct block_ref *ret)
+{
+    struct counting_fetcher *own = container_of(fetcher, struct counting_fetcher, base);
+    enum varve_status status = own->cache->fetch_at(own->cache, reader, index, at, fill, ret);
+    if (status == VARVE_OK && ret->was_read)
+        *own->read_bytes += ret->data.size;
+    return status;
+}
+
 static void counting_release(struct block_fetcher *fetcher, struct block_ref *ref)
 {
     struct counting_fetcher *own = container_of(fetcher, struct counting_fetcher, base);
@@ -85,7 +97,9 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         return status;
     lookup->blocks++;
     struct counting_fetcher counting = {
-        {.fetch = counting_fetch, .release = counting_release}, fetcher, &lookup->read_bytes};
+        {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
+        fetcher,
+        &lookup->read_bytes};
     status = sstable_reader_get(reader, &counting.base, lookup->target, true, &lookup->tag,
                                 &lookup->value, &lookup->ref);
     lookup->false_positives += filtered && status == VARVE_NOT_FOUND;

@@ -39,6 +39,7 @@ struct table {
     /* The range tombstones up to this sequence were found to cover too little for an idle rewrite.
      */
     _Atomic uint64_t ranges_measured;
+    _Atomic(void *) hint;       /* lets the table cache find the open table; see hazard.h */
     struct manifest_table meta; /* immutable */
 };
 /* Copies `meta`. The caller owns the one reference. */

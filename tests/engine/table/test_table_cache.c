@@ -78,7 +78,7 @@ TEST(opened_once)
     struct fixture f;
     set_up(&f, TABLES);
     struct table_handle *first = acquire(&f, 3), *second = acquire(&f, 3);
-    ck_assert_ptr_eq(first, second);
+    ck_assert_ptr_eq(table_handle_reader(first), table_handle_reader(second));
     ck_assert_uint_eq(table_cache_open_count(f.cache), 1);
     ck_assert_uint_eq(stats_of(&f).charged_bytes,
                       sstable_reader_memory_bytes(table_handle_reader(first)));
@@ -171,11 +171,12 @@ TEST(second_chance)
 {
     struct fixture f;
     set_up(&f, 4);
-    struct table_handle *hot = acquire(&f, 0);
-    table_cache_release(f.cache, hot);
+    struct table_handle *first = acquire(&f, 0);
+    sstable_reader_set_cache_id(table_handle_reader(first), 999); /* lost if it is reopened */
+    table_cache_release(f.cache, first);
     for (size_t i = 0; i < 10 * TABLES; i++) {
         struct table_handle *again = acquire(&f, 0);
-        ck_assert_ptr_eq(again, hot);
+        ck_assert_uint_eq(sstable_reader_cache_id(table_handle_reader(again)), 999);
         table_cache_release(f.cache, again);
         table_cache_release(f.cache, acquire(&f, 1 + i % 2));
         if (i % 4 == 0)
