@@ -1,10 +1,11 @@
 /*
  * varve/iterator.h: ordered scans over a consistent state of the store.
  *
- * An iterator shows the store as it was when the iterator was created, or at its snapshot; later
- * writes do not change what it returns. It keeps compactions from dropping overwritten and deleted
- * entries, so free it soon. It also pins memory and files until it moves or is paused. Only one
- * thread may use an iterator at a time. Free all iterators before closing the store.
+ * An iterator shows the store as it was when the iterator was created or renewed, or at its
+ * snapshot; later writes do not change what it returns. It keeps compactions from dropping
+ * overwritten and deleted entries, so free it soon. It also pins memory and files until it moves or
+ * is paused. Only one thread may use an iterator at a time. Free all iterators before closing the
+ * store.
  */
 #ifndef VARVE_ITERATOR_H
 #define VARVE_ITERATOR_H
@@ -46,6 +47,12 @@ VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *options,
                    struct varve_iterator **ret_iterator);
 VARVE_API void varve_iterator_free(struct varve_iterator *iterator); /* accepts NULL */
+
+/* Makes the iterator show the store as it is now, like a new one with the same options but without
+ * a snapshot. Seek before anything else. Unless a flush or a compaction has happened meanwhile,
+ * this allocates nothing. VARVE_NO_MEMORY: the next seek tries again.
+ */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_renew(struct varve_iterator *it);
 
 /* These functions move the iterator. Each returns VARVE_OK if the iterator is now on a key, and
  * VARVE_END if there is no further key within the bounds. VARVE_BUSY: see max_hidden. Any other

@@ -16,8 +16,8 @@
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {
     struct varve_db *db;
-    void *pinned;       /* a block, as in block_ref, or a read state */
-    size_t block_bytes; /* 0 if `pinned` is a read state */
+    void *pinned;       /* a block, as in block_ref, or a read state's share */
+    size_t block_bytes; /* 0 if `pinned` is a share */
 };
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
@@ -41,8 +41,9 @@ static enum varve_status lookup_resolve(struct lookup *lookup, uint64_t now_ms)
     return status == VARVE_OK ? VARVE_NOT_FOUND : status;
 }
 
-/* Returns the value that was found, pinned. */
-static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_value *ret_value)
+/* Returns the value that was found. It takes over the lookup's pin of a block, or else *share. */
+static void value_pin(struct varve_db *db, struct lookup *lookup, struct read_state_share **share,
+                      struct varve_value *ret_value)
 {
     struct value_pin pin = {.db = db};
     if (lookup->expiry.ms != 0)
@@ -58,8 +59,8 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_v
         pin.block_bytes = lookup->ref.data.size;
         lookup->ref = (struct block_ref){0};
     } else {
-        pin.pinned = lookup->read_state;
-        lookup->read_state = NULL;
+        pin.pinned = *share;
+        *share = NULL;
     }
     memcpy(value.reserved, &pin, sizeof pin);
     *ret_value = value;
@@ -67,7 +68,7 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct varve_v
 
 static void get_account(const struct lookup *lookup, enum varve_status status)
 {
-    struct get_counters *counters = &lookup->env->core->counters.get_shards[processor_share()];
+    struct read_counters *counters = &lookup->env->core->counters.reads[processor_share()];
     if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
         return;
     COUNT(counters->gets, 1);
@@ -87,16 +88,17 @@ static void get_account(const struct lookup *lookup, enum varve_status status)
 
 /* Also returns a replica's time at that sequence, and 0 for any other store. Log time moves in
  * steps, and a later one could expire an entry that has been replaced in time. */
-static struct read_state *read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence,
-                                                   uint64_t *ret_time_ms)
+static struct read_state_share *
+read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence, uint64_t *ret_time_ms)
 {
     const _Atomic uint64_t *time_ms = &db->core.positions.applied_ms;
     for (;;) {
         *ret_time_ms = atomic_load(time_ms);
-        struct read_state *state = read_state_slot_acquire(&db->versions.read_state, ret_sequence);
+        struct read_state_share *share =
+            read_state_slot_share(&db->versions.read_state, ret_sequence);
         if (*ret_time_ms == atomic_load(time_ms))
-            return state;
-        read_state_unref(state);
+            return share;
+        read_state_share_unref(share);
     }
 }
 
@@ -115,7 +117,8 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .must_not_wait = must_not_wait};
-    lookup.read_state = read_state_acquire_timed(db, &sequence, &time_ms);
+    struct read_state_share *share = read_state_acquire_timed(db, &sequence, &time_ms);
+    lookup.read_state = share->read_state;
     if (snapshot != NULL)
         sequence = snapshot->sequence;
     lookup.target = lookup_target(target, key, sequence);
@@ -123,12 +126,12 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
     if (status == VARVE_OK)
         status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms);
     if (status == VARVE_OK)
-        value_pin(db, &lookup, ret_value);
+        value_pin(db, &lookup, &share, ret_value);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         ret_value->read_bytes = lookup.read_bytes;
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
-    read_state_unref(lookup.read_state);
+    read_state_share_unref(share);
     get_account(&lookup, status);
     return status;
 }
@@ -152,7 +155,7 @@ size_t varve_value_pinned_bytes(const struct varve_value *value)
     memcpy(&pin, value->reserved, sizeof pin);
     if (pin.pinned == NULL || pin.block_bytes > 0)
         return pin.block_bytes;
-    const struct read_state *read_state = pin.pinned;
+    const struct read_state *read_state = ((struct read_state_share *)pin.pinned)->read_state;
     size_t bytes = memtable_used_bytes(read_state->active);
     for (size_t i = 0; i < read_state->waiting_count; i++)
         bytes += memtable_used_bytes(read_state->waiting[i]);
@@ -170,7 +173,7 @@ void varve_value_release(struct varve_value *value)
         struct block_fetcher *fetcher = block_cache_fetcher(pin.db->blocks);
         fetcher->release(fetcher, &(struct block_ref){.pin = pin.pinned});
     } else {
-        read_state_unref(pin.pinned);
+        read_state_share_unref(pin.pinned);
     }
 }
 

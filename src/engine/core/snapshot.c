@@ -6,85 +6,131 @@
 
 #include <assert.h>
 
+#include "base/minmax.h"
+
 void snapshots_init(struct snapshots *snapshots)
 {
-    *snapshots = (struct snapshots){0};
-    mutex_init(&snapshots->mu.lock);
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+        snapshots->lists[i] = (struct snapshot_list){.horizon = UINT64_MAX};
+        mutex_init(&snapshots->lists[i].lock);
+    }
 }
 
 void snapshots_deinit(struct snapshots *snapshots)
 {
-    assert(snapshots->mu.oldest == NULL);
-    mutex_deinit(&snapshots->mu.lock);
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+        assert(snapshots->lists[i].oldest == NULL);
+        mutex_deinit(&snapshots->lists[i].lock);
+    }
+}
+
+static void oldest_set_locked(struct snapshot_list *list, struct varve_snapshot *oldest)
+{
+    list->oldest = oldest;
+    atomic_store_explicit(&list->horizon, oldest != NULL ? oldest->sequence : UINT64_MAX,
+                          memory_order_relaxed);
 }
 
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot)
 {
-    *snapshot = (struct varve_snapshot){0};
-    mutex_lock(&snapshots->mu.lock);
-    if (snapshots->mu.latest_ms < time_ms)
-        snapshots->mu.latest_ms = time_ms;
-    snapshot->time_ms = snapshots->mu.latest_ms;
+    *snapshot = (struct varve_snapshot){.share = processor_share()};
+    struct snapshot_list *list = &snapshots->lists[snapshot->share];
+    mutex_lock(&list->lock);
+    snapshot->time_ms = list->latest_ms = max_u64(list->latest_ms, time_ms);
     snapshot->sequence = atomic_load_explicit(visible, memory_order_acquire);
-    snapshot->older = snapshots->mu.newest;
-    if (snapshots->mu.newest != NULL)
-        snapshots->mu.newest->newer = snapshot;
+    snapshot->older = list->newest;
+    if (list->newest != NULL)
+        list->newest->newer = snapshot;
     else
-        snapshots->mu.oldest = snapshot;
-    snapshots->mu.newest = snapshot;
-    snapshot->horizon = snapshots->mu.oldest->sequence;
-    mutex_unlock(&snapshots->mu.lock);
+        oldest_set_locked(list, snapshot);
+    list->newest = snapshot;
+    mutex_unlock(&list->lock);
+}
+
+static void all_lock(struct snapshots *snapshots)
+{
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+        mutex_lock(&snapshots->lists[i].lock);
+}
+
+static void all_raise_and_unlock(struct snapshots *snapshots, uint64_t time_ms)
+{
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+        snapshots->lists[i].latest_ms = max_u64(snapshots->lists[i].latest_ms, time_ms);
+        mutex_unlock(&snapshots->lists[i].lock);
+    }
 }
 
 void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms)
 {
-    mutex_lock(&snapshots->mu.lock);
-    if (snapshots->mu.latest_ms < time_ms)
-        snapshots->mu.latest_ms = time_ms;
-    mutex_unlock(&snapshots->mu.lock);
+    all_lock(snapshots);
+    all_raise_and_unlock(snapshots, time_ms);
 }
 
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot)
 {
-    mutex_lock(&snapshots->mu.lock);
+    struct snapshot_list *list = &snapshots->lists[snapshot->share];
+    mutex_lock(&list->lock);
     if (snapshot->older != NULL)
         snapshot->older->newer = snapshot->newer;
     else
-        snapshots->mu.oldest = snapshot->newer;
+        oldest_set_locked(list, snapshot->newer);
     if (snapshot->newer != NULL)
         snapshot->newer->older = snapshot->older;
     else
-        snapshots->mu.newest = snapshot->older;
-    const struct varve_snapshot *oldest = snapshots->mu.oldest;
-    uint64_t keep =
-        oldest != NULL ? oldest->sequence : atomic_load_explicit(visible, memory_order_relaxed);
-    bool held = snapshot->held_back && snapshot->older == NULL && snapshot->sequence < keep;
-    mutex_unlock(&snapshots->mu.lock);
+        list->newest = snapshot->older;
+    const bool held = snapshot->held_back &&
+                      snapshot->sequence < atomic_load_explicit(visible, memory_order_relaxed);
+    mutex_unlock(&list->lock);
     return held;
+}
+
+uint64_t snapshots_horizon(const struct snapshots *snapshots)
+{
+    uint64_t horizon = UINT64_MAX;
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+        horizon = min_u64(horizon,
+                          atomic_load_explicit(&snapshots->lists[i].horizon, memory_order_relaxed));
+    return horizon;
+}
+
+/* Takes the snapshot with the lowest sequence from the fronts of the lists; NULL at their ends. */
+static struct varve_snapshot *oldest_take(struct varve_snapshot *fronts[PROCESSOR_SHARES])
+{
+    struct varve_snapshot *oldest = NULL;
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+        if (fronts[i] != NULL && (oldest == NULL || fronts[i]->sequence < oldest->sequence))
+            oldest = fronts[i];
+    if (oldest != NULL)
+        fronts[oldest->share] = oldest->newer;
+    return oldest;
 }
 
 struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                                      uint64_t now_ms)
 {
     struct snapshots_keep keep = {.time_ms = now_ms};
-    mutex_lock(&snapshots->mu.lock);
-    struct varve_snapshot *oldest = snapshots->mu.oldest;
+    struct varve_snapshot *fronts[PROCESSOR_SHARES];
+    all_lock(snapshots);
+    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+        fronts[i] = snapshots->lists[i].oldest;
+        if (fronts[i] == NULL)
+            continue;
+        keep.time_ms = min_u64(keep.time_ms, fronts[i]->time_ms);
+        keep.newest = max_u64(keep.newest, snapshots->lists[i].newest->sequence);
+    }
+    struct varve_snapshot *const oldest = oldest_take(fronts);
     if (oldest != NULL)
         oldest->held_back = true;
     keep.visible = atomic_load_explicit(visible, memory_order_acquire);
     keep.sequence = oldest != NULL ? oldest->sequence : keep.visible;
-    keep.newest = oldest != NULL ? snapshots->mu.newest->sequence : 0;
     for (const struct varve_snapshot *s = oldest; s != NULL && keep.count < SNAPSHOTS_KEPT_MAX;
-         s = s->newer)
+         s = oldest_take(fronts))
         if (keep.count == 0 || s->sequence > keep.sequences[keep.count - 1])
             keep.sequences[keep.count++] = s->sequence;
-    if (oldest != NULL && oldest->time_ms < now_ms)
-        keep.time_ms = oldest->time_ms;
-    if (snapshots->mu.latest_ms < keep.time_ms)
-        snapshots->mu.latest_ms = keep.time_ms;
-    mutex_unlock(&snapshots->mu.lock);
+    all_raise_and_unlock(snapshots, keep.time_ms);
     return keep;
 }
 

@@ -10,44 +10,52 @@
 
 #include <varve/db.h>
 
+#include "base/cache_line.h"
 #include "base/status.h"
 #include "os/sync.h"
 
 struct varve_snapshot {
     struct varve_snapshot *older, *newer;
     bool held_back; /* it was the GC horizon of a flush, a compaction or their planning */
+    unsigned share; /* the list that it is in */
     uint64_t sequence;
-    uint64_t horizon; /* the sequence of the oldest snapshot when this one was registered */
     uint64_t time_ms; /* store time at which it was taken; used for expiry checks */
 };
 
+/* Each iterator is a snapshot, so there is a list for each processor. */
 struct snapshots {
-    struct {
+    struct snapshot_list {
+        struct cache_line_pad pad;
         struct mutex lock;
+        _Atomic uint64_t horizon; /* the sequence of `oldest`; UINT64_MAX if there is none */
         struct varve_snapshot *oldest, *newest;
         uint64_t latest_ms; /* the latest time given to a snapshot or a compaction */
-    } mu;
+    } lists[PROCESSOR_SHARES];
+    struct cache_line_pad pad;
 };
 
 void snapshots_init(struct snapshots *snapshots);
 void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left */
 
 /* Reads `visible` and registers the caller's snapshot under one lock. The snapshot's time is
- * `time_ms`, but no earlier than any time given to another snapshot or returned by snapshots_keep:
+ * `time_ms`, but no earlier than any time returned by snapshots_keep:
  * a compaction may already have dropped entries that expired before then. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
 /* Gives all later snapshots at least this time. A replica calls it before it publishes an entry, so
  * that no snapshot has the entry's writes and an earlier time. */
 void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms);
-/* Unregisters the snapshot. Returns true if compactions can now drop more: the snapshot was the
- * oldest, has `held_back` set, and removing it advances the GC horizon. */
+/* Unregisters the snapshot. Returns true if compactions may now drop more: the snapshot has
+ * `held_back` set, and is older than `visible`. */
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot);
 
+/* The sequence of the oldest snapshot, or UINT64_MAX. Takes no lock, so it is only advice. */
+uint64_t snapshots_horizon(const struct snapshots *snapshots);
+
 #define SNAPSHOTS_KEPT_MAX 64u
 
-/* What a flush or compaction must keep for readers; snapshots_keep() fills it in under one lock.
+/* What a flush or compaction must keep for readers; snapshots_keep() fills it in under all locks.
  * `sequence` is the GC horizon: min(oldest snapshot, visible). `time_ms` is the time for expiry
  * checks: `now_ms`, or the oldest snapshot's time if that is earlier. */
 struct snapshots_keep {

@@ -19,6 +19,12 @@
 
 struct read_state {
     _Atomic uint32_t references;
+    /* Reads count their references by processor. A share that has any holds one of those above. */
+    struct read_state_share {
+        struct cache_line_pad pad;
+        _Atomic uint32_t references;
+        struct read_state *read_state;
+    } shares[PROCESSOR_SHARES];
     struct cache_line_pad pad;
     struct memtable *active;
     struct version *version;
@@ -55,11 +61,16 @@ void read_state_ref(struct read_state *read_state);
 void read_state_unref(
     struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */
 
-/* Holds the current read state and the visible sequence. Readers take the lock in shared mode. */
+/* Holds the current read state and the visible sequence. The read-write lock has a share for each
+ * processor: a reader takes one in shared mode, a writer takes all. */
 struct read_state_slot {
     struct mutex change; /* held while the next read state is made and published */
     struct {
-        struct rwlock lock;
+        struct {
+            struct cache_line_pad pad;
+            struct rwlock lock;
+        } shares[PROCESSOR_SHARES];
+        struct cache_line_pad pad;
         struct read_state *read_state;
     } rw;
     _Atomic uint64_t visible; /* the newest published sequence */
@@ -70,6 +81,11 @@ void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read sta
 /* Returns the current read state, referenced, and the newest sequence visible in it. Both are read
  * under one lock, so they are consistent. */
 struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
+
+/* The same for gets and iterators: the reference is one of this processor's share. */
+struct read_state_share *read_state_slot_share(struct read_state_slot *slot,
+                                               uint64_t *ret_sequence);
+void read_state_share_unref(struct read_state_share *share); /* like read_state_unref */
 
 /* Publishes `read_state` and takes over its reference. `change` must be held. Returns the previous
  * read state (NULL on the first call); the caller must unref it after releasing all locks. */

@@ -37,6 +37,7 @@
 
 /* Skipping this many entries takes about 0.1 ms. */
 #define GARBAGE_MIN 1000u
+#define HORIZON_UNKNOWN UINT64_MAX
 
 /* Tags for seek targets that sort before, or after, all entries with the same user key. */
 #define TAG_BEFORE_ALL UINT64_MAX
@@ -45,10 +46,8 @@
 struct varve_iterator {
     struct entry_source *entries;
     struct entry_iterator *merged; /* entries->merged; do not use it while parked */
-    uint64_t sequence;
-    uint64_t horizon;
-    uint64_t now_ms;
-    int64_t lead_ms;
+    struct iterator_view view;
+    uint64_t horizon;    /* HORIZON_UNKNOWN until garbage is met */
     uint64_t max_hidden; /* 0: no limit */
     struct buf start, end;
     unsigned process; /* the creating process; see core_is_forked */
@@ -84,10 +83,8 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     }
     it->entries = source->entries;
     it->merged = source->entries->merged;
-    it->sequence = source->sequence;
-    it->horizon = source->horizon;
-    it->now_ms = source->now_ms;
-    it->lead_ms = source->lead_ms;
+    it->view = source->view;
+    it->horizon = HORIZON_UNKNOWN;
     it->max_hidden = source->max_hidden;
     it->skips_damage = source->skips_damage;
     it->process = process_generation();
@@ -130,7 +127,8 @@ static inline bool merged_is_at_current(const struct varve_iterator *it)
 
 static inline bool merged_is_newer(const struct varve_iterator *it)
 {
-    return it->merged->valid && entry_tag_sequence(entry_key_tag(it->merged->key)) > it->sequence;
+    return it->merged->valid &&
+           entry_tag_sequence(entry_key_tag(it->merged->key)) > it->view.sequence;
 }
 static inline bool merged_is_beyond_end(const struct varve_iterator *it)
 {
@@ -148,6 +146,8 @@ static inline void set_direction(struct varve_iterator *it, bool backward)
  * them. `sequence` belongs to that key's newest visible entry. */
 static inline void garbage_add(struct varve_iterator *it, uint64_t sequence, uint64_t count)
 {
+    if (count > 0 && it->horizon == HORIZON_UNKNOWN)
+        it->horizon = it->entries->ops->horizon(it->entries);
     if (count == 0 || sequence > it->horizon)
         return;
     if (it->garbage == 0 && buf_assign(&it->garbage_first, buf_slice(&it->current)) != VARVE_OK)
@@ -294,7 +294,7 @@ static enum varve_status newest_check(struct varve_iterator *it, struct varve_sl
 {
     uint64_t revision = 0;
     enum varve_status status =
-        it->entries->ops->check(it->entries, user_key, it->sequence, &revision);
+        it->entries->ops->check(it->entries, user_key, it->view.sequence, &revision);
     if (status == VARVE_OK ? revision == entry_tag_sequence(tag) : !status_is_damage(status))
         return status;
     it->entries->skipped++;
@@ -318,7 +318,7 @@ static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kin
         return status_raise(VARVE_CORRUPT);
     if (kind == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
-    if (!expiry_has_passed(it->expiry, it->now_ms))
+    if (!expiry_has_passed(it->expiry, it->view.now_ms))
         return VARVE_OK;
     it->entries->ops->found_expired(it->entries, it->expiry.ms);
     return VARVE_NOT_FOUND;
@@ -371,7 +371,7 @@ static enum varve_status skip_newer_forward(struct varve_iterator *it)
             steps = 0;
             if (merged_is_at_current(it))
                 return merged_seek(it, buf_slice(&it->current),
-                                   entry_tag(it->sequence, ENTRY_KIND_SEEK));
+                                   entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
         }
     }
     return VARVE_OK;
@@ -426,8 +426,8 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
         if (steps == HIDDEN_STEPS_MAX) {
             newest = true;
             /* Avoid merged_seek: a newer read state may lack the key if it is deleted. */
-            status =
-                target_set(it, buf_slice(&it->current), entry_tag(it->sequence, ENTRY_KIND_SEEK));
+            status = target_set(it, buf_slice(&it->current),
+                                entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
             if (status != VARVE_OK)
                 return status;
             merged->ops->seek(merged, buf_slice(&it->target));
@@ -495,8 +495,23 @@ static enum varve_status begin(struct varve_iterator *it)
     bool renewed = false;
     it->on_key = it->paused = it->is_copied = false;
     it->garbage = 0;
+    it->entries->seeks++;
     it->status = it->process == process_generation() ? entries_resume(it, &renewed)
                                                      : status_raise(VARVE_CLOSED);
+    return it->status;
+}
+
+enum varve_status varve_iterator_renew(struct varve_iterator *it)
+{
+    if (it->process != process_generation())
+        return status_raise(VARVE_CLOSED);
+    if (it->parked)
+        it->entries->ops->resume(it->entries);
+    it->on_key = it->paused = it->parked = false;
+    it->horizon = HORIZON_UNKNOWN;
+    it->hidden = it->hidden_bytes = 0;
+    it->status = it->entries->ops->advance(it->entries, &it->view);
+    it->merged = it->entries->merged;
     return it->status;
 }
 
@@ -530,7 +545,8 @@ enum varve_status varve_iterator_seek(struct varve_iterator *it, struct varve_sl
         return it->status;
     if (varve_slice_compare(target, buf_slice(&it->start)) < 0)
         target = buf_slice(&it->start);
-    enum varve_status status = merged_seek(it, target, entry_tag(it->sequence, ENTRY_KIND_SEEK));
+    enum varve_status status =
+        merged_seek(it, target, entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
     return status == VARVE_OK ? find_forward(it) : fail(it, status);
 }
 
@@ -582,7 +598,7 @@ enum varve_status varve_iterator_next(struct varve_iterator *it)
         return next_in_any_state(it);
     /* In the block, the tag precedes the value. Its copy in the key may still be on its way. */
     const uint64_t tag = fixed64_decode(merged->value.data - ENTRY_TAG_BYTES);
-    if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->sequence ||
+    if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->view.sequence ||
         it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it))
         return find_forward(it);
     it->expiry = (struct expiry){0};
@@ -675,18 +691,18 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
 uint64_t varve_iterator_expires_at(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->lead_ms).s;
+    return expiry_to_unix(it->expiry, it->view.lead_ms).s;
 }
 
 uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->lead_ms).ms;
+    return expiry_to_unix(it->expiry, it->view.lead_ms).ms;
 }
 
 uint64_t varve_iterator_view_revision(const struct varve_iterator *it)
 {
-    return it->sequence;
+    return it->view.sequence;
 }
 
 uint64_t varve_iterator_skipped(const struct varve_iterator *it)

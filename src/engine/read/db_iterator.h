@@ -15,6 +15,13 @@
 #include "engine/range/list.h"
 #include "format/entry.h"
 
+/* The state of the store that an iterator shows. */
+struct iterator_view {
+    uint64_t sequence; /* the highest visible sequence */
+    uint64_t now_ms;   /* snapshot's store time; entries expired by then are hidden */
+    int64_t lead_ms;   /* store time minus Unix time, to convert expiry times */
+};
+
 /* The entries that an iterator reads. They may be replaced during the iterator's life, provided
  * that the new set has the newest entry of every key at or below the iterator's sequence. */
 struct entry_source {
@@ -22,12 +29,17 @@ struct entry_source {
     struct range_view ranges;      /* the range tombstones that belong to `merged` */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
     uint64_t skipped;              /* blocks, tables and keys that could not be read */
+    uint64_t seeks;                /* by the user; the source may reset it */
     const struct entry_source_ops *ops;
 };
 struct entry_source_ops {
     /* Replaces `merged` by a new one, which is not positioned yet. After a failure the old one, if
      * any, is still usable. */
     enum varve_status (*renew)(struct entry_source *source);
+    /* Changes to the present state of the store. After a failure `merged` is NULL. */
+    enum varve_status (*advance)(struct entry_source *source, struct iterator_view *ret_view);
+    /* The GC horizon: every snapshot sees this sequence. */
+    uint64_t (*horizon)(struct entry_source *source);
     /* Between `pause` and `resume`, another thread may free `merged` and set it to NULL. */
     void (*pause)(struct entry_source *source);
     void (*resume)(struct entry_source *source);
@@ -45,11 +57,8 @@ struct entry_source_ops {
 };
 
 struct db_iterator_source {
-    struct entry_source *entries;  /* ownership passes to the iterator */
-    uint64_t sequence;             /* the highest visible sequence */
-    uint64_t horizon;              /* GC horizon: every snapshot sees this sequence */
-    uint64_t now_ms;               /* snapshot's store time; entries expired by then are hidden */
-    int64_t lead_ms;               /* store time minus Unix time, to convert expiry times */
+    struct entry_source *entries; /* ownership passes to the iterator */
+    struct iterator_view view;
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t max_hidden;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */

@@ -20,7 +20,9 @@
 struct state_source {
     struct entry_source base;
     struct iterators *iterators;
-    struct read_state *read_state;  /* NULL whenever base.merged is NULL */
+    struct read_counters *counters;
+    struct read_state_share *share; /* of its read state; NULL whenever base.merged is NULL */
+    bool has_active;                /* the active memtable had entries when base.merged was made */
     struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
     uint64_t sequence;              /* of the snapshot, whoever supplied it */
     bool is_registered;
@@ -98,7 +100,7 @@ static size_t read_state_source_count(const struct read_state *read_state)
 static enum varve_status memtable_open(struct memtable *memtable, struct range_view ranges,
                                        struct entry_iterator **ret_iterator)
 {
-    enum varve_status status = memtable_iterator_new(memtable, ret_iterator);
+    enum varve_status status = memtable_iterator_new_borrowing(memtable, ret_iterator);
     return status == VARVE_OK
                ? range_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator)
                : status;
@@ -156,14 +158,17 @@ static enum varve_status read_state_merged(struct state_source *source,
                                            struct entry_iterator **ret_merged)
 {
     size_t count = 0;
+    const size_t most = read_state_source_count(read_state);
+    struct entry_iterator *few[32];
     struct entry_iterator **children =
-        heap_zalloc(read_state_source_count(read_state) * sizeof(struct entry_iterator *));
+        most <= ARRAY_COUNT(few) ? few : malloc(most * sizeof *children);
     if (children == NULL)
         return status_raise(VARVE_NO_MEMORY);
     enum varve_status status = children_open(source, read_state, children, &count);
     if (status == VARVE_OK)
         status = merge_iterator_new(children, count, ret_merged);
-    free(children);
+    if (children != few)
+        free(children);
     return status;
 }
 
@@ -177,9 +182,9 @@ static const _Atomic bool *read_state_outdated(const struct read_state *read_sta
 static void source_drop(struct state_source *source)
 {
     entry_iterator_free(source->base.merged);
-    read_state_unref(source->read_state);
+    read_state_share_unref(source->share);
     source->base.merged = NULL;
-    source->read_state = NULL;
+    source->share = NULL;
 }
 
 static enum varve_status source_renew(struct entry_source *base)
@@ -187,19 +192,58 @@ static enum varve_status source_renew(struct entry_source *base)
     struct state_source *source = (struct state_source *)base;
     struct entry_iterator *merged = NULL;
     uint64_t sequence = 0;
-    struct read_state *read_state =
-        read_state_slot_acquire(&source->iterators->versions->read_state, &sequence);
+    struct read_state_share *share =
+        read_state_slot_share(&source->iterators->versions->read_state, &sequence);
+    const struct read_state *read_state = share->read_state;
+    const bool has_active = memtable_entry_count(read_state->active) > 0;
+    if (source->share != NULL && source->share->read_state == read_state &&
+        source->has_active == has_active && read_state->range_list_count == 0) {
+        read_state_share_unref(share);
+        return VARVE_OK; /* nothing in the merged iterator depends on the sequence */
+    }
     enum varve_status status = read_state_merged(source, read_state, &merged);
     if (status != VARVE_OK) {
-        read_state_unref(read_state);
+        read_state_share_unref(share);
         return status;
     }
     source_drop(source);
     base->merged = merged;
     base->ranges = read_state_ranges(read_state, source->sequence);
     base->outdated = read_state_outdated(read_state);
-    source->read_state = read_state;
+    source->share = share;
+    source->has_active = has_active;
     return VARVE_OK;
+}
+
+static struct iterator_view snapshot_view(struct core *core, const struct varve_snapshot *snapshot)
+{
+    return (struct iterator_view){snapshot->sequence, snapshot->time_ms,
+                                  store_clock_lead_ms(&core->clock)};
+}
+
+static enum varve_status source_advance(struct entry_source *base, struct iterator_view *ret_view)
+{
+    struct state_source *source = (struct state_source *)base;
+    struct version_set *versions = source->iterators->versions;
+    if (source->is_registered)
+        snapshot_remove(versions, &source->snapshot);
+    snapshot_add(versions, &source->snapshot);
+    source->is_registered = true;
+    source->sequence = source->snapshot.sequence;
+    *ret_view = snapshot_view(versions->core, &source->snapshot);
+    struct read_counters *counters = &versions->core->counters.reads[source->snapshot.share];
+    COUNT(counters->seeks, 1);
+    COUNT(counters->iterator_seeks, base->seeks);
+    base->seeks = 0;
+    enum varve_status status = source_renew(base);
+    if (status != VARVE_OK)
+        source_drop(source);
+    return status;
+}
+
+static uint64_t source_horizon(struct entry_source *base)
+{
+    return snapshots_horizon(&((struct state_source *)base)->iterators->versions->snapshots);
 }
 
 static void source_pause(struct entry_source *base)
@@ -253,8 +297,9 @@ static void source_free(struct entry_source *base)
         snapshot_remove(versions, &source->snapshot);
     buf_deinit(&source->start);
     buf_deinit(&source->end);
+    COUNT(source->counters->iterators, (uint64_t)-1);
+    COUNT(source->counters->iterator_seeks, base->seeks);
     free(source);
-    COUNT(versions->core->counters.iterators, (uint64_t)-1);
 }
 
 static enum varve_status source_check(struct entry_source *base, struct varve_slice user_key,
@@ -263,8 +308,9 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     struct state_source *source = (struct state_source *)base;
     struct key_state state = {0};
     size_t bytes = 0;
-    enum varve_status status = lookup_key_state(source->iterators->lookups, source->read_state,
-                                                sequence, user_key, false, &state, &bytes);
+    enum varve_status status =
+        lookup_key_state(source->iterators->lookups, source->share->read_state, sequence, user_key,
+                         false, &state, &bytes);
     *ret_revision = state.revision;
     return status;
 }
@@ -311,6 +357,8 @@ bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,
 
 static const struct entry_source_ops source_ops = {
     .renew = source_renew,
+    .advance = source_advance,
+    .horizon = source_horizon,
     .pause = source_pause,
     .resume = source_resume,
     .free = source_free,
@@ -322,7 +370,7 @@ static const struct entry_source_ops source_ops = {
 /* Detaches and returns the merged iterator and read state of one paused iterator. Unless `all` is
  * set, its read state must be outdated. Returns NULL if there is no such iterator. */
 static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
-                                          struct read_state **ret_read_state)
+                                          struct read_state_share **ret_share)
 {
     struct entry_iterator *merged = NULL;
     mutex_lock(&iterators->mu.lock);
@@ -332,9 +380,9 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
     if (source != NULL) {
         unlink_locked(iterators, source);
         merged = source->base.merged;
-        *ret_read_state = source->read_state;
+        *ret_share = source->share;
         source->base.merged = NULL;
-        source->read_state = NULL;
+        source->share = NULL;
     }
     mutex_unlock(&iterators->mu.lock);
     return merged;
@@ -342,11 +390,11 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
 
 void iterators_reclaim(struct iterators *iterators, bool all)
 {
-    struct read_state *read_state = NULL;
+    struct read_state_share *share = NULL;
     struct entry_iterator *merged = NULL;
-    while ((merged = reclaim_one(iterators, all, &read_state)) != NULL) {
+    while ((merged = reclaim_one(iterators, all, &share)) != NULL) {
         entry_iterator_free(merged);
-        read_state_unref(read_state);
+        read_state_share_unref(share);
     }
 }
 
@@ -376,7 +424,8 @@ static enum varve_status source_new(struct iterators *iterators,
     if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
     source->sequence = (source->is_registered ? &source->snapshot : options->snapshot)->sequence;
-    COUNT(iterators->versions->core->counters.iterators, 1);
+    source->counters = &iterators->versions->core->counters.reads[processor_share()];
+    COUNT(source->counters->iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);
     if (status == VARVE_OK)
         status = bound_append(&source->end, options->end);
@@ -400,15 +449,12 @@ enum varve_status iterators_open(struct iterators *iterators,
     enum varve_status status = source_new(iterators, options, &source);
     if (status != VARVE_OK)
         return status;
-    COUNT(core->counters.seeks, 1);
+    COUNT(source->counters->seeks, 1);
     const struct varve_snapshot *snapshot =
         options->snapshot != NULL ? options->snapshot : &source->snapshot;
     const struct db_iterator_source iterator = {
         .entries = &source->base,
-        .sequence = snapshot->sequence,
-        .horizon = snapshot->horizon,
-        .now_ms = snapshot->time_ms,
-        .lead_ms = store_clock_lead_ms(&core->clock),
+        .view = snapshot_view(core, snapshot),
         .start = options->start,
         .end = options->end,
         .max_hidden = options->max_hidden,

@@ -171,12 +171,18 @@ static enum varve_status source_renew(struct entry_source *base)
     return VARVE_OK;
 }
 
+static uint64_t source_horizon(struct entry_source *base)
+{
+    return 0;
+}
+
 /* A backward scan copies an entry, and may renew its read state while it leaves the key. By then a
  * compaction may have dropped the entry, and retired the tombstone. */
 TEST(an_entry_is_judged_by_the_tombstones_of_its_own_read_state)
 {
     static const uint8_t tombstone[] = {0, 0, 2};
-    static const struct entry_source_ops ops = {.renew = source_renew, .free = source_free};
+    static const struct entry_source_ops ops = {
+        .renew = source_renew, .horizon = source_horizon, .free = source_free};
     struct range_list *list = NULL;
     struct array entries = {0};
     struct varve_iterator *it = NULL;
@@ -192,8 +198,8 @@ TEST(an_entry_is_judged_by_the_tombstones_of_its_own_read_state)
     source.prev = source.ops.prev;
     source.ops.prev = outdating_prev;
     source.base.merged->ops = &source.ops;
-    ck_ok(
-        db_iterator_new(&(struct db_iterator_source){.entries = &source.base, .sequence = 2}, &it));
+    ck_ok(db_iterator_new(&(struct db_iterator_source){.entries = &source.base, .view.sequence = 2},
+                          &it));
     ck_status(varve_iterator_seek_last(it), VARVE_END);
     ck_assert_uint_eq(source.base.ranges.count, 0);
     varve_iterator_free(it);

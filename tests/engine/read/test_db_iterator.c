@@ -203,7 +203,13 @@ static void source_found_expired(struct entry_source *base, uint64_t expires_s)
 {
 }
 
+static uint64_t source_horizon(struct entry_source *base)
+{
+    return ((struct source *)base)->fixture->horizon;
+}
+
 static const struct entry_source_ops source_ops = {
+    .horizon = source_horizon,
     .renew = source_renew,
     .pause = source_pause,
     .resume = source_resume,
@@ -218,9 +224,7 @@ static void make_iterator(struct fixture *f, bool may_fail)
         .merged = merge_parts(f, may_fail), .outdated = &f->source.outdated, .ops = &source_ops};
     f->source.fixture = f;
     struct db_iterator_source source = {.entries = &f->source.base,
-                                        .sequence = f->sequence,
-                                        .horizon = f->horizon,
-                                        .now_ms = NOW_SECONDS * 1000,
+                                        .view = {f->sequence, NOW_SECONDS * 1000},
                                         .start = buf_slice(&f->start),
                                         .end = buf_slice(&f->end),
                                         .max_hidden = f->max_hidden};
