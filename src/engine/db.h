@@ -10,7 +10,7 @@
 
 /* Like varve_open, but uses `env` instead of the POSIX environment. With `stepped` the store has no
  * threads: a call that would wait for background jobs runs them itself, and db_step runs one job at
- * a time. */
+ * a time. With another environment than the POSIX one, the caches may be of any size. */
 MUST_CHECK enum varve_status db_open(const char *path, const struct varve_options *options,
                                      struct env *env, bool stepped, struct varve_db **ret_db,
                                      struct varve_error *ret_error);

@@ -13,7 +13,7 @@
 void heap_set_up(void);
 
 /* Returns free pages in the middle of the heap to the system. Takes milliseconds, during which
- * other threads may wait for memory. For programs only. */
+ * other threads may wait for memory. The library calls it only when it frees a large cache. */
 void heap_trim(void);
 
 /* Like calloc, but faster for small short-lived objects: before glibc 2.41, calloc bypasses the

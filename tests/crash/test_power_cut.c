@@ -160,6 +160,8 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     struct varve_db *db = NULL;
     struct varve_error error = {0};
     rig_options(&options);
+    if (script->seed % 2 == 1)
+        rig_options_cramp(&options);
     options.changes_keep_bytes = 400 << 10;
     enum varve_status status = db_open(STORE, &options, env, true, &db, &error);
     if (status != VARVE_OK)

@@ -312,6 +312,10 @@ static void *scanner(void *context)
         must_ok(varve_iterator_new(task->storm->db, &options, &it));
         unsigned forwards = scan_once(it, false);
         must(scan_once(it, true) == forwards);
+        const uint64_t revision = rig_stats(task->storm->db).revision;
+        must_ok(varve_iterator_renew(it));
+        must(varve_iterator_view_revision(it) >= revision);
+        (void)scan_once(it, false);
         varve_iterator_free(it);
         atomic_fetch_add(&task->storm->scans, 1);
     }
@@ -440,13 +444,15 @@ static void *(*const roles[])(void *) = {reader,      reader, scanner, scanner,
                                          snapshotter, keeper, wiper};
 #define ROLES (sizeof roles / sizeof roles[0])
 
-static void storm_run(uint64_t writes, enum varve_compaction style)
+static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cramped)
 {
     struct storm *storm = must_calloc(1, sizeof *storm);
     struct task tasks[WRITERS + ROLES];
     struct crash_env *crash = crash_env_new(writes);
     struct varve_options options;
     rig_options(&options);
+    if (is_cramped)
+        rig_options_cramp(&options);
     options.compaction = style;
     options.max_memtables = 2;
     options.group_bytes = 4 << 10;
@@ -491,8 +497,8 @@ static void storm_run(uint64_t writes, enum varve_compaction style)
     free(storm);
 }
 
-TEST_LOOP(concurrent_operations, 0, 2)
+TEST_LOOP(concurrent_operations, 0, 3)
 {
     storm_run(budget_is_long() ? 200000 : 5000,
-              _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
+              _i == 1 ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED, _i == 2);
 }

@@ -505,6 +505,8 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
         .seed = seed, .prng = prng_make(seed), .crash = crash_env_new(seed), .totals = totals};
     h.fault = fault_env_new(crash_env_env(h.crash));
     rig_options(&h.options);
+    if (seed % 2 == 1)
+        rig_options_cramp(&h.options);
     h.options.compaction = style;
     h.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
     h.options.level0_trigger = 2 + pick(&h, 3);

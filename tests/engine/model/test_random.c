@@ -33,6 +33,8 @@ struct held_snapshot {
 struct cursor {
     struct varve_iterator *it;
     struct model model;
+    uint8_t bounds[2][VARVE_KEY_BYTES_MAX];
+    struct varve_slice start, end;
     size_t low, high; /* the model's entries [low, high) are within the iterator's bounds */
     size_t at;
     bool stands;
@@ -146,6 +148,8 @@ static void options_pick(struct walk *walk, struct varve_options *options)
     options->table_bytes = prng_between(prng, 64 << 10, 128 << 10);
     options->block_cache_bytes = 1 << 20;
     options->max_open_tables = 16;
+    if (walk->crash != NULL && prng_chance(prng, 50))
+        rig_options_cramp(options);
     options->level0_trigger = prng_between(prng, 2, 6);
     options->level0_stop = options->level0_trigger + prng_between(prng, 1, 5);
     options->compaction =
@@ -327,24 +331,37 @@ static void cursor_drop(struct cursor *cursor)
     *cursor = (struct cursor){0};
 }
 
+static void cursor_view(struct walk *walk, struct cursor *cursor)
+{
+    model_clone(&walk->model, &cursor->model);
+    cursor->low = model_seek(&cursor->model, cursor->start);
+    cursor->high =
+        cursor->end.size > 0 ? model_seek(&cursor->model, cursor->end) : cursor->model.count;
+    cursor->stands = cursor->is_paused = false;
+}
+
+static void cursor_renew(struct walk *walk, struct cursor *cursor)
+{
+    WALK_STATUS(walk, varve_iterator_renew(cursor->it), VARVE_OK);
+    model_deinit(&cursor->model);
+    cursor_view(walk, cursor);
+}
+
 static void cursor_open(struct walk *walk, struct cursor *cursor)
 {
-    uint8_t start[VARVE_KEY_BYTES_MAX], end[VARVE_KEY_BYTES_MAX];
     struct varve_iterator_options options = {
         .fill_cache = prng_chance(&walk->prng, 50),
         .max_hidden = prng_chance(&walk->prng, 50) ? prng_between(&walk->prng, 1, 50) : 0,
         .skip_damaged = prng_chance(&walk->prng, 20),
     };
     if (prng_chance(&walk->prng, 50))
-        options.start = key_pick(walk, start);
+        options.start = key_pick(walk, cursor->bounds[0]);
     if (prng_chance(&walk->prng, 50))
-        options.end = key_pick(walk, end);
+        options.end = key_pick(walk, cursor->bounds[1]);
     WALK_STATUS(walk, varve_iterator_new(walk->db, &options, &cursor->it), VARVE_OK);
-    model_clone(&walk->model, &cursor->model);
-    cursor->low = model_seek(&cursor->model, options.start);
-    cursor->high =
-        options.end.size > 0 ? model_seek(&cursor->model, options.end) : cursor->model.count;
-    cursor->stands = false;
+    cursor->start = options.start;
+    cursor->end = options.end;
+    cursor_view(walk, cursor);
 }
 
 /*
@@ -464,6 +481,8 @@ static void do_cursor(struct walk *walk)
     struct cursor *cursor = &walk->cursors[prng_below(&walk->prng, CURSORS)];
     if (cursor->it == NULL)
         cursor_open(walk, cursor);
+    else if (prng_chance(&walk->prng, 5))
+        cursor_renew(walk, cursor);
     else if (prng_chance(&walk->prng, 2))
         cursor_drop(cursor);
     else
@@ -519,7 +538,7 @@ static void stats_gather(struct walk *walk)
     varve_stats_read(walk->db, &now);
     WALK_ASSERT(walk, now.snapshots == 0 && now.iterators == 0);
     WALK_ASSERT(walk, now.state == VARVE_STATE_OK);
-    WALK_ASSERT(walk, now.cache_bytes_max == 65 << 20);
+    WALK_ASSERT(walk, now.cache_bytes_max == walk->db->core.options.block_cache_bytes + (64 << 20));
     walk->stats.flushes += now.flushes;
     walk->stats.compactions += now.compactions;
     walk->stats.trivial_moves += now.trivial_moves;

@@ -17,6 +17,12 @@ void rig_options(struct varve_options *options)
     options->block_cache_bytes = 1 << 20;
 }
 
+void rig_options_cramp(struct varve_options *options)
+{
+    options->block_cache_bytes = (32 << 10) + 24 * options->block_bytes;
+    options->max_open_tables = 2;
+}
+
 enum varve_status rig_try_open(struct env *env, const struct varve_options *options,
                                struct varve_db **ret_db, struct varve_error *ret_error)
 {

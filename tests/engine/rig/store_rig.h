@@ -18,6 +18,9 @@
 
 /* Options with small limits, so that a small amount of data creates many files. */
 void rig_options(struct varve_options *options);
+/* Leaves room for one or two blocks in each shard of the cache, and for two open tables. Only for
+ * simulated environments. */
+void rig_options_cramp(struct varve_options *options);
 
 /*
  * Opens RIG_STORE without background threads: the test runs the jobs step by step. Fails the test

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "engine/table/block_cache.h"
+#include "engine/table/hazard.h"
 #include "format/filename.h"
 #include "os/pages.h"
 #include "prng.h"
@@ -76,6 +77,13 @@ static struct block_ref fetch(struct fixture *f, size_t table, size_t block, boo
         f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block], fill, &ref),
         VARVE_OK);
     return ref;
+}
+
+static enum varve_status fetch_at(struct fixture *f, size_t table, size_t block, bool fill,
+                                  struct block_ref *ret)
+{
+    struct sstable_reader *reader = f->readers[table];
+    return block_fetch_at(f->fetcher, reader, sstable_reader_index(reader), block, fill, ret);
 }
 
 static void release(struct fixture *f, struct block_ref *ref)
@@ -177,7 +185,8 @@ TEST(second_chance)
     size_t misses = 0;
     for (size_t i = 0; i < ADMISSION_PERIOD * f.block_count; i++) {
         uint64_t reads = stats_of(&f).block_reads;
-        struct block_ref hot = fetch(&f, 0, 7, true);
+        struct block_ref hot = {0};
+        ck_assert_int_eq(fetch_at(&f, 0, 7, true, &hot), VARVE_OK);
         release(&f, &hot);
         misses += stats_of(&f).block_reads != reads;
         struct block_ref ref = fetch(&f, 1, i % f.block_count, true);
@@ -285,12 +294,12 @@ TEST(charges_beyond_the_budget)
     ck_assert(block_cache_tables_are_over(f.cache, 0));
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     f.memory.limit_bytes = SIZE_MAX;
-    block_cache_charge(f.cache, budget * 3 / 16);
+    block_cache_charge(f.cache, budget * 9 / 64);
     ck_assert(block_cache_tables_are_over(f.cache, 0));
     fetch_all(&f);
-    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget / 16);
+    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget * 7 / 64);
     ck_assert_uint_gt(stats_of(&f).bytes, 0);
-    block_cache_charge(f.cache, budget / 16);
+    block_cache_charge(f.cache, budget * 7 / 64);
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     block_cache_charge(f.cache, -2 * budget);
     ck_assert(!block_cache_tables_are_over(f.cache, 0));
@@ -309,6 +318,64 @@ TEST(failed_read_is_not_cached)
         ck_assert_ptr_null(ref.pin);
     }
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
+    tear_down(&f);
+}
+
+/* The first fetch reads the block and the second offers it. */
+static struct block_ref fetch_by_hint(struct fixture *f, size_t table, size_t block)
+{
+    struct block_ref ref = {0};
+    for (int i = 0; i < 3; i++) {
+        release(f, &ref);
+        ck_assert_int_eq(fetch_at(f, table, block, true, &ref), VARVE_OK);
+    }
+    ck_assert(holds_block(f, table, block, ref.data));
+    return ref;
+}
+
+static void evict_all(struct fixture *f)
+{
+    block_cache_charge(f->cache, ROOMY_BYTES);
+    block_cache_charge(f->cache, -(int64_t)ROOMY_BYTES);
+}
+
+/* There are more pins than slots, so the last ones are references. */
+TEST(pins_through_hints_prevent_eviction)
+{
+    struct fixture f;
+    struct block_ref refs[PROCESSOR_SHARES * HAZARD_SLOTS + 1];
+    set_up(&f, ROOMY_BYTES);
+    for (size_t i = 0; i < ARRAY_COUNT(refs); i++)
+        refs[i] = fetch_by_hint(&f, 0, i);
+    ck_assert_ptr_nonnull(pin_slot(refs[0].pin));
+    const struct block_cache_stats stats = stats_of(&f);
+    ck_assert_uint_eq(stats.hits, 2 * ARRAY_COUNT(refs));
+    ck_assert_uint_eq(stats.lookups, 3 * ARRAY_COUNT(refs));
+    evict_all(&f);
+    block_cache_drop(f.cache, 10, f.blocks[0][0].offset);
+    ck_assert_uint_eq(stats_of(&f).bytes, stats.bytes);
+    for (size_t i = 0; i < ARRAY_COUNT(refs); i++) {
+        ck_assert(holds_block(&f, 0, i, refs[i].data));
+        release(&f, &refs[i]);
+    }
+    evict_all(&f);
+    ck_assert_uint_eq(stats_of(&f).bytes, 0);
+    tear_down(&f);
+}
+
+/* The headers that the hints of one table point to are reused for the other. */
+TEST(stale_hints_lead_to_no_other_block)
+{
+    struct fixture f;
+    set_up(&f, ROOMY_BYTES);
+    for (size_t round = 0; round < 4; round++) {
+        evict_all(&f);
+        for (size_t i = 0; i < f.block_count; i++) {
+            struct block_ref ref = fetch_by_hint(&f, round % TABLES, i);
+            release(&f, &ref);
+        }
+    }
+    ck_assert_uint_eq(stats_of(&f).block_reads, 4 * f.block_count);
     tear_down(&f);
 }
 
@@ -332,10 +399,11 @@ static void *work(void *context)
         size_t table = prng_below(&prng, TABLES);
         size_t block = prng_below(&prng, prng_chance(&prng, 50) ? 10 : f->block_count);
         bool fill = prng_chance(&prng, 80);
-        if (f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block], fill, ref) !=
-            VARVE_OK)
+        if ((i % 4 == 0 ? f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block],
+                                            fill, ref)
+                        : fetch_at(f, table, block, fill, ref)) != VARVE_OK)
             worker->errors++;
-        else if (i % 16 == 0)
+        else if (i % 15 == 0)
             worker->errors += !holds_block(f, table, block, ref->data);
         if (i % 100 == 50)
             block_cache_charge(f->cache, 8 * BLOCK_BYTES_MAX);

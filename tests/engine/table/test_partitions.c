@@ -30,7 +30,8 @@ static struct varve_db *db;
 static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
 {
     memset(key, 'k', KEY_BYTES);
-    key[0] = (uint8_t)(number >> 8);
+    key[0] = (uint8_t)(number >> 14);
+    key[1] = (uint8_t)(number >> 6); /* so that the index finds no common prefix to leave out */
     key[KEY_BYTES - 1] = (uint8_t)number;
     return varve_slice_of(key, KEY_BYTES);
 }

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "engine/table/cache.h"
+#include "engine/table/hazard.h"
 #include "format/filename.h"
 #include "prng.h"
 #include "suite.h"
@@ -227,6 +228,29 @@ TEST(dropped_table)
     ck_assert_uint_eq(table_cache_open_count(f.cache), 0);
     ck_assert_uint_eq(stats_of(&f).charged_bytes, 0);
     table_cache_drop(f.cache, 3); /* dropping a closed table is harmless */
+    tear_down(&f);
+}
+
+/* The third acquire goes through the hint. */
+TEST(pins_through_hints_keep_tables_open)
+{
+    struct fixture f;
+    set_up(&f, 2);
+    for (int dropped = 0; dropped < 2; dropped++) {
+        table_cache_release(f.cache, acquire(&f, 0));
+        table_cache_release(f.cache, acquire(&f, 0));
+        struct table_handle *pinned = acquire(&f, 0);
+        ck_assert_ptr_nonnull(pin_slot(pinned));
+        if (dropped)
+            table_cache_drop(f.cache, 1);
+        for (size_t i = 0; i < 6 * TABLES; i++) {
+            table_cache_release(f.cache, acquire(&f, 1 + i / 3 % (TABLES - 1)));
+            ck_assert_uint_le(table_cache_open_count(f.cache), 2);
+        }
+        ck_assert_uint_eq(sstable_reader_file_id(table_handle_reader(pinned)), 1);
+        table_cache_release(f.cache, pinned);
+    }
+    ck_assert_uint_eq(table_cache_open_count(f.cache), 1);
     tear_down(&f);
 }
 

@@ -85,30 +85,55 @@ static void check_passes(const struct table_of_entries *t, struct block_iterator
     ck_stands(it, t, t->count);
 }
 
-static void check_seeks(const struct table_of_entries *t, struct block_iterator *it)
+static void check_seeks(const struct table_of_entries *t, struct block_iterator *it,
+                        const struct block_marks *marks)
 {
     struct buf target = {0};
     for (size_t i = 0; i < t->count; i++) {
-        block_iterator_seek(it, buf_slice(&t->keys[i]));
+        block_iterator_seek_marked(it, marks, buf_slice(&t->keys[i]));
         ck_stands(it, t, i);
         /* Seeking to a slightly older version of the same key finds the next entry. */
         ck_ok(buf_assign(&target, buf_slice(&t->keys[i])));
         uint64_t tag = entry_key_tag(buf_slice(&target));
         fixed64_encode(target.data + target.size - ENTRY_TAG_BYTES, tag - 1);
-        block_iterator_seek(it, buf_slice(&target));
+        block_iterator_seek_marked(it, marks, buf_slice(&target));
         ck_stands(it, t, i + 1);
         if (it->base.valid) {
             block_iterator_prev(it);
             ck_stands(it, t, i);
         }
     }
-    support_key(&target, "k", 1, ENTRY_PUT);
-    block_iterator_seek(it, buf_slice(&target));
-    ck_stands(it, t, 0);
+    for (size_t size = 1; size < 12; size += 10) { /* the marks lead the longer one astray */
+        support_key(&target, &"aaaaaaaaaaa"[11 - size], 1, ENTRY_PUT);
+        block_iterator_seek_marked(it, marks, buf_slice(&target));
+        ck_stands(it, t, 0);
+    }
     support_key(&target, "z", 1, ENTRY_PUT);
-    block_iterator_seek(it, buf_slice(&target));
+    block_iterator_seek_marked(it, marks, buf_slice(&target));
     ck_stands(it, t, t->count);
     buf_deinit(&target);
+}
+
+/* A step through all layers either does what block_iterator_next does, or nothing. */
+static size_t check_steps(const struct table_of_entries *t, struct block_iterator *it)
+{
+    size_t steps = 0;
+    block_iterator_seek_first(it);
+    for (size_t i = 0; i < t->count; i++) {
+        struct entry_iterator outer = {.key = it->base.key, .block = it};
+        ck_stands(it, t, i);
+        if (!entry_iterator_step(&outer)) {
+            ck_stands(it, t, i);
+            block_iterator_next(it);
+            continue;
+        }
+        steps++;
+        ck_slice_eq(outer.key, buf_slice(&t->keys[i + 1]));
+        ck_slice_eq(outer.value, buf_slice(&t->values[i + 1]));
+        ck_assert_int_ne(
+            user_key_compare(entry_user_key(outer.key), entry_user_key(buf_slice(&t->keys[i]))), 0);
+    }
+    return steps;
 }
 
 TEST(against_an_array)
@@ -116,6 +141,7 @@ TEST(against_an_array)
     static const size_t intervals[] = {1, 2, 3, 16, 256};
     static const size_t counts[] = {1, 2, 15, 16, 17, 33, ENTRIES_MAX};
     struct block_iterator it = {0};
+    size_t marked = 0;
     for (size_t c = 0; c < sizeof counts / sizeof counts[0]; c++) {
         struct table_of_entries t;
         entries_make(&t, counts[c], c);
@@ -129,13 +155,22 @@ TEST(against_an_array)
             memcpy(copy, block.data, block.size);
             ck_ok(block_iterator_init(&it, varve_slice_of(copy, block.size)));
             check_passes(&t, &it);
-            check_seeks(&t, &it);
+            check_seeks(&t, &it, NULL);
+            ck_assert_uint_ge(check_steps(&t, &it), t.count / 4);
+            struct block_marks marks;
+            if (block_marks_make(varve_slice_of(copy, block.size), &marks)) {
+                ck_ok(block_iterator_init_marked(&it, varve_slice_of(copy, block.size), &marks));
+                check_seeks(&t, &it, &marks);
+                check_passes(&t, &it);
+                marked += marks.count > 1;
+            }
             free(copy);
             block_builder_deinit(&builder);
         }
         entries_free(&t);
     }
     block_iterator_deinit(&it);
+    ck_assert_uint_gt(marked, 2);
 }
 
 TEST(builder_can_be_reused)

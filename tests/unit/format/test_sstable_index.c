@@ -33,6 +33,8 @@ static void key_make(struct prng *prng, const char *common, struct buf *ret)
 {
     static const uint8_t alphabet[] = {0x00, 0x01, 'a', 'b', 0xfe, 0xff};
     ck_ok(buf_assign(ret, varve_slice_str(common)));
+    if (strcmp(common, "c") == 0) /* families of keys */
+        ck_ok(buf_append_format(ret, "%c/a long prefix/", (int)('a' + prng_below(prng, 3))));
     size_t bytes = 1 + prng_below(prng, prng_chance(prng, 50) ? 4 : 14);
     for (size_t i = 0; i < bytes; i++)
         ck_ok(buf_append_byte(ret, alphabet[prng_below(prng, sizeof alphabet)]));
