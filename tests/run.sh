@@ -72,9 +72,9 @@ packages_of() {
         ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
     esac
-    # varve-bench is tested with LevelDB and RocksDB, and resp_listen with clients of Redis.
+    # varve-bench is tested with its peers, and resp_listen with clients of Redis.
     if [ "$suite" != quick ]; then
-        echo libleveldb-dev librocksdb-dev redis-tools python3-redis
+        echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
     fi
 }
 
@@ -183,7 +183,8 @@ build_release() {
 build_quick() {
     # shellcheck disable=SC2046 # one argument or none
     set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
-        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled $(link_args test_link_args) || return 1
+        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
+        $(link_args test_link_args) || return 1
     build_needed
 }
 

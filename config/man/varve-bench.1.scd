@@ -2,7 +2,7 @@ varve-bench(1)
 
 # NAME
 
-varve-bench - measure varve, LevelDB and RocksDB with the same workloads
+varve-bench - measure varve, LevelDB, RocksDB and LMDB with the same workloads
 
 # DESCRIPTION
 

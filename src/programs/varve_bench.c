@@ -1,4 +1,4 @@
-/* varve-bench: compares varve with LevelDB and RocksDB, with the same workloads and settings. */
+/* varve-bench: compares varve with LevelDB, RocksDB and LMDB, with the same workloads. */
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Runs a benchmark script of this folder with tiny sizes and checks that its table is complete.
 
-Usage: smoke.py BUILD engine|growth|ingest|limits
+Usage: smoke.py BUILD engine|growth|ingest|limits|lmdb
 """
 
 import os
@@ -17,6 +17,8 @@ SYNCED = ['durable write, ' + how + ', ' + figure
                       'mapping of a zeroed file')
           for figure in ('per second', 'p50 us', 'p99 us')]
 ROWS = {
+    'lmdb': [f'{state}, {read}' for state in ('compacted', 'fresh', 'compacted, 4 families')
+             for read in ('get', 'seek', 'next')] + ['two threads', 'get', 'seek'],
     'engine': ['fillseq', 'fillrandom', 'fillsync', 'overwrite', 'readrandom', 'readmissing',
                'readseq', 'seekrandom', 'readrandom, compacted', 'readhot, compacted',
                'readseq, compacted',
@@ -30,6 +32,7 @@ ROWS = {
                         "memtable's tree, insert in order, us"],
 }
 COLUMNS = {
+    'lmdb': ['varve', 'LMDB', 'vs. LMDB'],
     'engine': ['varve', 'varve, crc in software', 'LevelDB', 'RocksDB', 'vs. better peer',
                'the same, crc in software'],
     'growth': ['varve, 500 keys', 'varve, 1000 keys'],
@@ -45,6 +48,7 @@ def main(build, name):
     print(done.stdout, done.stderr, sep='')
     table = [line[2:-2].split(' | ') for line in done.stdout.splitlines()
              if line.startswith('|')]
+    table[2:] = [row for row in table[2:] if len(row) > 1]  # without the rules of later tables
     good = (done.returncode == 0 and len(table) > 2 and table[0][1:] == COLUMNS[name] and
             [row[0] for row in table[2:]] == ROWS[name] and
             all(len(row) == len(table[0]) for row in table[2:]) and

@@ -346,6 +346,7 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
       OPTIONS_THREADS_MAX, "1")                                                                    \
     X(key_bytes, "key_bytes", FLAG_SIZE, "SIZE", "size of a key", 1, GENERATOR_KEY_BYTES_MAX,      \
       "16")                                                                                        \
+    X(families, "families", FLAG_COUNT, "N", "keys begin with one of this many letters", 1, 26)    \
     X(value_bytes, "value_bytes", FLAG_SIZE, "SIZE", "size of a value", 0, MIB(16), "100")         \
     X(sync, "sync", FLAG_SWITCH, NULL, "sync every write")                                         \
     X(use_existing_db, "use_existing_db", FLAG_SWITCH, NULL,                                       \
@@ -377,7 +378,8 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
 #define OPTION_ROW(member, ...) {__VA_ARGS__},
 enum { AT_ENGINE, AT_BENCHMARKS, AT_DB, AT_NUMBERS };
 static const struct flag flags[] = {
-    {"engine", FLAG_TEXT, "NAME", "varve (default), leveldb, rocksdb, or log for a text file"},
+    {"engine", FLAG_TEXT, "NAME",
+     "varve (default), leveldb, rocksdb, lmdb, or log for a text file"},
     {"benchmarks", FLAG_TEXT, "LIST", "workloads, with commas (default: most of db_bench's)"},
     {"db", FLAG_TEXT, "DIRECTORY", "new or empty directory; it is kept (default: a temporary one)"},
     OPTION_MAP(OPTION_ROW)};
@@ -447,7 +449,7 @@ static enum varve_status check_engine(const struct bench_options *options,
 static enum varve_status check_together(const struct bench_options *options,
                                         struct varve_error *ret_error)
 {
-    uint64_t digits = 1;
+    uint64_t digits = 1 + (options->families != 0);
     for (uint64_t number = options->num - 1; number >= 10; number /= 10)
         digits++;
     if (options->key_bytes < digits)
@@ -519,7 +521,8 @@ static const char help_end[] =
     "Compactions that continue after a workload slow down the next one. To avoid that, add\n"
     "compact (it compacts everything) or waitforcompaction (it waits until nothing was\n"
     "written for 10 s).\n"
-    "LevelDB reports table bytes in MiB, RocksDB in hundredths of a GiB.\n";
+    "LevelDB reports table bytes in MiB, RocksDB in hundredths of a GiB. LMDB reports none,\n"
+    "has no cache, log or checksums, and its file is sparse.\n";
 
 enum varve_status bench_options_help(struct buf *text)
 {

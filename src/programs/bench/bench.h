@@ -22,7 +22,7 @@ struct bench_options {
     const struct engine *engine;
     const struct workload *workloads[OPTIONS_WORKLOADS_MAX];
     size_t workload_count;
-    uint64_t num, writes, reads, threads, key_bytes, value_bytes, cache_bytes, seed;
+    uint64_t num, writes, reads, threads, key_bytes, families, value_bytes, cache_bytes, seed;
     uint64_t memtable_bytes, memory_budget_bytes;
     uint64_t duration_ms; /* time limit of random workloads; 0: none */
     uint64_t rate;        /* operations per second of random workloads; 0: unlimited */

@@ -96,6 +96,7 @@ struct generator {
     const struct value_pool *pool; /* borrowed until generator_deinit */
     struct random random;
     size_t key_bytes, value_bytes;
+    uint64_t family_keys; /* if not 0, keys begin with a letter, the same for this many of them */
     uint8_t key[GENERATOR_KEY_BYTES_MAX + 1];
     uint8_t *value;
 };

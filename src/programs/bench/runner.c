@@ -137,6 +137,8 @@ static enum varve_status member_init(struct member *member, struct runner *runne
     task->readers_done = &runner->done;
     struct random values = random_make(options->seed, config->step * STREAMS_PER_STEP +
                                                           index * STREAMS_PER_THREAD + 1);
+    if (options->families != 0)
+        task->generator.family_keys = (options->num - 1) / options->families + 1;
     return generator_init(&task->generator, config->pool, options->key_bytes, options->value_bytes,
                           values);
 }

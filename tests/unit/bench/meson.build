@@ -6,7 +6,7 @@ foreach name : ['generator', 'options', 'pace', 'workload']
     suite: name == 'workload' ? ['bench', 'concurrent'] : 'bench', env: test_env)
 endforeach
 
-foreach engine : ['varve', 'leveldb', 'rocksdb']
+foreach engine : ['varve', 'leveldb', 'rocksdb', 'lmdb']
   test('bench-smoke-' + engine, import('python').find_installation('python3'),
     args: [files('smoke.py'), varve_bench_exe, engine,
       engine in bench_engines ? 'built' : 'absent'],

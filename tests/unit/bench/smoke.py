@@ -180,13 +180,15 @@ class Built(Bench):
     def test_odd_sizes(self):
         self.run_well('--num=300', '--key-bytes=3', '--value-bytes=0', '--sync',
                       '--benchmarks=filluniquerandom,readrandom,readmissing,readseq,seekrandom')
-        self.run_well('--num=20', '--key-bytes=1000', '--value-bytes=300000',
+        self.run_well('--num=300', '--key-bytes=4', '--families=7',
+                      '--benchmarks=filluniquerandom,readrandom,readmissing,readseq,seekrandom')
+        self.run_well('--num=20', '--key-bytes=500', '--value-bytes=300000',
                       '--benchmarks=filluniquerandom,readrandom,compact,readseq,seekrandom')
 
     def test_compaction_styles(self):
         workloads = '--benchmarks=fillrandom,compact,readseq'
         self.run_well(f'--num={NUM}', '--compaction=leveled', workloads)
-        if ENGINE == 'leveldb':
+        if ENGINE in ('leveldb', 'lmdb'):
             done = self.run_program(f'--num={NUM}', '--compaction=tiered', workloads)
             self.assertEqual(done.returncode, 2)
             self.assertIn('--compaction=tiered', done.stderr)
@@ -196,7 +198,7 @@ class Built(Bench):
     def test_compression(self):
         workloads = '--benchmarks=fillrandom,compact,readseq'
         for kind in ('lz4', 'zstd'):
-            if ENGINE == 'leveldb':
+            if ENGINE in ('leveldb', 'lmdb'):
                 done = self.run_program(f'--compression={kind}', workloads)
                 self.assertEqual(done.returncode, 2)
                 self.assertIn('--compression', done.stderr)
@@ -211,7 +213,8 @@ class Built(Bench):
                               '--json', '--benchmarks=filluniquerandom,overwrite,compact,readseq')
         reports = [json.loads(line) for line in lines.splitlines()]
         self.assertEqual(reports[1]['ops'], 20 * NUM)
-        self.assertGreater(reports[2]['table_space_most_bytes'], 0)
+        if ENGINE != 'lmdb':  # it has no tables
+            self.assertGreater(reports[2]['table_space_most_bytes'], 0)
         self.assertEqual(reports[3]['ops'], NUM)
 
     def test_scan_is_verified_after_deletes(self):
