@@ -1,7 +1,6 @@
 /*
- * LMDB at its best: a writable map, keys in order appended, and one read transaction and cursor for
- * each thread, which every get and iterator renews. So a thread has one value or iterator at a
- * time.
+ * LMDB at its best: a writable map, keys in order appended, and a read transaction and cursor for
+ * each processor, which every get and iterator renews.
  */
 #include "programs/bench/engine.h"
 

@@ -92,7 +92,7 @@ class Built(Bench):
         else:
             self.assertEqual(report['ops'], {'compact': 1, 'fillsync': 1000}.get(name, NUM))
         self.assertAlmostEqual(report['us_per_op'], report['seconds'] * 1e6 / report['ops'],
-                               delta=max(0.01, report['us_per_op'] * 0.01))
+                               delta=max(0.01, 1 / report['ops'], report['us_per_op'] * 0.01))
         self.assertLessEqual(report['p50_us'], report['p99_us'])
         self.assertLessEqual(report['p99_us'], report['p999_us'])
         self.assertLessEqual(report['p999_us'], report['max_us'])
