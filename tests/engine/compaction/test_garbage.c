@@ -480,3 +480,42 @@ TEST_LOOP(failed_compactions_of_samples_become_rare, 0, 2)
     ck_assert_uint_lt(stats_of(&world).table_bytes, bytes * 7 / 10);
     world_deinit(&world);
 }
+
+static uint64_t runs_of(struct world *world)
+{
+    const struct varve_stats stats = stats_of(world);
+    uint64_t runs = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        runs += stats.levels[l].runs;
+    return runs;
+}
+
+static void seek_often(struct world *world, unsigned seeks)
+{
+    struct varve_iterator *it = NULL;
+    must_ok(varve_iterator_new(world->db, NULL, &it));
+    for (unsigned i = 0; i < seeks; i++)
+        must_ok(varve_iterator_seek(it, key_of(0)));
+    varve_iterator_free(it);
+    seconds_pass(world, 2);
+}
+
+TEST_LOOP(many_seeks_merge_the_last_runs_of_an_idle_store, 0, 2)
+{
+    struct world world;
+    world_init(&world, _i);
+    fill(&world);
+    must_ok(varve_compact(world.db, true));
+    put(&world, KEYS / 2, 0);
+    must_ok(varve_flush(world.db, true));
+    seek_often(&world, 10000); /* it is not idle yet */
+    seconds_pass(&world, 10);
+    seek_often(&world, 1000);
+    ck_assert_uint_ge(runs_of(&world), 2);
+    seek_often(&world, 8000);
+    ck_assert_uint_eq(runs_of(&world), 1);
+    const uint64_t compactions = compactions_of(&world);
+    seek_often(&world, 10000);
+    ck_assert_uint_eq(compactions_of(&world), compactions);
+    world_deinit(&world);
+}
