@@ -28,6 +28,12 @@
  * if it does not fit the keys of the first leaf. A wrong guess only costs comparisons of whole
  * keys.
  *
+ * Several families of keys have no such bytes in common, but the keys of one node do. So if a split
+ * leaves a node with many equal prefixes, a copy replaces it, whose prefixes skip the bytes that
+ * its first key shares with the first key of the next node. All keys that it will ever get have
+ * them. A reader's target is after the first slot, so it has them too, or else is after all slots.
+ * The old node never changes again, and remains a valid start.
+ *
  * An insert splits full nodes on its way down. At the right edge of the tree, where ordered keys
  * arrive (loads, time series), only the last slot moves, so that nodes stay full. The writer
  * remembers the position of the last insert, so the next key in order needs no search. */
@@ -51,6 +57,7 @@ struct slot {
 struct tree_node {
     _Atomic uint32_t count;
     bool is_leaf;
+    uint16_t skipped; /* if not 0, its prefixes follow this many bytes, not the expected ones */
     struct slot slots[FANOUT];
     _Atomic(struct tree_entry *) names[]; /* inner nodes only: each child's first entry */
 };
@@ -126,6 +133,12 @@ static void node_prefetch(const struct tree_node *node)
         __builtin_prefetch((const uint8_t *)node + at);
 }
 
+/* The prefix that the probe has, or would have, in this node. */
+static inline uint64_t probe_prefix(const struct probe *probe, const struct tree_node *node)
+{
+    return node->skipped == 0 ? probe->prefix : user_key_number(probe->user_key, node->skipped);
+}
+
 /* Finishes node_rank when the slot at `rank` has the probe's prefix: searches from that slot on,
  * and compares whole keys where the prefixes are equal.
  *
@@ -136,15 +149,16 @@ static void node_prefetch(const struct tree_node *node)
 static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *node, size_t rank,
                                                      size_t count, const struct probe *probe)
 {
+    const uint64_t own = probe_prefix(probe, node);
     size_t middle = rank + (count - rank) / 2;
-    if (node_prefix(node, rank - 1) != probe->prefix) {
+    if (node_prefix(node, rank - 1) != own) {
         __builtin_prefetch(node_entry(node, rank - 1));
         middle = rank;
     }
     for (size_t end = count; rank < end; middle = rank + (end - rank) / 2) {
         uint64_t prefix = node_prefix(node, middle);
-        bool is_before = prefix != probe->prefix ? prefix < probe->prefix
-                                                 : entry_is_before(node_entry(node, middle), probe);
+        bool is_before =
+            prefix != own ? prefix < own : entry_is_before(node_entry(node, middle), probe);
         if (is_before)
             rank = middle + 1;
         else
@@ -157,13 +171,14 @@ static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *nod
 static inline size_t node_rank(const struct tree_node *node, const struct probe *probe)
 {
     const size_t count = node_count(node);
+    const uint64_t own = probe_prefix(probe, node);
     size_t rank = 1;
     for (size_t left = count - 1; left > 0;) { /* branchless, to avoid mispredictions */
         size_t half = (left + 1) / 2;
-        rank += node_prefix(node, rank + half - 1) < probe->prefix ? half : 0;
+        rank += node_prefix(node, rank + half - 1) < own ? half : 0;
         left -= half;
     }
-    if (rank < count && node_prefix(node, rank) == probe->prefix)
+    if (rank < count && node_prefix(node, rank) == own)
         return rank_by_keys(node, rank, count, probe);
     return rank;
 }
@@ -179,7 +194,10 @@ static struct tree_entry *find_before(const struct tree_base *base, const struct
         node = node_child(node, node_rank(node, probe) - 1);
         node_prefetch(node);
     }
-    struct tree_entry *entry = node_entry(node, node_rank(node, probe) - 1);
+    const size_t rank = node_rank(node, probe);
+    if (rank < node_count(node)) /* the likely result, loaded together with its predecessor */
+        tree_entry_prefetch(node_entry(node, rank));
+    struct tree_entry *entry = node_entry(node, rank - 1);
     const struct tree_entry *next = tree_entry_next(entry);
     while (next != NULL && entry_is_before(next, probe)) {
         entry = (struct tree_entry *)next;
@@ -207,6 +225,7 @@ static struct tree_node *node_new(struct entry_tree *tree, bool is_leaf)
         tree->reserved_bytes -= bytes;
     atomic_init(&node->count, 0);
     node->is_leaf = is_leaf;
+    node->skipped = 0;
     return node;
 }
 
@@ -247,10 +266,42 @@ static void node_insert(struct tree_node *node, size_t at, uint64_t prefix,
     node_set_count(node, count + 1);
 }
 
-/* Splits a full child: moves its last `moved` slots to a new right sibling. The parent must not be
- * full. Returns false if out of memory. */
-static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_t at, size_t moved)
+static struct varve_slice node_user_key(const struct tree_node *node, size_t at)
 {
+    return entry_user_key(tree_entry_key(node_entry(node, at)));
+}
+
+/* Replaces a child with many equal prefixes by a copy that skips more bytes, if there is memory.
+ * `fence` is the first entry of the next node on the child's level. */
+static void child_refine(struct entry_tree *tree, struct tree_node *parent, size_t at,
+                         const struct tree_entry *fence)
+{
+    const struct tree_node *child = node_child(parent, at);
+    const size_t count = node_count(child);
+    size_t ties = 0;
+    for (size_t i = 1; i < count; i++)
+        ties += node_prefix(child, i) == node_prefix(child, i - 1);
+    if (ties < count / 2 || fence == NULL || node_entry(child, 0) == tree->head)
+        return;
+    const size_t skipped =
+        user_key_common(node_user_key(child, 0), entry_user_key(tree_entry_key(fence)));
+    struct tree_node *copy = skipped > child->skipped ? node_new(tree, child->is_leaf) : NULL;
+    if (copy == NULL)
+        return;
+    copy->skipped = (uint16_t)skipped;
+    for (size_t i = 0; i < count; i++)
+        slot_set(copy, i, user_key_number(node_user_key(child, i), skipped), node_entry(child, i),
+                 child->is_leaf ? NULL : node_child(child, i));
+    node_set_count(copy, count);
+    atomic_store_explicit(&parent->slots[at].child, copy, memory_order_release);
+}
+
+/* Splits a full child: moves its last slots to a new right sibling. `fence` is as for child_refine,
+ * or NULL at the right edge. The parent must not be full. Returns false if out of memory. */
+static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_t at,
+                        const struct tree_entry *fence)
+{
+    const size_t moved = fence == NULL ? 1 : FANOUT / 2;
     struct tree_node *child = node_child(parent, at);
     struct tree_node *upper = node_new(tree, child->is_leaf);
     if (upper == NULL)
@@ -258,8 +309,17 @@ static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_
     for (size_t i = 0; i < moved; i++)
         slot_copy(upper, i, child, FANOUT - moved + i);
     node_set_count(upper, moved);
-    node_insert(parent, at + 1, node_prefix(upper, 0), node_entry(upper, 0), upper);
+    upper->skipped = child->skipped;
+    struct tree_entry *first = node_entry(upper, 0);
+    uint64_t prefix = node_prefix(upper, 0);
+    if (parent->skipped != upper->skipped) {
+        const struct probe probe = probe_of_key(tree_base(tree), tree_entry_key(first));
+        prefix = probe_prefix(&probe, parent);
+    }
+    node_insert(parent, at + 1, prefix, first, upper);
     node_set_count(child, FANOUT - moved);
+    child_refine(tree, parent, at, first);
+    child_refine(tree, parent, at + 1, fence);
     return true;
 }
 
@@ -280,18 +340,18 @@ static struct tree_node *root_with_room(struct entry_tree *tree)
 static struct tree_node *find_leaf(struct entry_tree *tree, const struct probe *probe)
 {
     struct tree_node *node = root_with_room(tree);
-    bool is_last = true; /* the node is the rightmost of its level */
+    const struct tree_entry *fence = NULL; /* NULL at the right edge */
     while (!node->is_leaf) {
-        size_t at = node_rank(node, probe) - 1;
+        const size_t at = node_rank(node, probe) - 1;
         struct tree_node *child = node_child(node, at);
         node_prefetch(child);
-        is_last = is_last && at + 1 == node_count(node);
-        if (node_is_full(child) && !node_is_full(node) &&
-            child_split(tree, node, at, is_last ? 1 : FANOUT / 2)) {
-            if (node_rank(node, probe) > at + 1)
-                child = node_child(node, at + 1);
-            else
-                is_last = false;
+        if (at + 1 < node_count(node))
+            fence = node_entry(node, at + 1);
+        if (node_is_full(child) && !node_is_full(node) && child_split(tree, node, at, fence)) {
+            const bool is_upper = node_rank(node, probe) > at + 1;
+            child = node_child(node, at + is_upper);
+            if (!is_upper)
+                fence = node_entry(node, at + 1);
         }
         node = child;
     }
@@ -315,6 +375,7 @@ enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
     tree->head = head;
     atomic_init(&root->count, 0);
     root->is_leaf = true;
+    root->skipped = 0;
     node_insert(root, 0, 0, head, NULL);
     atomic_init(&tree->first.root, root);
     atomic_init(&tree->base, &tree->first);
@@ -364,8 +425,12 @@ static bool follows_last(const struct entry_tree *tree, const struct probe *prob
     if (leaf == NULL || node_is_full(leaf))
         return false;
     const size_t at = tree->last_at;
-    if (at + 1 < node_count(leaf))
-        return node_prefix(leaf, at) < probe->prefix && probe->prefix < node_prefix(leaf, at + 1);
+    if (at + 1 < node_count(leaf)) {
+        const uint64_t own = probe_prefix(probe, leaf);
+        return node_prefix(leaf, at) < own && own < node_prefix(leaf, at + 1) &&
+               key_common_bytes(node_user_key(leaf, at), probe->user_key, leaf->skipped) ==
+                   leaf->skipped;
+    }
     const struct tree_entry *last = node_entry(leaf, at);
     return tree_entry_next(last) == NULL && entry_is_before(last, probe);
 }
@@ -460,7 +525,7 @@ void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uin
     atomic_init(&entry->next, atomic_load_explicit(&before->next, memory_order_relaxed));
     atomic_store_explicit(&before->next, entry, memory_order_release);
     if (!node_is_full(leaf)) {
-        node_insert(leaf, at, probe.prefix, entry, NULL);
+        node_insert(leaf, at, probe_prefix(&probe, leaf), entry, NULL);
     } else {
         tree->has_gaps = true;
         tree->last_leaf = NULL;

@@ -274,3 +274,40 @@ TEST_LOOP(searches_during_inserts, 0, 8)
     arena_deinit(&f->arena, NULL, 0);
     free(f);
 }
+
+/* Counts the slots below `node` that have the prefix of their predecessor, and checks the order. */
+static size_t ties_below(const struct tree_node *node)
+{
+    size_t ties = 0;
+    for (size_t at = 0; at < node_count(node); at++) {
+        if (at > 0)
+            ck_assert_uint_ge(node_prefix(node, at), node_prefix(node, at - 1));
+        ties += at > 0 && node_prefix(node, at) == node_prefix(node, at - 1);
+        ties += node->is_leaf ? 0 : ties_below(node_child(node, at));
+    }
+    return ties;
+}
+
+/* Without their own prefixes, nodes would have to compare the whole keys of each family. */
+TEST(families_of_keys_get_distinct_prefixes)
+{
+    struct arena arena;
+    struct entry_tree tree;
+    uint8_t key[24 + ENTRY_TAG_BYTES] = "? is a long name";
+    const struct varve_slice user_key = varve_slice_of(key, 24), none = {0};
+    arena_init(&arena, CHUNK_BYTES);
+    ck_assert_int_eq(entry_tree_init(&tree, &arena, none), VARVE_OK);
+    for (uint64_t i = 0; i < 2 * ENTRIES; i++) {
+        key[0] = (uint8_t)('a' + i % 4);
+        fixed64_encode(key + 16, hash_mix(i % ENTRIES));
+        fixed64_encode(key + 24, entry_tag(1, ENTRY_PUT));
+        if (i < ENTRIES) {
+            ck_assert_int_eq(entry_tree_reserve(&tree, 1, user_key.size), VARVE_OK);
+            entry_tree_insert(&tree, user_key, entry_tag(1, ENTRY_PUT), none);
+        }
+        const struct tree_entry *found = entry_tree_seek(&tree, varve_slice_of(key, sizeof key));
+        ck_assert(found != NULL && memcmp(found->data, key, sizeof key) == 0);
+    }
+    ck_assert_uint_lt(ties_below(base_root(tree_base(&tree))), ENTRIES / 10);
+    arena_deinit(&arena, NULL, 0);
+}
