@@ -23,9 +23,15 @@ GOALS = [
     ("seek, the same", ">= 2", "engine", "seekrandom", PEER),
     ("scan, the same", ">= 1.5", "engine", "readseq", PEER),
     ("durable put of two threads, the same", ">= 2", "engine", "fillsync, 2 threads", PEER),
+    *((f"beside LMDB: {state}, {read}", f">= {goal}", "lmdb", f"{state}, {read}", "vs. LMDB")
+      for state, bounds in (("compacted", (1.2, 1, 1.3)), ("fresh", (1.1, 0.4, 0.95)),
+                            ("compacted, 4 families", (1, 0.85, 1.3)))
+      for read, goal in zip(("get", "seek", "next"), bounds)),
+    ("beside LMDB: gain of a second thread's gets", ">= 1", "lmdb", "get", "vs. LMDB"),
     ("durable PUT, beside webdis and etcd", ">= 2", "http", "put, 32", PEER),
     ("GET, the same", ">= 2", "http", "get json, 32", PEER),
     ("GET, beside an empty handler", ">= 0.85", "http", "get json, 32", "vs. empty handler"),
+    ("GET of 100 KB, beside nginx", ">= 0.8", "raw", "GET, from tables", "vs. nginx"),
     ("Redis port: GET, by processor time", ">= 1.05", "resp", "get, pipeline of 1", REDIS),
     ("Redis port: SET, by processor time", ">= 1.2", "resp", "set, pipeline of 1", REDIS),
     ("p99.9 under steady ingest, us", "<= 20000", "ingest", "at a steady rate", "p99.9 us"),
@@ -33,6 +39,10 @@ GOALS = [
     ("PUTs left by 10,000 idle followers, %", ">= 95", "changes", "10,000 idle followers",
      "varved, %"),
     ("PUTs left by a follower of all keys, %", ">= 90", "changes", "one of all keys", "varved, %"),
+    ("move of slots, MB per second", ">= 50", "shards", "values of 1000 bytes",
+     "MB per second, from start to end"),
+    ("wait of a write for a move, ms", "<= 2000", "shards", "values of 1000 bytes",
+     "longest wait of a write, ms"),
 ]
 
 # The rows of the table in README.md: title, benchmark and row.
