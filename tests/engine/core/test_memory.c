@@ -3,8 +3,10 @@
  * and what is freed first when memory is short. The tests run background jobs themselves, so they
  * are deterministic.
  */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "crash_env.h"
 #include "engine/core/memory_budget.h"
@@ -12,8 +14,10 @@
 #include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
+#include "os/env_posix.h"
 #include "store_rig.h"
 #include "suite.h"
+#include "tmpdir.h"
 
 #define KIB(n) ((size_t)(n) << 10)
 #define MIB(n) ((size_t)(n) << 20)
@@ -539,4 +543,54 @@ TEST(spare_chunks_are_freed_when_idle)
     ck_assert_uint_ge(rig_stats(db).memory_memtable_bytes, KIB(256));
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
+}
+
+/* Sanitizers keep freed memory, and add their own. */
+static size_t resident_bytes(void)
+{
+    unsigned long pages = 0;
+#if !defined(__SANITIZE_ADDRESS__) && !defined(__SANITIZE_THREAD__)
+    FILE *file = fopen("/proc/self/statm", "r");
+    must(file != NULL && fscanf(file, "%*u %lu", &pages) == 1 && fclose(file) == 0);
+#endif
+    return pages * (size_t)sysconf(_SC_PAGESIZE);
+}
+
+/* The values compress to nothing, so the files are small. Each is read three times in a row, so
+ * that its block is reached through a hint. */
+TEST(ten_times_the_cache_is_read_within_the_budget_and_returned)
+{
+    static const uint8_t value[VALUE_BYTES];
+    const size_t cache_bytes = MIB(8), keys = 10 * cache_bytes / VALUE_BYTES;
+    struct tmpdir dir;
+    struct varve_options options;
+    struct varve_db *db = NULL;
+    varve_options_init(&options);
+    options.compression = VARVE_COMPRESSION_LZ4;
+    options.memtable_bytes = MIB(2);
+    options.block_cache_bytes = cache_bytes;
+    options.memory_budget_bytes = MIB(16);
+    tmpdir_make(&dir);
+    const size_t before = resident_bytes();
+    must_ok(db_open(tmpdir_path(&dir, "store"), &options, env_posix(), true, &db, NULL));
+    for (uint64_t i = 0; i < keys; i++) {
+        const uint64_t key = __builtin_bswap64(i);
+        must_ok(varve_put(db, varve_slice_of(&key, sizeof key), varve_slice_of(value, sizeof value),
+                          VARVE_SYNC_OFF, NULL));
+    }
+    for (uint64_t i = 0; i < 3 * keys / 2; i++) {
+        get(db, i / 3 * 7919 % keys);
+        if (i % 1000 != 0)
+            continue;
+        const struct varve_stats stats = rig_stats(db);
+        ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
+        ck_assert_uint_le(stats.memory_cache_bytes, cache_bytes + cache_bytes / 64);
+    }
+    ck_assert_uint_gt(rig_stats(db).memory_cache_bytes, cache_bytes / 2);
+    ck_assert_uint_le(resident_bytes(), before + options.memory_budget_bytes + MIB(8));
+    void *behind = must_calloc(1, KIB(100)); /* keeps the heap from shrinking by itself */
+    must_ok(varve_close(db));
+    ck_assert_uint_le(resident_bytes(), before + cache_bytes / 2);
+    free(behind);
+    tmpdir_remove(&dir);
 }
