@@ -108,9 +108,8 @@ void block_iterator_seek_first(struct block_iterator *it);
 void block_iterator_seek_last(struct block_iterator *it);
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key);
 
-/* Some restart points of a block, with 4 bytes of their keys. They are kept beside a cached block,
- * so that a seek loads only the entries that it needs, and all of them at once. They are only
- * advice: a seek checks where it begins. */
+/* Evenly spaced entries of a block, with 4 bytes of their keys. They are kept beside a cached
+ * block, so that a seek loads only the entries that it needs, and all of them at once. */
 #define BLOCK_MARKS 10u
 struct block_marks {
     uint8_t count, restart_count;

@@ -6,12 +6,13 @@
  */
 #include "format/block.h"
 
+#include "base/minmax.h"
+
 /* The number of restart points in a typical 4 KiB block. A CPU core can load this many cache lines
  * in parallel. */
 #define RESTARTS_PREFETCHED 8u
-#define MARKS_PREFETCHED_BYTES 2048u
-/* If marks are more restart points apart, a binary search is faster than the walk. */
-#define MARKS_STEP_MAX 2u
+/* If marks are more entries apart, a binary search is faster than the walk. */
+#define MARKS_APART_MAX 32u
 
 enum varve_status block_iterator_init(struct block_iterator *it, struct varve_slice block)
 {
@@ -134,7 +135,7 @@ static void walk_prefetch(const struct block_iterator *it)
     if (!it->base.valid)
         return;
     size_t left = it->restarts_offset - it->at;
-    size_t size = left < BLOCK_PREFETCHED_BYTES ? left : BLOCK_PREFETCHED_BYTES;
+    size_t size = min_u64(left, BLOCK_PREFETCHED_BYTES);
     for (size_t ahead = CACHE_LINE_BYTES; ahead < size; ahead += CACHE_LINE_BYTES)
         __builtin_prefetch(it->data + it->at + ahead);
 }
@@ -213,31 +214,40 @@ static uint32_t mark_number(const struct block_marks *marks, struct varve_slice 
     return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->skipped) >> 32);
 }
 
+/* An entry can have a mark if what it shares with the key before it is known: the skipped bytes
+ * from the first key, and the next four from its number. */
 bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
 {
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
-    struct varve_slice key = {0};
+    struct varve_slice first = {0};
     block_iterator_use_key_buffer(&it, key_room);
     if (block.size > UINT16_MAX || block_iterator_init(&it, block) != VARVE_OK ||
-        it.restart_count > MARKS_STEP_MAX * (BLOCK_MARKS + 1) || !restart_key(&it, 0, &key))
+        it.restart_count > UINT8_MAX || !restart_key(&it, 0, &first))
         return false;
     block_iterator_seek_last(&it);
     if (!it.base.valid)
         return false;
     struct block_marks marks = {
         .restart_count = (uint8_t)it.restart_count,
-        .skipped = (uint16_t)user_key_common(entry_user_key(key), entry_user_key(it.base.key))};
-    const uint32_t step = (it.restart_count + BLOCK_MARKS) / (BLOCK_MARKS + 1);
-    for (uint32_t restart = step; restart < it.restart_count; restart += step) {
-        const uint32_t before = mark_number(&marks, key);
-        if (!restart_key(&it, restart, &key) || mark_number(&marks, key) <= before)
-            return false;
-        marks.offsets[marks.count] = (uint16_t)restart_offset(&it, restart);
-        marks.numbers[marks.count++] = mark_number(&marks, key);
+        .skipped = (uint16_t)user_key_common(entry_user_key(first), entry_user_key(it.base.key))};
+    uint32_t before = mark_number(&marks, first), apart = 0;
+    for (block_iterator_seek_first(&it); it.base.valid && apart++ < MARKS_APART_MAX;
+         next_load(&it)) {
+        const struct varve_slice user_key = entry_user_key(it.base.key);
+        const uint32_t number = mark_number(&marks, it.base.key);
+        const size_t shared = block.data[it.at]; /* a longer varint is out of the question */
+        if (it.at * (BLOCK_MARKS + 1) < it.restarts_offset * (marks.count + 1u) ||
+            number <= before ||
+            shared > min_u64(min_u64(marks.skipped + sizeof number, user_key.size), 0x7f) ||
+            user_key_common(user_key, entry_user_key(first)) < marks.skipped)
+            continue;
+        marks.offsets[marks.count] = (uint16_t)it.at;
+        marks.numbers[marks.count++] = before = number;
+        apart = 0;
     }
     *ret_marks = marks;
-    return true;
+    return !it.base.valid && it.base.status == VARVE_OK;
 }
 
 /* The end of the block was checked when the marks were made. Loading it would be a cache miss. */
@@ -266,15 +276,20 @@ void block_iterator_seek_marked(struct block_iterator *it, const struct block_ma
         before += marks->numbers[i] < number;
     const uint32_t from = before > 0 ? marks->offsets[before - 1] : 0;
     const uint32_t until = before < marks->count ? marks->offsets[before] : it->restarts_offset;
-    for (uint32_t at = from; at <= until && at < from + MARKS_PREFETCHED_BYTES;
-         at += CACHE_LINE_BYTES)
-        __builtin_prefetch(it->data + at);
+    __builtin_prefetch(it->data);
+    const size_t end = min_u64(until, from + BLOCK_PREFETCHED_BYTES) + 3 * CACHE_LINE_BYTES;
+    for (size_t at = from; at < end; at += CACHE_LINE_BYTES)
+        __builtin_prefetch((const void *)((uintptr_t)it->data + at));
     it->key.size = 0;
     it->base.status = VARVE_OK;
-    if (entry_load(it, from) && from > 0 && entry_key_compare(it->base.key, internal_key) >= 0)
-        block_iterator_seek(it, internal_key); /* the target lacks the skipped bytes */
-    else
-        walk_to(it, internal_key);
+    if (entry_load(it, 0) && before > 0) {
+        const uint32_t bytes = __builtin_bswap32(marks->numbers[before - 1]);
+        memcpy(it->key.data + marks->skipped, &bytes, sizeof bytes);
+        it->key.size = marks->skipped + sizeof bytes;
+        if (entry_load(it, from) && entry_key_compare(it->base.key, internal_key) >= 0)
+            block_iterator_seek(it, internal_key); /* the target lacks the skipped bytes */
+    }
+    walk_to(it, internal_key);
 }
 
 void block_iterator_prev(struct block_iterator *it)
