@@ -5,7 +5,7 @@
 #
 #   tests/long/moves.sh [MOVES [SEED]]
 #
-# The default is 100 moves, which take about six minutes. It needs etcd.
+# The default is 100 moves, which take about seven minutes. It needs etcd.
 title="moves under faults"
 . "$(dirname "$0")/../lib/script.sh"
 
