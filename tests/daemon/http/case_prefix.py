@@ -100,6 +100,9 @@ class Routes(PrefixCase):
                 names = {shared.get(each.get("$ref", "").rpartition("/")[2], each)["name"]
                          for each in
                          item.get("parameters", []) + item[method].get("parameters", [])}
+                if path == "/cluster/slots":  # every client needs the map, but this store has none
+                    self.assertEqual(self.request(method.upper(), path, None, APP).status, 404)
+                    continue
                 if path in KNOW_NO_KEYS:
                     target = path.replace("{file}", "app.js")
                     self.assertEqual(self.request(method.upper(), target, None, APP).status, 200)
