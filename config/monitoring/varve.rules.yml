@@ -170,3 +170,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} refuses puts, because its disk or etcd is nearly full'
+      - alert: VarveGroupDown
+        expr: varve_cluster_groups_down > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
+          description: The keys of their slots cannot be reached. varve cluster status names them.
+      - alert: VarveMoveUnfinished
+        expr: varve_cluster_slots_moving > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has been moving slots for an hour'
+          description: Its range deletions are refused. If the command has ended, run it again.
