@@ -374,7 +374,7 @@ static enum varve_status follow(struct applier *applier)
 {
     struct grpc_channel *channel = &applier->link.channel;
     struct grpc_call *watch = NULL;
-    enum varve_status status = link_connect(&applier->link, grpc_now_ms() + NODE_CALL_MS);
+    enum varve_status status = link_connect(&applier->link, NODE_CALL_MS);
     if (status == VARVE_OK)
         status = log_head(channel, grpc_now_ms() + NODE_CALL_MS, &applier->head);
     if (status == VARVE_OK && is_far_behind(applier))

@@ -391,9 +391,9 @@ enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice nam
         return node.revision == 0 ? VARVE_NOT_FOUND : VARVE_EXISTS;
 
     struct link link;
-    uint64_t until_ms = grpc_now_ms() + cluster->options.timeout_ms;
     link_init(&link, cluster);
-    enum varve_status status = link_connect(&link, until_ms);
+    enum varve_status status = link_connect(&link, NODE_CALL_MS);
+    uint64_t until_ms = grpc_now_ms() + cluster->options.timeout_ms;
     if (status == VARVE_OK)
         status = log_forget(&link.channel, node.listed.name, node.revision, until_ms);
     grpc_close(&link.channel);

@@ -384,7 +384,7 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
 }
 
 enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
-                               const struct grpc_tls_files *files, uint64_t until_ms)
+                               const struct grpc_tls_files *files, uint64_t wait_ms)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *found = NULL;
@@ -393,13 +393,14 @@ enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_a
     if (code != 0)
         return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", gai_strerror(code));
     enum varve_status status = VARVE_IO;
-    for (const struct addrinfo *to = found; to != NULL && status == VARVE_IO; to = to->ai_next)
-        status = socket_connect(channel, to, until_ms);
+    for (const struct addrinfo *to = found;
+         to != NULL && (status == VARVE_IO || status == VARVE_BUSY); to = to->ai_next)
+        status = socket_connect(channel, to, grpc_now_ms() + wait_ms);
     freeaddrinfo(found);
     if (status == VARVE_OK)
         status = grpc_attach(channel, address, channel->fd);
     if (status == VARVE_OK && address->has_tls)
-        status = tls_handshake(channel, files, until_ms);
+        status = tls_handshake(channel, files, grpc_now_ms() + wait_ms);
     if (status != VARVE_OK)
         grpc_close(channel);
     return status;

@@ -67,10 +67,12 @@ struct grpc_channel {
 /* Milliseconds of the monotonic clock, in which deadlines are given. */
 uint64_t grpc_now_ms(void);
 
-/* Closes the present connection, if any, and opens a new one. Borrows `address`. */
+/* Closes the present connection, if any, and opens a new one. Borrows `address`. Each address of
+ * the host gets `wait_ms`, and so does TLS. The name takes as long as the system's resolver needs.
+ */
 MUST_CHECK enum varve_status grpc_connect(struct grpc_channel *channel,
                                           const struct grpc_address *address,
-                                          const struct grpc_tls_files *files, uint64_t until_ms);
+                                          const struct grpc_tls_files *files, uint64_t wait_ms);
 /* Speaks plain HTTP/2 on a connected, non-blocking socket, which the channel then owns. */
 MUST_CHECK enum varve_status grpc_attach(struct grpc_channel *channel,
                                          const struct grpc_address *address, int fd);

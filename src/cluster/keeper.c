@@ -150,9 +150,9 @@ static void return_if_due(struct keeper *keeper)
     if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
         return;
     keeper->returned_ms = now_ms;
-    uint64_t until_ms = now_ms + NODE_WAIT_MS_MIN;
-    if (grpc_connect(channel, &cluster->members[0], &cluster->tls_files, until_ms) == VARVE_OK &&
-        log_read_nodes(channel, until_ms, &keeper->nodes) == VARVE_OK)
+    if (grpc_connect(channel, &cluster->members[0], &cluster->tls_files, NODE_WAIT_MS_MIN) ==
+            VARVE_OK &&
+        log_read_nodes(channel, grpc_now_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->turn, &turn,
                                        turn - member + cluster->member_count);
     grpc_close(channel);
@@ -161,8 +161,8 @@ static void return_if_due(struct keeper *keeper)
 static enum varve_status run_round(struct keeper *keeper)
 {
     struct grpc_channel *channel = &keeper->link.channel;
+    enum varve_status status = link_connect(&keeper->link, NODE_CALL_MS);
     uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
-    enum varve_status status = link_connect(&keeper->link, until_ms);
     if (status == VARVE_OK)
         status = log_read_nodes(channel, until_ms, &keeper->nodes);
     if (status == VARVE_OK)

@@ -127,13 +127,13 @@ static const struct grpc_address *member_of(const struct link *link)
     return &link->cluster->members[link->turn % link->cluster->member_count];
 }
 
-enum varve_status link_connect(struct link *link, uint64_t until_ms)
+enum varve_status link_connect(struct link *link, uint64_t wait_ms)
 {
     uint64_t turn = atomic_load(&link->cluster->turn);
     if (link->channel.session != NULL && link->turn == turn)
         return VARVE_OK;
     link->turn = turn;
-    return grpc_connect(&link->channel, member_of(link), &link->cluster->tls_files, until_ms);
+    return grpc_connect(&link->channel, member_of(link), &link->cluster->tls_files, wait_ms);
 }
 
 void link_failed(struct link *link, enum varve_status status)
@@ -162,8 +162,8 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
     own.cluster = (char *)cluster->options.name;
     own.history = history;
     while (origin == NULL) {
+        enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
-        enum varve_status status = link_connect(link, until_ms);
         if (status == VARVE_OK)
             status = log_origin(&link->channel, history != 0 ? &own : NULL, until_ms, &origin,
                                 ret_revision);

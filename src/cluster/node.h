@@ -92,8 +92,8 @@ struct link {
     unsigned failures; /* in a row; the owner resets it */
 };
 void link_init(struct link *link, struct cluster *cluster);
-/* Connects, unless the link is connected to the member in use. */
-MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t until_ms);
+/* Connects, unless the link is connected to the member in use. Each step gets `wait_ms`. */
+MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
 /* Handles a failed call: closes the connection, and moves the node to the next member or ends it.
  * Pauses if the member has refused at once. */
 void link_failed(struct link *link, enum varve_status status);

@@ -77,8 +77,8 @@ static enum varve_status find_fence(struct proposer *proposer)
     struct cluster *cluster = proposer->cluster;
     const struct log_nodes *nodes = &proposer->nodes;
     for (enum varve_status status = VARVE_BUSY; status != VARVE_OK;) {
+        status = link_connect(&proposer->link, NODE_CALL_MS);
         uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
-        status = link_connect(&proposer->link, until_ms);
         if (status == VARVE_OK)
             status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
         if (status != VARVE_OK)
@@ -179,7 +179,7 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
     struct link *link = &proposer->link;
     while (!node_stops(cluster)) {
         uint64_t wait_ms = atomic_load(&cluster->wait_ms), began_ms = grpc_now_ms();
-        enum varve_status status = link_connect(link, began_ms + wait_ms);
+        enum varve_status status = link_connect(link, wait_ms);
         if (status == VARVE_OK)
             status = encode(proposer);
         const struct log_proposal proposal = {.node = cluster->options.node_name,
@@ -211,8 +211,7 @@ static bool take_entry(struct proposer *proposer)
     for (;;) {
         /* Requests count as sent once they are taken, so they stay queued until a member is
          * reached: if none is, their clients learn that nothing was written. */
-        enum varve_status status =
-            link_connect(&proposer->link, grpc_now_ms() + atomic_load(&cluster->wait_ms));
+        enum varve_status status = link_connect(&proposer->link, atomic_load(&cluster->wait_ms));
         if (status == VARVE_OK) {
             mutex_lock(&cluster->mu.lock);
             proposer->sent_ms = grpc_now_ms();

@@ -1,4 +1,7 @@
 /* What the client makes of a server that fails, lies or falls silent. */
+#include <netdb.h>
+#include <poll.h>
+
 #include "cluster/log.h"
 #include "script.h"
 #include "suite.h"
@@ -86,6 +89,52 @@ TEST(an_endless_response_is_cut)
     channel = (struct grpc_channel){send_more, &sent};
     ck_status(ask_head(NEVER), VARVE_IO);
     ck_assert_str_eq(channel.error, "a response is too large");
+}
+
+/* The name server of this program: it is slow, and every name has the two `hosts`. */
+#define CONNECT_MS 20
+static struct sockaddr_in hosts[2];
+
+int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints,
+                struct addrinfo **ret_found)
+{
+    static struct addrinfo found[2];
+    for (size_t i = 0; i < 2; i++)
+        found[i] = (struct addrinfo){.ai_family = AF_INET,
+                                     .ai_addr = (struct sockaddr *)&hosts[i],
+                                     .ai_addrlen = sizeof hosts[i],
+                                     .ai_next = i == 0 ? &found[1] : NULL};
+    poll(NULL, 0, 2 * CONNECT_MS);
+    *ret_found = found;
+    return 0;
+}
+
+void freeaddrinfo(struct addrinfo *found)
+{
+}
+
+static int listen_at(struct sockaddr_in *host, int backlog)
+{
+    socklen_t size = sizeof *host;
+    int fd = socket(AF_INET, SOCK_STREAM, 0);
+    *host = (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    must(bind(fd, (struct sockaddr *)host, size) == 0 && listen(fd, backlog) == 0);
+    must(getsockname(fd, (struct sockaddr *)host, &size) == 0);
+    return fd;
+}
+
+TEST(a_slow_name_server_and_a_silent_address_leave_time_for_the_next)
+{
+    static const struct grpc_address address = {.authority = "etcd:2379"};
+    int silent = listen_at(&hosts[0], 0), filler = socket(AF_INET, SOCK_STREAM, 0);
+    must(connect(filler, (struct sockaddr *)&hosts[0], sizeof hosts[0]) == 0);
+    server = listen_at(&hosts[1], SOMAXCONN);
+    enum varve_status status = VARVE_BUSY;
+    for (int i = 0; i < 50 && status == VARVE_BUSY; i++) /* a busy machine may need longer */
+        status = grpc_connect(&channel, &address, NULL, CONNECT_MS);
+    ck_status(status, VARVE_OK);
+    close(filler);
+    close(silent);
 }
 
 TEST(addresses)
