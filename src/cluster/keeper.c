@@ -150,8 +150,7 @@ static void return_if_due(struct keeper *keeper)
     if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
         return;
     keeper->returned_ms = now_ms;
-    if (grpc_connect(channel, &cluster->members[0], &cluster->tls_files, NODE_WAIT_MS_MIN) ==
-            VARVE_OK &&
+    if (link_connect_to(&keeper->link, 0, NODE_WAIT_MS_MIN) == VARVE_OK &&
         log_read_nodes(channel, grpc_now_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->turn, &turn,
                                        turn - member + cluster->member_count);

@@ -206,16 +206,15 @@ static enum varve_status put_origin(struct grpc_channel *channel, const Record__
     return status;
 }
 
-enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin *if_absent,
-                             uint64_t until_ms, Record__Origin **ret_origin, uint64_t *ret_revision)
+static enum varve_status read_origin(struct grpc_channel *channel, bool is_serializable,
+                                     uint64_t until_ms, Record__Origin **ret_origin,
+                                     uint64_t *ret_revision)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
     request.key = text(ORIGIN_KEY);
-    enum varve_status status =
-        if_absent != NULL ? put_origin(channel, if_absent, until_ms) : VARVE_OK;
-    if (status == VARVE_OK)
-        status = read_range(channel, &request, until_ms, &range);
+    request.serializable = is_serializable;
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs == 0)
         status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds no cluster");
     if (status == VARVE_OK) {
@@ -226,6 +225,30 @@ enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin 
             status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " ORIGIN_KEY);
     }
     grpc_message_free(range);
+    return status;
+}
+
+enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin *if_absent,
+                             uint64_t until_ms, Record__Origin **ret_origin, uint64_t *ret_revision)
+{
+    enum varve_status status =
+        if_absent != NULL ? put_origin(channel, if_absent, until_ms) : VARVE_OK;
+    return status == VARVE_OK ? read_origin(channel, false, until_ms, ret_origin, ret_revision)
+                              : status;
+}
+
+/* An origin never changes, so only its absence needs a quorum: the member may be behind. */
+enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
+                                   uint64_t until_ms)
+{
+    Record__Origin *origin = NULL;
+    uint64_t revision = 0;
+    enum varve_status status = read_origin(channel, true, until_ms, &origin, &revision);
+    if (status == VARVE_NOT_FOUND)
+        status = read_origin(channel, false, until_ms, &origin, &revision);
+    if (status == VARVE_OK && origin->history != history)
+        status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds another cluster");
+    grpc_message_free(origin);
     return status;
 }
 

@@ -23,6 +23,10 @@ MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
                                         const Record__Origin *if_absent, uint64_t until_ms,
                                         Record__Origin **ret_origin, uint64_t *ret_revision);
 
+/* VARVE_NOT_FOUND: the member has no origin, or one with another history. */
+MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
+                                              uint64_t until_ms);
+
 /* Proposing */
 
 struct log_proposal {

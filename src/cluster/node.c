@@ -127,13 +127,43 @@ static const struct grpc_address *member_of(const struct link *link)
     return &link->cluster->members[link->turn % link->cluster->member_count];
 }
 
+/* A stray member says nothing about the cluster, so it is passed over like one that is down. If
+ * most are strays, the log is gone; to a node that starts, the proposer then says why. */
+enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wait_ms)
+{
+    struct cluster *cluster = link->cluster;
+    struct grpc_channel *channel = &link->channel;
+    mutex_lock(&cluster->mu.lock);
+    uint64_t history = cluster->mu.history;
+    mutex_unlock(&cluster->mu.lock);
+    enum varve_status status =
+        grpc_connect(channel, &cluster->members[member], &cluster->tls_files, wait_ms);
+    if (status != VARVE_OK || history == 0)
+        return status;
+    status = log_check_origin(channel, history, grpc_now_ms() + wait_ms);
+    mutex_lock(&cluster->mu.lock);
+    if (status == VARVE_OK)
+        cluster->mu.strays = 0;
+    if (status == VARVE_NOT_FOUND) {
+        cluster->mu.strays |= 1u << member;
+        size_t strays = (size_t)__builtin_popcount(cluster->mu.strays);
+        status = 2 * strays <= cluster->member_count ? VARVE_IO
+                 : cluster->mu.origin_revision != 0  ? VARVE_CORRUPT
+                                                     : VARVE_OK;
+    }
+    mutex_unlock(&cluster->mu.lock);
+    if (status != VARVE_OK)
+        grpc_close(channel);
+    return status;
+}
+
 enum varve_status link_connect(struct link *link, uint64_t wait_ms)
 {
     uint64_t turn = atomic_load(&link->cluster->turn);
     if (link->channel.session != NULL && link->turn == turn)
         return VARVE_OK;
     link->turn = turn;
-    return grpc_connect(&link->channel, member_of(link), &link->cluster->tls_files, wait_ms);
+    return link_connect_to(link, turn % link->cluster->member_count, wait_ms);
 }
 
 void link_failed(struct link *link, enum varve_status status)

@@ -45,7 +45,9 @@ struct cluster {
         struct varve_error end;
         uint64_t warned_ms;
 
-        uint64_t history, origin_revision; /* 0 until the origin has been checked */
+        uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
+        uint64_t origin_revision; /* 0 until the origin has been checked */
+        unsigned strays; /* a bit for each member found without that history since one had it */
         /* This process's last entry that is known to be in the log; the last one that is applied.
          */
         struct {
@@ -92,8 +94,11 @@ struct link {
     unsigned failures; /* in a row; the owner resets it */
 };
 void link_init(struct link *link, struct cluster *cluster);
-/* Connects, unless the link is connected to the member in use. Each step gets `wait_ms`. */
+/* Connects, unless the link is connected to the member in use, and makes sure that the member holds
+ * this cluster. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
+/* The same for any member, with a new connection. */
+MUST_CHECK enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wait_ms);
 /* Handles a failed call: closes the connection, and moves the node to the next member or ends it.
  * Pauses if the member has refused at once. */
 void link_failed(struct link *link, enum varve_status status);

@@ -40,6 +40,9 @@ static enum varve_status check_origin(struct proposer *proposer)
         varve_replica_position(db, &position, NULL);
         varve_stats_read(db, &stats);
     }
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.history = position.version > 0 ? stats.history : 0;
+    mutex_unlock(&cluster->mu.lock);
     bool creates = cluster->options.creates && position.version == 0;
     uint64_t history = 0, revision = 0;
     enum varve_status status = VARVE_OK;

@@ -15,15 +15,15 @@ from resp import Resp
 
 
 class Etcd:
-    """A single member, which speaks TLS and wants a client certificate."""
+    """A single member, which speaks TLS and wants a client certificate, that of `like` if given."""
 
-    def __init__(self):
+    def __init__(self, like=None):
         program = shutil.which(os.environ.get("ETCD", "etcd"))
         if program is None:
             raise unittest.SkipTest("etcd is not installed")
         self.dir = tempfile.mkdtemp(prefix="varve-etcd-")
         self.url = "https://127.0.0.1:%d" % free_port()
-        certificate, key = make_certificate(self.dir)
+        certificate, key = self.pair = like.pair if like else make_certificate(self.dir)
         self.node_args = ["--etcd-endpoints", self.url, "--etcd-ca-file", certificate,
                           "--etcd-cert-file", certificate, "--etcd-key-file", key]
         self.tls = ssl.create_default_context(cafile=certificate)

@@ -253,6 +253,39 @@ class Trimmed(ClusterCase):
             node.stop()
 
 
+@unittest.skipIf(BUDGET == "small", "it waits for timeouts")
+class Stray(ClusterCase):
+    def test_one_stray_member_is_passed_over_and_most_end_the_node(self):
+        stray = Etcd(like=self.etcd)
+        self.addCleanup(stray.remove)
+        node = self.node("a").start()
+        self.put(node, "k")
+
+        def restart(*members):
+            node.stop()
+            node.args[node.args.index("--etcd-endpoints") + 1] = ",".join(m.url for m in members)
+            node.start()
+
+        restart(stray, self.etcd)
+        self.etcd.process.send_signal(signal.SIGSTOP)
+        moves = node.figures()["member_changes"]
+        node.until(lambda: node.figures()["member_changes"] > moves + 2)
+        other = Node(stray, "a")
+        self.addCleanup(other.remove)
+        other.start().stop()
+        moves = node.figures()["member_changes"]
+        node.until(lambda: node.figures()["member_changes"] > moves + 2)
+        self.etcd.process.send_signal(signal.SIGCONT)
+        node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
+
+        stray.process.send_signal(signal.SIGSTOP)
+        restart(self.etcd, stray, stray)
+        self.etcd.process.kill()
+        stray.process.send_signal(signal.SIGCONT)
+        self.assertEqual(node.wait_end(), 4)
+        self.assertIn("it holds another cluster", node.log())
+
+
 class Differs(ClusterCase):
     def test_a_node_ends_if_two_others_have_another_hash(self):
         node = self.node("a").start()
