@@ -320,7 +320,7 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_reset(curl); /* keeps the connection open */
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
-    if (host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
+    if (client->is_direct || host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);

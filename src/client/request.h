@@ -46,6 +46,7 @@ struct varve_client {
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry;
+    bool is_direct;          /* ignores http_proxy and the like, as always for loopback */
     struct buf target, body; /* path with query, and body of the request */
     struct buf response;     /* body of the response; results borrow from it */
     struct buf bytes;        /* decoded values; results borrow from it */

@@ -88,6 +88,7 @@ static enum varve_status checkpoint_ask(struct job *job)
     enum varve_status status = varve_client_open(&options, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
+    job->download.client->is_direct = true;
     const uint64_t began_us = env_mono_us(env_posix());
     const uint32_t wait_ms = (uint32_t)max_u64(fetch->wait_ms, WAIT_MS_MIN);
     status = download_list(&job->download, "POST", wait_ms, &job->list);

@@ -226,6 +226,7 @@ static enum varve_status get(struct scout *scout, unsigned node, const char *pat
         *client == NULL ? varve_client_open(&options, client, &scout->failure) : VARVE_OK;
     if (status != VARVE_OK)
         return status;
+    (*client)->is_direct = true;
     status = target_begin(*client, path);
     if (status == VARVE_OK)
         status = request_perform(*client, &request);

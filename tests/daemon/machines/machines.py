@@ -214,6 +214,7 @@ class Node(Daemon):
         self.site.expect_open()
         self.starts += 1
         self.env = {"VARVE_" + name.upper(): str(value) for name, value in self.settings.items()}
+        self.env["http_proxy"] = "http://127.0.0.1:1"  # not for the way to other nodes
         self.env |= self.switches.env() if os.environ.get("FAULTS") else {}
         return super().start(wait, streams)
 
