@@ -1817,7 +1817,8 @@ components:
       in: query
       description: |
         For `varve cluster move`, with the scope `admin`: the id of the move in the group's map. The
-        request covers only the moving slots, whether or not they are the group's.
+        request covers only the moving slots, whether or not they are the group's. A page of a range
+        may be short or empty, and still have a cursor.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
     raw:

@@ -5,6 +5,9 @@
  *
  * Whether more items follow a page or a limited stream is known only when the iterator is on the
  * first item that is left out. So the key of the last item is copied before the iterator moves on.
+ *
+ * A move of slots may want few keys of a large group, or none. So its pages end after one step, and
+ * their cursor may name a key that was passed over. Only an admin can ask for them.
  */
 #include "service/scan/scan.h"
 
@@ -48,10 +51,16 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
     return status;
 }
 
+static bool is_page_of_move(const struct scan *scan)
+{
+    return scan->page.out != NULL && scan->work->routing.move.data != NULL;
+}
+
 /* Completes a move that has returned `status`, and records whether the iterator has paused. */
 static enum varve_status note_pause(struct scan *scan, enum varve_status status)
 {
-    status = transaction_pass_foreign(scan->work, scan->iterator, scan->range.reverse, status);
+    if (!is_page_of_move(scan))
+        status = transaction_pass_foreign(scan->work, scan->iterator, scan->range.reverse, status);
     scan->paused = status == VARVE_BUSY;
     return status;
 }
@@ -302,6 +311,13 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         status = begin_step(scan, true);
     while (status == VARVE_OK && !has_more && !work_is_spent(scan->work)) {
         struct varve_slice key = varve_iterator_key(scan->iterator);
+        if (is_page_of_move(scan) &&
+            !slot_set_has(routing_cover(&scan->work->routing), slot_of_key(key))) {
+            scan->is_last_prefix = false;
+            status = buf_assign(&scan->last_key, key);
+            status = status == VARVE_OK ? move_on(scan) : status;
+            continue;
+        }
         struct varve_slice group = range_query_group(&scan->range, key);
         const uint64_t expires_at_ms = varve_iterator_expires_at_ms(scan->iterator);
         if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
@@ -316,9 +332,10 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         if (status == VARVE_OK)
             status = scan->is_last_prefix ? pass_group(scan) : move_on(scan);
     }
-    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more))
+    const bool is_unfinished = status == VARVE_BUSY || (status == VARVE_OK && !has_more);
+    if (is_unfinished && !(is_page_of_move(scan) && scan->last_key.size > 0))
         return VARVE_OK;
-    if (status == VARVE_OK || status == VARVE_END)
-        status = end_page(scan, has_more);
+    if (is_unfinished || status == VARVE_OK || status == VARVE_END)
+        status = end_page(scan, has_more || is_unfinished);
     return end(scan, status);
 }

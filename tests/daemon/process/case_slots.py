@@ -107,7 +107,7 @@ class Groups(unittest.TestCase):
             self.assertEqual(answer.json()["code"], code)
         return answer
 
-    def set_map(self, node, slots, phase=None, **move):
+    def set_map(self, node, slots, /, phase=None, **move):
         """Returns the revision. Tries again if a node has just ended the move."""
         body = {"groups": self.groups, "slots": slots}
         body |= {"move": MOVE | {"phase": phase} | move} if phase else {}
@@ -328,8 +328,20 @@ class Groups(unittest.TestCase):
                 {"op": "put", "key": "%s{%s}%d/%d" % (first, tag, part, i), "value": "x" * 3000}
                 for first in "az" for i in range(400)]}), 200)
         self.expect(batch(node, [("put", key) for key in STAYING], "?group=a"), 200)
+        self.assert_pages_of_a_move_end_early(node)
         self.set_map(node, GIVEN)
         self.assert_only(node, "a", STAYING)
+
+    def assert_pages_of_a_move_end_early(self, node):
+        """Otherwise one page could read a whole group, for longer than any client waits."""
+        self.set_map(node, HALVES, "copying", slots=[1000, 8191])
+        for order, keys in ("false", STAYING), ("true", STAYING[::-1]):
+            target, pages = "/kv/range?move=m1&reverse=" + order, []
+            while not pages or pages[-1]["truncated"]:
+                more = "&cursor=" + pages[-1]["next_cursor"] if pages else ""
+                pages.append(self.expect(call(node, "GET", target + more), 200).json())
+            self.assertGreater(len(pages), 1)
+            self.assertEqual([item["key"] for page in pages for item in page["items"]], keys)
 
     def test_a_write_is_checked_against_the_map_of_its_commit(self):
         """The map changes under the writers, and no write lands after their slot has gone."""
