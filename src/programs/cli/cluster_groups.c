@@ -274,8 +274,9 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
         return status;
     group->is_pinned = true;
     status = cluster_read_maps(client, listed.name);
-    if (status == VARVE_OK && !group->is_read)
-        status = inspect(client, group, &has_keys);
+    /* The survey may have read it at the client's URL, and `urls` may be those of a namesake. */
+    if (status == VARVE_OK)
+        status = group->is_read ? group_read(client, group) : inspect(client, group, &has_keys);
     if (status == VARVE_OK && has_keys)
         return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
                             listed.name);

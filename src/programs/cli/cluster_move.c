@@ -463,6 +463,18 @@ static enum varve_status give(struct mover *mover)
     return status == VARVE_OK ? hand_over(mover, above) : status;
 }
 
+/* A's keys may be the last copy, if B has lost the move by a restore. */
+static enum varve_status check_taken(struct mover *mover)
+{
+    struct varve_client *client = mover->client;
+    if (has_slots(mover, mover->to) || groups_survey(client, false) == VARVE_OK)
+        return VARVE_OK;
+    const struct varve_client_failure cause = client->failure;
+    return request_fail(client, cause.status,
+                        "group %s does not have the slots, so group %s keeps their keys (%s)",
+                        mover->to->listed.name, mover->from->listed.name, cause.text);
+}
+
 /* Steps 6 and 7. B may have passed the slots on by now, so only the id tells. */
 static enum varve_status finish(struct mover *mover)
 {
@@ -477,6 +489,8 @@ static enum varve_status finish(struct mover *mover)
                                 mover->to->listed.name, mover->from->listed.name);
         sleep_us(POLL_US);
     }
+    if (status == VARVE_OK)
+        status = check_taken(mover);
     if (status == VARVE_OK)
         status = delete_keys(mover, mover->from);
     return status == VARVE_OK ? set_phase(mover, mover->from, SLOT_NO_MOVE, 0) : status;

@@ -7,8 +7,8 @@ import shutil
 import subprocess
 import unittest
 
-from groups import (SLOTS, export, settled_claims, slot_of, start_groups, start_varve, urls_of,
-                    varve)
+from groups import (SLOTS, export, read_map, settled_claims, slot_of, start_groups, start_varve,
+                    urls_of, varve)
 from harness import b64
 from machines import Site, call
 
@@ -48,7 +48,8 @@ class Life(unittest.TestCase):
 
     def test_life(self):
         for stage in (self.shard, self.follow_the_map, self.refuse_what_spans_groups, self.grow,
-                      self.shrink, self.restore, self.delete_ranges):
+                      self.shrink, self.refuse_a_namesake, self.restore, self.keep_the_last_copy,
+                      self.delete_ranges):
             stage()
 
     def shard(self):
@@ -146,6 +147,36 @@ class Life(unittest.TestCase):
         self.assertIn("group c", self.cluster("status", code=4))
         self.cluster("remove", "c")
         self.assertNotIn("group c", self.cluster("status"))
+
+    def refuse_a_namesake(self):
+        """An empty cluster that is called like a group must not get that group's requests."""
+        machine, before = self.c.machines[0], read_map(self.a)
+        machine.member.kill()
+        for folder in (machine.node.data_dir, machine.member.data_dir):
+            shutil.rmtree(folder)
+        machine.node.settings |= {"cluster": "b", "cluster_create": "true"}
+        start_groups([self.c])
+        for url in (self.url, urls_of(self.b)):
+            varve(url, "cluster", "add", urls_of(self.c), code=4)
+        self.assertEqual(read_map(self.a), before)
+
+    def keep_the_last_copy(self):
+        """The source has given slots to a group that knows nothing of it, as after a restore."""
+        node, before = self.a.nodes[0], read_map(self.a)
+        first, last, _ = run = next(run for run in before["slots"] if run[2] == "a")
+
+        def set_map(slot_map):
+            tag = node.request("GET", "/cluster/slots").header("ETag")
+            answer = node.request("PUT", "/admin/cluster/slots", slot_map, [("If-Match", tag)])
+            self.assertEqual(answer.status, 200, answer)
+
+        set_map(before | {
+            "slots": [[first, last, "b"] if other is run else other for other in before["slots"]],
+            "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}})
+        self.assertIn("keeps their keys",
+                      self.cluster("move", "%d-%d" % (first, last), "--to=b", code=4))
+        set_map(before)
+        self.assertEqual(contents(export(self.url)), contents(self.items))
 
     def restore(self):
         machine = self.b.machines[0]
