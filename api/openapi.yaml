@@ -1030,7 +1030,7 @@ paths:
         '200':
           description: |
             They are. With `damaged` reads of some keys fail, as 500 `corruption`, and all else is
-            served: restore a backup when you can.
+            served: `reason` names the cure.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:

@@ -39,7 +39,8 @@ groups:
           description: |
             The log names file and offset. All else is served. If the disk had failed for a while, POST
             /admin/compact takes back what can be read again; else restore a backup, or see
-            what varve discard-damaged would lose.
+            what varve discard-damaged would lose. A node of a cluster fetches a peer's store instead
+            (CLUSTER.md).
       - alert: VarveDiskFillsUp
         expr: varve_disk_free_bytes / varve_disk_size_bytes < 0.1
         for: 5m

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/random.h>
 #include <unistd.h>
 
@@ -178,7 +179,15 @@ static enum varve_status open_store(struct cluster *cluster, const struct varve_
     struct varve_options options = *given;
     options.replica = true;
     options.create_if_missing = creates;
-    return varve_open(cluster->options.data_dir, &options, ret_db, ret_error);
+    enum varve_status status = varve_open(cluster->options.data_dir, &options, ret_db, ret_error);
+    if (status != VARVE_CORRUPT)
+        return status;
+    /* What follows a semicolon is the engine's advice, and a repaired store cannot rejoin. */
+    static const char advice[] = "; " CLUSTER_DAMAGE_ADVICE;
+    char *text = ret_error->text;
+    memcpy(text + min_u64(strcspn(text, ";"), sizeof ret_error->text - sizeof advice), advice,
+           sizeof advice);
+    return status;
 }
 
 /* Decides what becomes of a directory without a replica: `*db` is its plain store, or NULL. Leaves

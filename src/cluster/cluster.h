@@ -10,6 +10,10 @@
 #include "base/status.h"
 #include "os/log.h"
 
+/* The cure for a node whose store is damaged. */
+#define CLUSTER_DAMAGE_ADVICE                                                                      \
+    "if another node is ready, start this one with an empty directory: it fetches a peer's store"
+
 #define CLUSTER_NAME_BYTES 33u /* with the NUL */
 #define CLUSTER_URL_BYTES 256u
 #define CLUSTER_NODES_MAX 64u

@@ -210,6 +210,9 @@ export async function showStatus(main, view, signal) {
     if (health.status === "ok" && missing.length) {
       state = ["warn", `Ready, without node ${missing.join(", ")}`, state[2]];
     }
+    if (health.status === "damaged" && cluster) {
+      state = [state[0], state[1], "See “Replace a machine” in CLUSTER.md."];
+    }
     // The map needs a quorum, so the screen hardly waits for it. Without shards it is a 404.
     if (cluster.state === "ready") {
       await Promise.any([rest(300), json(get("cluster/slots")).then((got) => map = got, () => {})]);

@@ -389,9 +389,9 @@ static void table_tell(void *context, const struct table *table)
     char path[FILENAME_BYTES_MAX];
     if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) == VARVE_OK)
         log_write(&core->log, VARVE_LOG_ERROR,
-                  "%s is marked as damaged: reads of some of its keys fail; restore a backup, "
-                  "or discard the damage",
-                  path);
+                  "%s is marked as damaged: reads of some of its keys fail; %s", path,
+                  core_is_replica(core) ? "replace this replica with a copy of another"
+                                        : "restore a backup, or discard the damage");
 }
 
 void compaction_damage_tell(struct version_set *versions)

@@ -37,7 +37,7 @@ static void health_set(struct health *health, enum health_state state, const cha
     snprintf(health->reason, sizeof health->reason, "%s", reason);
 }
 
-static void store_read(const struct varve_stats *stats, struct health *health)
+static void store_read(const struct varve_stats *stats, bool is_node, struct health *health)
 {
     if (stats->state == VARVE_STATE_READ_ONLY) {
         health_set(health, HEALTH_READ_ONLY, stats->state_reason);
@@ -58,9 +58,10 @@ static void store_read(const struct varve_stats *stats, struct health *health)
         snprintf(health->reason, sizeof health->reason,
                  "damaged tables: %" PRIu64
                  "; reads of some keys fail, everything else works, and the "
-                 "log names the files; restore a backup, or see what varve discard-damaged "
-                 "would lose",
-                 stats->tables_damaged);
+                 "log names the files; %s",
+                 stats->tables_damaged,
+                 is_node ? CLUSTER_DAMAGE_ADVICE
+                         : "restore a backup, or see what varve discard-damaged would lose");
     }
 }
 
@@ -108,7 +109,7 @@ void health_read(struct service *service, const struct varve_stats *stats,
         break;
     case SERVICE_READY:
         if (!node_read(service, ret_health))
-            store_read(stats, ret_health);
+            store_read(stats, service->cluster != NULL, ret_health);
         reads_read(service, ret_health);
         break;
     }

@@ -298,6 +298,28 @@ class Differs(ClusterCase):
         self.assertIn("differs from those of 2 other nodes", node.log())
 
 
+class Damaged(ClusterCase):
+    def test_a_node_advises_neither_repair_nor_restore(self):
+        node = self.node("a").start()
+        self.put(node, "k")
+        self.assertEqual(node.request("POST", "/admin/flush?wait=true").status, 200)
+        table, = glob.glob(node.data_dir + "/*.sst")
+        with open(table, "r+b") as file:
+            file.write(b"\xff")
+        self.assertEqual(node.request("POST", "/admin/compact?wait=true").status, 500)
+        node.until(lambda: "empty directory" in node.request("GET", "/health").json().get(
+            "reason", ""))
+        node.stop()
+        node.start(wait=False).log_lines("replace this replica")
+        node.stop()
+        for manifest in glob.glob(node.data_dir + "/manifest-*"):
+            os.remove(manifest)
+        node.start(wait=False)
+        self.assertEqual(node.wait_end(), 4)
+        self.assertIn("empty directory", node.log().splitlines()[-1])
+        self.assertNotRegex(node.log(), "repair|restore a|salvage")
+
+
 @unittest.skipIf(BUDGET == "small", "it needs 288 MiB of values")
 class Limits(ClusterCase):
     def test_the_checks_of_a_write_are_limited(self):
