@@ -3004,7 +3004,9 @@ components:
                 type: /errors/no-backup-dir
                 title: No folder for backups is configured
                 status: 409
-                detail: no folder for backups is configured (backup_dir)
+                detail: >-
+                  no folder for backups is configured: create one, and start varved with backup_dir
+                  set to it
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_backup_dir
     NoConsole:

@@ -27,7 +27,8 @@ static enum varve_status require_folder(struct exchange *exchange)
     return exchange->loop->service->config->backup_dir[0] != '\0'
                ? VARVE_OK
                : problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
-                             "no folder for backups is configured (backup_dir)");
+                             "no folder for backups is configured: create one, and start varved "
+                             "with backup_dir set to it");
 }
 
 /* POST /admin/backup */
