@@ -129,6 +129,9 @@ class Backups(unittest.TestCase):
         self.backup("get", "first", self.copy, code=7, url=url)
         self.assertFalse(self.copy.exists())
 
+    def test_a_missing_parent_is_named(self):
+        self.assertIn("parent", self.backup("get", "first", self.copy / "below", code=1))
+
     def test_other_files_are_never_touched(self):
         self.daemon.request("PUT", "/raw/later", b"")
         self.backup("second")

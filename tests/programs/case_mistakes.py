@@ -238,6 +238,11 @@ class Transfer(Case):
         for cut in (5, second.index(b"\n") + 1):
             self.assertEqual(self.call(*at, "import", given=first + second[:cut]).returncode, 7)
 
+    def test_the_example_in_the_help_is_an_export(self):
+        lines = re.findall(rb"(?m)^  ({.*\n)", self.well("varve", "help", "import"))
+        done = self.call("varve", "--url", "./data", "import", given=b"".join(lines))
+        self.assertEqual((done.returncode, done.stderr), (0, b"1 key written\n"))
+
     def test_other_formats_are_named(self):
         for text, word in ((b"\x1f\x8b\x08", b"gzip"), ("{}\n".encode("utf-16"), b"iconv"),
                            (b'{\n "key": "a"\n}\n', b"jq -c ."), (b"[\n\t{\n", b"Consul"),

@@ -326,8 +326,9 @@ static enum varve_status fail_dir(const struct copy *copy, enum varve_status sta
                      copy->download.client, status, "%s: %s", copy->download.dir,
                      status == VARVE_EXISTS
                          ? "it has other files than those of this backup; name a new directory"
-                     : status == VARVE_LOCKED ? "another download is writing to it"
-                                              : status_reason(status));
+                     : status == VARVE_NOT_FOUND ? "its parent directory does not exist"
+                     : status == VARVE_LOCKED    ? "another download is writing to it"
+                                                 : status_reason(status));
 }
 
 /* The directory is synced first, so that no crash keeps this file and loses those before it. */

@@ -242,6 +242,12 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
+static void print_subcommands(void)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
+        printf("  varve cluster %s%s\n", subcommands[i].name, subcommands[i].usage);
+}
+
 const struct command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
@@ -250,4 +256,5 @@ const struct command command_cluster = {
     .operands_max = OPERANDS_MANY,
     .needs = NEEDS_SERVER,
     .run = run_cluster,
+    .print_details = print_subcommands,
 };

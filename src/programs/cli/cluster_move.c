@@ -522,7 +522,8 @@ static enum varve_status check_start(struct mover *mover)
     }
     if (!has_slots(mover, mover->from))
         return request_fail(mover->client, VARVE_INVALID,
-                            "slots %u-%u do not have one owner; see varve cluster status",
+                            "slots %u-%u do not have one owner; move the part of each group "
+                            "by itself (see varve cluster status)",
                             mover->first, mover->last);
     return VARVE_OK;
 }
@@ -630,8 +631,9 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
     enum varve_status status = surveyed == VARVE_OK ? cluster_read_maps(client, "") : surveyed;
     if (status == VARVE_OK && !GIVEN(cli, abort) && !has_slots(&mover, mover.to))
         return request_fail(client, VARVE_INVALID,
-                            "slots %u-%u do not have one owner; see varve cluster status", first,
-                            last);
+                            "slots %u-%u do not have one owner; move the part of each group "
+                            "by itself (see varve cluster status)",
+                            first, last);
     if (status == VARVE_OK)
         (void)cli_fail(CLI_OK, GIVEN(cli, abort) ? "there is no such move" : "nothing to move");
     return status;
@@ -720,11 +722,13 @@ enum varve_status cluster_rebalance(struct cli *cli)
         return status;
     struct groups *groups = client->groups;
     memcpy(owners, groups->owners, SLOT_COUNT);
+    bool has_moved = false;
     for (unsigned from = 0, to = 0; status == VARVE_OK;) {
         while (from < groups->count && surplus[from] <= 0)
             from++;
         if (from == groups->count)
             break;
+        has_moved = true;
         while (surplus[to] >= 0)
             to++;
         struct mover mover = {client, &groups->at[from], &groups->at[to]};
@@ -737,5 +741,7 @@ enum varve_status cluster_rebalance(struct cli *cli)
         surplus[to] += (int)count;
         status = run(cli, mover, false);
     }
+    if (!has_moved)
+        (void)cli_fail(CLI_OK, "nothing to move: each group has its share");
     return status;
 }

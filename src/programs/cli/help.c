@@ -4,6 +4,8 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 
+#define SUMMARY_COLUMN 36
+
 static void print_options(uint64_t options)
 {
     char line[FLAG_TEXT_BYTES];
@@ -17,6 +19,10 @@ static void print_command(const struct command *command)
 {
     printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
            command->operands, command->summary);
+    if (command->print_details != NULL) {
+        printf("\n");
+        command->print_details();
+    }
     if (command->options != 0)
         printf("\n");
     print_options(command->options);
@@ -32,8 +38,10 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
         return CLI_OK;
     }
     printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
-    for (size_t i = 0; commands[i] != NULL; i++)
-        printf("  %-11s%-22s %s\n", commands[i]->name, commands[i]->operands, commands[i]->summary);
+    for (size_t i = 0; commands[i] != NULL; i++) {
+        const int width = printf("  %-10s %s", commands[i]->name, commands[i]->operands);
+        printf("%*s%s\n", SUMMARY_COLUMN - width, "", commands[i]->summary);
+    }
     printf("\n");
     print_options(WITH_GLOBAL | WITH(version));
     printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"

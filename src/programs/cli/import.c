@@ -149,8 +149,9 @@ static const char *other_format(struct varve_slice line)
         {"\xfe\xff", "this is UTF-16: use iconv -f utf-16 -t utf-8 FILE | varve import"},
         {"{\n", "an item must be on one line: use jq -c . FILE | varve import"},
         {"{\r\n", "an item must be on one line: use jq -c . FILE | varve import"},
-        {"[", "this is a JSON array; for an export of Consul, use "
-              "jq -c '(.[] | {key, value}), {count: length}' FILE | varve import"},
+        {"[",
+         "this is a JSON array; varve help import shows the format. For an export of Consul, use "
+         "jq -c '(.[] | {key, value}), {count: length}' FILE | varve import"},
     };
     for (size_t i = 0; i < ARRAY_COUNT(beginnings); i++)
         if (slice_begins(line, varve_slice_str(beginnings[i][0])))
@@ -342,8 +343,11 @@ static enum cli_exit report(const struct import *import, enum cli_exit result)
                           result == CLI_OK ? "true" : "false", is_dry ? "true" : "false");
         return status == VARVE_OK || result != CLI_OK ? result : CLI_OTHER;
     }
-    fprintf(stderr, "%" PRIu64 " keys %s, %" PRIu64 " existing ones kept", bulk->written,
-            is_dry ? "would be written" : "written", bulk->kept);
+    fprintf(stderr, "%" PRIu64 " key%s %s", bulk->written, bulk->written == 1 ? "" : "s",
+            is_dry ? "would be written" : "written");
+    if (GIVEN(import->cli, if_absent))
+        fprintf(stderr, ", %" PRIu64 " existing one%s kept", bulk->kept,
+                bulk->kept == 1 ? "" : "s");
     if (import->expired > 0)
         fprintf(stderr, ", %" PRIu64 " expired ones left out", import->expired);
     fputc('\n', stderr);
@@ -400,6 +404,15 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     return result;
 }
 
+static void print_format(void)
+{
+    printf(
+        "An export has a line for each key, and then their number. Without \"encoding\", a value\n"
+        "is read as base64.\n"
+        "  {\"key\":\"user/1\",\"value\":\"Ada\",\"encoding\":\"utf8\"}\n"
+        "  {\"count\":1}\n");
+}
+
 const struct command command_import = {
     .name = "import",
     .operands = "[FILE | DIRECTORY]",
@@ -409,4 +422,5 @@ const struct command command_import = {
     .operands_max = 1,
     .needs = NEEDS_WRITER,
     .run = run_import,
+    .print_details = print_format,
 };

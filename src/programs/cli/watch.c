@@ -124,9 +124,11 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
     };
     enum varve_status status = cli->store->ops->follow(cli->store, &follow, take_change, &watch);
     drop_input(&watch);
+    if (status != VARVE_OK &&
+        strcmp(cli->store->ops->failure(cli->store)->code, "needs_group") == 0)
+        return cli_fail(CLI_REFUSED, "each group has changes of its own; choose one with --group, "
+                                     "or give a prefix with a whole tag, such as {user1}/");
     result = watch.result != CLI_OK ? watch.result : cli_fail_store(cli, status, NULL);
-    if (strcmp(cli->store->ops->failure(cli->store)->code, "needs_group") == 0)
-        (void)cli_fail(result, "each group has changes of its own; choose one with --group");
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
         (void)cli_fail(result, "changes were missed; --initial begins anew with the present keys");
     return result;
