@@ -17,10 +17,12 @@ fail() {
     exit 1
 }
 
+usage="usage: cluster.sh [--groups N], with N from 1 to 9"
 case "$*" in
+-h | --help) echo "$usage" && exit ;;
 "") groups=1 ;;
 "--groups "[1-9] | --groups=[1-9]) groups=$(echo "$*" | tr -cd 1-9) ;;
-*) fail "usage: cluster.sh [--groups N], with N from 1 to 9" ;;
+*) fail "$usage" ;;
 esac
 count=$((3 * groups))
 if [ -n "${VARVED:-}" ]; then
@@ -114,8 +116,10 @@ start_etcd() {
 start_node() {
     describe "$1"
     etcd=http://127.0.0.1
+    mkdir -p "$node-backups"
     cat >"$node.conf" <<END
 data_dir = $PWD/$node
+backup_dir = $PWD/$node-backups
 listen = 127.0.0.1:$((7070 + $1))
 cluster = $group
 node_name = $node
@@ -188,13 +192,14 @@ END
 [ "$groups" -gt 1 ] || cat <<END
 The cluster is ready; Ctrl-C ends it. The console shows its nodes: http://127.0.0.1:7073/ui
 In another terminal, write on one node and read on another:
-  curl -X PUT http://127.0.0.1:7071/kv/hello -d '{"value":"world","encoding":"utf8"}'
-  curl 'http://127.0.0.1:7072/kv/hello?raw'
+  curl -X PUT http://127.0.0.1:7071/raw/hello -d world
+  curl http://127.0.0.1:7072/raw/hello
 Kill a node and its etcd, as if their machine were lost. The others go on:
   kill -9 $(cat a.pid) $(cat etcd1.pid)
-  curl -X PUT http://127.0.0.1:7072/kv/hello -d '{"value":"again","encoding":"utf8"}'
-  curl 'http://127.0.0.1:7073/kv/hello?raw'
-  curl http://127.0.0.1:7073/cluster
+  curl -X PUT http://127.0.0.1:7072/raw/hello -d again
+  curl http://127.0.0.1:7073/raw/hello
+After 10 seconds they call it silent:
+  '$varve' --url http://127.0.0.1:7073 cluster status
 Start the node again, and it catches up:
   '$varved' --config '$PWD/a.conf'
 END

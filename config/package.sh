@@ -15,8 +15,8 @@ version=$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/varve"
-tar -C "$top" -c --exclude='./build*' --exclude=./data --exclude=./packages --exclude=./.git . |
-    tar -C "$work/varve" -x
+tar -C "$top" -c --exclude='./build*' --exclude=./data --exclude=./backups \
+    --exclude='./cluster-data*' --exclude=./packages --exclude=./.git . | tar -C "$work/varve" -x
 cd "$work/varve"
 mv config/debian debian
 # shellcheck disable=SC2086 # a list of names

@@ -1,7 +1,8 @@
 #!/bin/sh
 # Tries varve out: installs what is missing on Debian 12 and 13, makes a release build in ./build
 # and runs varved in the foreground on 127.0.0.1:7070 with its data in ./data. Ctrl-C ends it
-# cleanly. Arguments are passed on to varved; `--data-dir DIR` puts the data elsewhere.
+# cleanly. Arguments are passed on to varved; `--data-dir DIR` puts the data elsewhere. Without
+# arguments, `varve backup` writes to ./backups.
 #
 # BUILD_DIR names another folder for build and data, for sources that cannot be written to. CC names
 # another compiler.
@@ -25,11 +26,15 @@ ninja -C build
 # The address is varved's own default.
 VARVE_DATA_DIR=${VARVE_DATA_DIR:-data}
 export VARVE_DATA_DIR
+if [ $# -eq 0 ] && [ -z "${VARVE_BACKUP_DIR:-}${VARVE_CONFIG:-}" ]; then
+    mkdir -p backups
+    export VARVE_BACKUP_DIR=backups
+fi
 address=$(build/src/programs/varved "$@" --print-config 2>/dev/null | sed -n 's/^listen = //p')
 if [ -n "$address" ]; then
     echo "To try it, in another terminal:"
-    echo "  curl -X PUT http://$address/kv/hello -d '{\"value\":\"world\",\"encoding\":\"utf8\"}'"
-    echo "  curl 'http://$address/kv/hello?raw'"
+    echo "  curl -X PUT http://$address/raw/hello -d world"
+    echo "  curl http://$address/raw/hello"
     echo "The console, in a browser: http://$address/ui"
 fi
 exec build/src/programs/varved "$@"
