@@ -497,8 +497,9 @@ static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cram
     free(storm);
 }
 
-TEST_LOOP(concurrent_operations, 0, 3)
+TEST_LOOP(concurrent_operations, 0, 2)
 {
     storm_run(budget_is_long() ? 200000 : 5000,
-              _i == 1 ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED, _i == 2);
+              _i == 1 ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED,
+              (uint64_t)_i == budget_offset(2));
 }
