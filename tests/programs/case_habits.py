@@ -142,7 +142,7 @@ class Others(Case):
         self.assertEqual(self.on_terminal("top", typed=b"q")[1:], (0, modes))
 
     def test_tool(self):
-        self.varve("shell", given=b"put k v\nflush\nbackup ./backup\n")
+        self.varve("shell", given=b"put k v\nflush\nput k w\nbackup ./backup\n")
         for args in (["help", "restore"], ["restore", "-h"], ["restore", "backup", "--help"]):
             self.assertIn(b"usage: varve-tool restore", self.well("varve-tool", *args))
         self.assertEqual(self.well("varve-tool", "help"), self.well("varve-tool", "--help"))
