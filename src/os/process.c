@@ -16,7 +16,7 @@
 unsigned process_forks;
 
 static pthread_mutex_t list_lock = PTHREAD_MUTEX_INITIALIZER;
-/* Guarded by list_lock. */
+/* Guarded by list_lock, as are the links of their members, which a neighbor changes. */
 static struct process_fd *list;
 static struct process_fd_cache *fd_caches;
 
@@ -77,14 +77,14 @@ void process_fd_init(struct process_fd *own, int fd)
 
 void process_fd_close(struct process_fd *own)
 {
-    if (own->link == NULL)
-        return;
     pthread_mutex_lock(&list_lock);
-    *own->link = own->next;
+    const bool is_listed = own->link != NULL;
+    if (is_listed)
+        *own->link = own->next;
     if (own->next != NULL)
         own->next->link = own->link;
     pthread_mutex_unlock(&list_lock);
-    if (own->fd >= 0)
+    if (is_listed && own->fd >= 0)
         close(own->fd);
     *own = (struct process_fd){0};
 }
@@ -103,12 +103,12 @@ void process_fd_cache_add(struct process_fd_cache *cache)
 
 void process_fd_cache_remove(struct process_fd_cache *cache)
 {
-    if (cache->link == NULL)
-        return;
     pthread_mutex_lock(&list_lock);
-    *cache->link = cache->next;
+    if (cache->link != NULL)
+        *cache->link = cache->next;
     if (cache->next != NULL)
         cache->next->link = cache->link;
+    cache->next = NULL;
     cache->link = NULL;
     pthread_mutex_unlock(&list_lock);
 }

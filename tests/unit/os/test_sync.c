@@ -2,8 +2,10 @@
  * readers. */
 #include <errno.h>
 #include <sched.h>
+#include <stdatomic.h>
 
 #include "os/env.h"
+#include "os/process.h"
 #include "os/sync.h"
 #include "suite.h"
 
@@ -137,4 +139,39 @@ TEST(waiting_writer_has_priority_over_new_readers)
     ck_assert_int_eq(pthread_rwlock_tryrdlock(&lock.lock), EBUSY);
     rwlock_write_unlock(&lock);
     rwlock_deinit(&lock);
+}
+
+struct neighbors {
+    struct process_fd fd;
+    struct process_fd_cache cache;
+    atomic_bool are_listed;
+};
+
+static void *list_neighbors(void *context)
+{
+    struct neighbors *neighbors = context;
+    process_fd_init(&neighbors->fd, -1);
+    process_fd_cache_add(&neighbors->cache);
+    atomic_store_explicit(&neighbors->are_listed, true, memory_order_relaxed);
+    return NULL;
+}
+
+/* Adding to a list changes the previous head. Only the lists' lock orders that before the head's
+ * removal here, so ThreadSanitizer reports a removal that reads its link without the lock. */
+TEST_LOOP(lists_of_the_process_are_read_under_their_lock, 0, 2)
+{
+    struct neighbors own = {0}, other = {0};
+    pthread_t thread;
+    list_neighbors(&own);
+    ck_assert_int_eq(pthread_create(&thread, NULL, list_neighbors, &other), 0);
+    while (!atomic_load_explicit(&other.are_listed, memory_order_relaxed))
+        sched_yield();
+    if (_i == 0)
+        process_fd_close(&own.fd);
+    process_fd_cache_remove(&own.cache);
+    process_fd_close(&own.fd);
+    ck_assert_int_eq(pthread_join(thread, NULL), 0);
+    ck_assert(other.fd.next == NULL && other.cache.next == NULL);
+    process_fd_close(&other.fd);
+    process_fd_cache_remove(&other.cache);
 }
