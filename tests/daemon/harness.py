@@ -190,8 +190,13 @@ class Daemon:
                           "no line with %r in the log" % mark)
 
     def remove(self):
+        """A sanitizer's report would be lost with the log, so it is raised."""
         self.kill()
+        log = self.log() if os.path.isfile(self.log_path) else ""
         shutil.rmtree(self.dir, ignore_errors=True)
+        for report in SANITIZER_REPORTS:
+            if report in log:
+                raise AssertionError(log[log.index(report):][:LOG_TAIL_BYTES])
 
     def connect(self):
         return Connection(self.port, self.tls, self.host)
