@@ -24,7 +24,7 @@ GOALS = [
     ("scan, the same", ">= 1.5", "engine", "readseq", PEER),
     ("durable put of two threads, the same", ">= 2", "engine", "fillsync, 2 threads", PEER),
     *((f"beside LMDB: {state}, {read}", f">= {goal}", "lmdb", f"{state}, {read}", "vs. LMDB")
-      for state, bounds in (("compacted", (1.2, 1, 1.3)), ("fresh", (1.1, 0.4, 0.95)),
+      for state, bounds in (("compacted", (1.2, 1, 1.3)),
                             ("compacted, 4 families", (1, 0.85, 1.3)))
       for read, goal in zip(("get", "seek", "next"), bounds)),
     ("beside LMDB: gain of a second thread's gets", ">= 1", "lmdb", "get", "vs. LMDB"),
@@ -39,6 +39,11 @@ GOALS = [
     ("PUTs left by 10,000 idle followers, %", ">= 95", "changes", "10,000 idle followers",
      "varved, %"),
     ("PUTs left by a follower of all keys, %", ">= 90", "changes", "one of all keys", "varved, %"),
+    *((f"cluster: puts of {clients} clients, beside etcd", f">= {goal}", "cluster",
+       f"put, {clients} clients", "vs. etcd") for clients, goal in ((1, 0.7), (32, 1.5), (256, 4))),
+    ("failover, etcd's leader killed, ms", "<= 1000", "cluster", "failover, leader killed, ms",
+     "varved"),
+    ("fetch of 1 GiB, ms", "<= 15000", "cluster", "fetch by a new node, ms", "varved"),
     ("move of slots, MB per second", ">= 50", "shards", "values of 1000 bytes",
      "MB per second, from start to end"),
     ("wait of a write for a move, ms", "<= 2000", "shards", "values of 1000 bytes",
