@@ -2,11 +2,12 @@
 # Read by quickstart.sh, cluster.sh and tests/run.sh: the packages of Debian 12 and 13 that varve
 # needs, and how to get those that are missing.
 
+# libcurl only recommends ca-certificates, but without them it refuses every https:// URL.
 # shellcheck disable=SC2034 # for those who read this file
 build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-dev libgnutls28-dev
     libjansson-dev libnghttp2-dev libprotobuf-c-dev protobuf-c-compiler
     libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
-    libzstd-dev libcurl4-openssl-dev libedit-dev scdoc
+    libzstd-dev libcurl4-openssl-dev ca-certificates libedit-dev scdoc
     python3-yaml"
 
 # Says which of the packages named are not installed.

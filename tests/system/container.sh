@@ -58,6 +58,7 @@ stop_container() {
 
 files=$(builder mount served)
 [ -z "$(find "$files" -name '*sh')" ] || fail "the image has a shell"
+[ -s "$files/etc/ssl/certs/ca-certificates.crt" ] || fail "the image trusts no CA"
 cp -a "$files/data" "$volume" # as an engine fills a new volume
 health=$(setting 'Healthcheck.Test[1:]')
 
