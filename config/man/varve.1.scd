@@ -22,8 +22,8 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, or a directory,
 	which must not be open elsewhere. The default is http://127.0.0.1:7070. A directory is named by a
-	path with a slash, such as *./data*, unless it holds a store. Only *put*, *batch*, *import* and
-	*bench* create one.
+	path with a slash, such as *./data*, unless it holds a store. Only *put*, *incr*, *batch* and
+	*import* create one.
 
 	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
 	next one if there is no connection, or if a node is starting, stopping or cut off. It never
@@ -177,9 +177,6 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
 	their place. The folder _lost/_ in the store's directory gets the damaged files and lists of the
 	deleted keys. Without *--accept-data-loss* it only prints what would be lost.
-
-*bench* [*--num* _N_] [*--clients* _N_] [*--value-size* _BYTES_] [*--no-sync*]
-	Measure puts and gets from here, with keys that are removed again.
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in

@@ -103,7 +103,9 @@ class Others(Case):
         self.assertIn("VARVE_CLIENT_TOKEN", self.said(4, "count"))
         piped = "--token-file", "/dev/stdin"
         self.varve(*piped, "put", "k", given=(token + "\nvalue").encode())
-        self.varve(*piped, "bench", "--num=4", "--clients=2", given=token.encode())
+        # Several connections share the token, although a pipe can be read only once.
+        self.well("varve-tool", "stress", "--operations=4", "--threads=2", self.url,
+                  env={"VARVE_CLIENT_TOKEN_FILE": "/dev/stdin"}, given=token.encode())
         self.assertEqual(self.varve("get", "k", env={"VARVE_CLIENT_TOKEN": token}), "value")
         self.assertIn("empty", self.said(2, *piped, "count"))
         write_private(self.dir + "/token", token)
