@@ -144,7 +144,8 @@ small_stores_work() {
         for name in db lsm lsm-cli olive-cli lsm-stress lsm-dump lsm-wal-dump; do
             "$name" --help | grep -q "^usage: $name" && [ ! -e "/usr/local/bin/$name" ] || exit
         done
-        db set k v && [ "$(db get k)" = v ]
+        db set k v && [ "$(db get k)" = v ] &&
+            lsm-stress && lsm-wal-dump stress_storage/active.wal | grep -q key-099
     )
 }
 

@@ -78,9 +78,21 @@ class Names(harness.unittest.TestCase):
         self.assertEqual(self.run_line("db get mykey"), "newer\n")
         with_any = "db set 'a,b' 'x\\y\nz' && db get 'a,b'"
         self.assertEqual(self.run_line(with_any), "x\\y\nz\n")
-        measured = self.run_line("varve-bench --engine=log --benchmarks=fillrandom,readrandom "
-                                 "--num=200 --db=log")
-        self.assertRegex(measured, r"(?s)\nlog +fillrandom .*\nlog +readrandom ")
+
+    def test_log_of_lines_compares_whole_keys(self):
+        self.run_line("db set 1 one && db set 1.0 other && db set 1,x third && db set '' ''")
+        self.assertEqual(self.run_line("db get 1 && db get ''"), "one\n\n")
+        self.run_line("db get .", code=1)
+        self.assertEqual(self.run_line("db set k '\\n\\c%s\n' && db get k"), "\\n\\c%s\n\n")
+
+    def test_scripts_find_their_programs(self):
+        """They need nothing of varve in PATH, even if they are called through a link."""
+        folder = os.path.dirname(varve_path())
+        self.env["PATH"] = "/usr/bin:/bin"
+        self.run_line("ln -s %s/aliases/lsm-stress link && ./link" % folder)
+        self.assertEqual(self.run_line(folder + "/aliases/lsm-cli", typed="GET key-099\n"),
+                         "value-data-block-099\n")
+        self.run_line("flock stress_storage ./link", code=3)
 
     def test_log_of_lines_waits_for_a_writer(self):
         """db does not truncate a line that another process is still appending."""

@@ -378,8 +378,7 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
 #define OPTION_ROW(member, ...) {__VA_ARGS__},
 enum { AT_ENGINE, AT_BENCHMARKS, AT_DB, AT_NUMBERS };
 static const struct flag flags[] = {
-    {"engine", FLAG_TEXT, "NAME",
-     "varve (default), leveldb, rocksdb, lmdb, or log for a text file"},
+    {"engine", FLAG_TEXT, "NAME", "varve (default), leveldb, rocksdb or lmdb"},
     {"benchmarks", FLAG_TEXT, "LIST", "workloads, with commas (default: most of db_bench's)"},
     {"db", FLAG_TEXT, "DIRECTORY", "new or empty directory; it is kept (default: a temporary one)"},
     OPTION_MAP(OPTION_ROW)};
