@@ -10,7 +10,7 @@ meson.add_install_script('install_settings.sh',
 scdoc = find_program('scdoc', native: true, required: false)
 pages = {'varved.conf.5': files('varved.conf')}
 if meson.can_run_host_binaries()
-  pages += {'varved.8': varved_exe, 'varve-tool.1': varve_tool_exe, 'varve-bench.1': varve_bench_exe}
+  pages += {'varved.8': varved_exe, 'varve-tool.1': varve_tool_exe}
 endif
 pages += {'varve.1': files('man/varve.1.scd')}
 foreach page, origin : scdoc.found() ? pages : {}
@@ -22,7 +22,7 @@ endforeach
 
 # The client writes its own completion; the other programs' is what the shell reads from --help.
 data_dir = get_option('datadir')
-foreach program : ['varved', 'varve-tool', 'varve-bench']
+foreach program : ['varved', 'varve-tool']
   install_data('completion/completion.bash', rename: program,
     install_dir: data_dir / 'bash-completion/completions')
   install_data('completion/completion.fish', rename: program + '.fish',

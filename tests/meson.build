@@ -5,6 +5,7 @@ test_env = environment({'CK_FORK': 'no'})
 
 subdir('lib')
 subdir('unit')
+subdir('bench')
 subdir('unit/bench')
 subdir('engine')
 subdir('golden')
@@ -13,7 +14,6 @@ subdir('programs')
 subdir('crash')
 subdir('api')
 subdir('fuzz')
-subdir('bench')
 subdir('scale')
 
 # clients/redis_clients.sh installs hiredis and compiles this itself. The target is for

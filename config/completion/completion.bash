@@ -1,5 +1,5 @@
 # bash completion of options and commands, from what --help says
-complete -F _longopt varved varve-bench
+complete -F _longopt varved
 _varve_tool() {
     local words=
     if [ "$COMP_CWORD" = 1 ]; then

@@ -1,4 +1,4 @@
-#compdef varved varve-tool varve-bench
+#compdef varved varve-tool
 # zsh completion of options and commands, from what --help says
 if [[ $service != varve-tool ]]; then
     _arguments -- '*-(dir|file)=*:path:_files'

@@ -56,11 +56,13 @@ pair() {
 
 engine_start() {
     mkfifo "$work/$1.fifo"
+    bench=$work/$1/tests/bench/varve-bench
+    [ -x "$bench" ] || bench=$work/$1/src/programs/varve-bench # as in older builds
     unit=s # older builds take seconds without a unit
-    "$work/$1/src/programs/varve-bench" --help | grep -q -e --duration=SECONDS && unit=
+    "$bench" --help | grep -q -e --duration=SECONDS && unit=
     # Processors differ in speed too, so both builds get the same ones, one for each thread.
     taskset -c "0-$((threads - 1))" \
-        "$work/$1/src/programs/varve-bench" --engine=varve --num="$num" --threads="$threads" \
+        "$bench" --engine=varve --num="$num" --threads="$threads" \
         --reads="$reads" ${DURATION:+"--duration=$DURATION$unit"} --benchmarks="$workloads" --json \
         --db="$work/$1.db" >"$work/$1.fifo" &
     group=$! fifos="$fifos $1.fifo"
@@ -163,8 +165,12 @@ if [ -n "${BEFORE_BUILD:-}" ]; then
     ln -s "$BEFORE_BUILD" "$work/before"
 else
     git -C "$root" archive --prefix=tree/ "$commit" | tar -x -C "$work" || fail "no such commit"
-    { meson setup "$work/before" "$work/tree" --buildtype=release -Dtests=false &&
-        ninja -C "$work/before"; } >"$work/build.log" 2>&1 || fail "the build of $commit"
+    # In older commits varve-bench is among the programs, and needs no tests.
+    tests=true bench=tests/bench/varve-bench
+    [ ! -d "$work/tree/src/programs/bench" ] || tests=false bench=src/programs/varve-bench
+    { meson setup "$work/before" "$work/tree" --buildtype=release -Dtests=$tests &&
+        ninja -C "$work/before" src/programs/varved "$bench"; } >"$work/build.log" 2>&1 ||
+        fail "the build of $commit"
 fi
 echo "Medians of $rounds rounds (minimum–maximum)."
 for part in ${2:-engine threads service}; do

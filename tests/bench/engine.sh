@@ -41,7 +41,7 @@ EOF
 run() {
     column=$1 suffix=$2 benchmarks=$3
     shift 3
-    "$build/src/programs/varve-bench" "$@" --num="$num" --benchmarks="$benchmarks" --json \
+    "$build/tests/bench/varve-bench" "$@" --num="$num" --benchmarks="$benchmarks" --json \
         --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
     rm -rf "$work/db"
     note "$column" "$suffix" "$work/run.json"

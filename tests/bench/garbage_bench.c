@@ -23,8 +23,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "engine.h"
 #include "prng.h"
-#include "programs/bench/engine.h"
 
 #define VALUE_BYTES 1000u
 #define KEYS_LEFT 1000u

@@ -37,7 +37,7 @@ PY
 
 # run ENGINE SIZE BENCHMARKS
 run() {
-    "$build/src/programs/varve-bench" --engine="$1" --num="$2" --benchmarks="$3" --json \
+    "$build/tests/bench/varve-bench" --engine="$1" --num="$2" --benchmarks="$3" --json \
         --writes="$writes" --reads="$reads" --db="$work/db" >"$work/run.json" ||
         fail "$1, $2 keys: $3"
     rm -rf "$work/db"

@@ -18,7 +18,7 @@ share=${SHARE:-80}
 
 # run ARGUMENT...: appends to the results.
 run() {
-    "$build/src/programs/varve-bench" --engine=varve --num="$keys" --db="$work/db" --json "$@" \
+    "$build/tests/bench/varve-bench" --engine=varve --num="$keys" --db="$work/db" --json "$@" \
         >>"$work/run.json" || fail "varve-bench $*"
 }
 

@@ -22,7 +22,7 @@ rounds=${ROUNDS:-3}
 bench() {
     workloads=$1
     shift
-    "$build/src/programs/varve-bench" --engine="$engine" --db="$work/db" --num="$num" --json \
+    "$build/tests/bench/varve-bench" --engine="$engine" --db="$work/db" --num="$num" --json \
         --reads="$reads" --cache-bytes=256M --memtable-bytes=40M --benchmarks="$workloads" "$@" \
         >"$work/run.json" || fail "$column: $workloads"
     sed 's/.*"workload":"\([a-z]*\)".*"us_per_op":\([0-9.]*\).*/\1 \2/' "$work/run.json" \

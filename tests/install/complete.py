@@ -10,7 +10,7 @@ import tempfile
 
 # The Tab is at the |.
 LINES = ["varve expo|rt", "varved --level0-tr|igger", "varved --data-dir=/pro|c",
-         "varve-bench --hist|ogram", "varve-tool rest|ore", "varve-tool repair --dr|y-run",
+         "varve-tool rest|ore", "varve-tool repair --dr|y-run",
          "varve-tool verify /pro|c"]
 # How to start a shell, and the command that enables completion in it.
 SHELLS = {

@@ -28,7 +28,7 @@ FOLDERS = {
                'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
     'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
                 'feed', 'http', 'routes'],
-    'programs': ['common', 'bench', 'cli', 'tool'],
+    'programs': ['common', 'cli', 'tool'],
 }
 # Folders that a folder may not use, although they stand before it.
 APART = {
@@ -42,8 +42,7 @@ APART = {
     'service/feed': {'resp', 'net', 'metrics'},
     'service/http': {'resp'},
     'service/routes': {'resp'},
-    'programs/cli': {'bench'},
-    'programs/tool': {'bench', 'cli'},
+    'programs/tool': {'cli'},
 }
 # Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
 ORDERED_LAYERS = ['engine', 'service']

@@ -149,9 +149,15 @@ class LintTest(unittest.TestCase):
         self.put_file('programs/cli/high', 'programs/common/low')
         self.put_file('programs/main', 'programs/cli/high')
         self.assertEqual(self.findings(), set())
-        for later_or_apart in ('programs/tool/some', 'programs/main', 'programs/bench/some'):
-            self.put_file('programs/cli/high', later_or_apart)
+        for later in ('programs/tool/some', 'programs/main'):
+            self.put_file('programs/cli/high', later)
             self.assertEqual(self.findings(), {'folders'})
+
+    def test_folders_that_stay_apart(self):
+        self.put('src/programs/meson.build', "files('cli/low.c', 'tool/high.c')\n")
+        self.put_file('programs/cli/low')
+        self.put_file('programs/tool/high', 'programs/cli/low')
+        self.assertEqual(self.findings(), {'folders'})
 
     def test_unknown_folder(self):
         self.put_file('engine/other/some')

@@ -23,7 +23,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def program(name):
-    return os.path.join(os.path.dirname(varve_path()), name)
+    folder = "../../tests/bench" if name == "varve-bench" else ""
+    return os.path.join(os.path.dirname(varve_path()), folder, name)
 
 
 class Case(unittest.TestCase):

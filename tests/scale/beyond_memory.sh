@@ -31,7 +31,7 @@ prepare
 make_group || fail "no control group with a memory limit"
 trap 'rmdir "$group"; clean_up' EXIT
 for engine in varve rocksdb; do
-    bench="$build/src/programs/varve-bench --engine=$engine --num=$num --value-bytes=1000
+    bench="$build/tests/bench/varve-bench --engine=$engine --num=$num --value-bytes=1000
         --cache-bytes=$cache_bytes --db=$work/db --json"
     # shellcheck disable=SC2086 # a command with its arguments
     within_limit $bench --benchmarks=fillseq,waitforcompaction >"$work/$engine.json" ||

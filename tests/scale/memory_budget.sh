@@ -7,7 +7,7 @@ title="one budget"
 budget=67108864
 most_kib=$(((budget >> 10) + 65536))
 prepare
-"$build/src/programs/varve-bench" --db="$work/db" --num="${NUM:-1000000}" --value-bytes=1000 \
+"$build/tests/bench/varve-bench" --db="$work/db" --num="${NUM:-1000000}" --value-bytes=1000 \
     --reads=200000 --threads=2 --benchmarks=fillrandom,readrandom,seekrandom,readseq,stats \
     --memory-budget=$budget --cache-bytes=16777216 --memtable-bytes=8388608 \
     >"$work/bench.log" 2>&1 &

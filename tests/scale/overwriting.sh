@@ -9,7 +9,7 @@ num=${NUM:-10000000}
 writes=${WRITES:-50000000}
 prepare
 for engine in ${STORES:-varve:tiered rocksdb:leveled rocksdb:tiered}; do
-    "$build/src/programs/varve-bench" --engine="${engine%:*}" --compaction="${engine#*:}" \
+    "$build/tests/bench/varve-bench" --engine="${engine%:*}" --compaction="${engine#*:}" \
         --num="$num" --writes="$writes" --verify --watch --json --db="$work/db" \
         --benchmarks=filluniquerandom,overwrite,waitforcompaction,readseq,stats \
         >"$work/$engine.json" || fail "$engine"

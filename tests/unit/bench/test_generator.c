@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "programs/bench/generator.h"
+#include "generator.h"
 #include "suite.h"
 
 static struct value_pool pool;

@@ -1,7 +1,7 @@
 /* Valid options are applied. Invalid ones are rejected with an error that names the option. */
 #include <string.h>
 
-#include "programs/bench/bench.h"
+#include "bench.h"
 #include "suite.h"
 
 #define ARGUMENTS_MAX 8

@@ -2,10 +2,10 @@
  * pass in timestamps instead of reading the clock. */
 #include <string.h>
 
-#include "programs/bench/pace.h"
-#include "programs/bench/process.h"
-#include "programs/bench/watch.h"
+#include "pace.h"
+#include "process.h"
 #include "suite.h"
+#include "watch.h"
 
 #define MS 1000000u
 #define S 1000000000u

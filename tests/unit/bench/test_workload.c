@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "programs/bench/runner.h"
+#include "runner.h"
 #include "suite.h"
 
 #define NUM 2000

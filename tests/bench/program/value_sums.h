@@ -1,12 +1,12 @@
 /*
- * programs/bench/value_sums.h: a model of the store for --verify: a checksum of the last value of
+ * value_sums.h: a model of the store for --verify: a checksum of the last value of
  * each key. Scans check each value against its checksum.
  *
  * Not thread safe: there is one writer and no concurrent reader. A zeroed struct is disabled: it
  * records nothing and accepts every value.
  */
-#ifndef PROGRAMS_BENCH_VALUE_SUMS_H
-#define PROGRAMS_BENCH_VALUE_SUMS_H
+#ifndef TESTS_BENCH_PROGRAM_VALUE_SUMS_H
+#define TESTS_BENCH_PROGRAM_VALUE_SUMS_H
 
 #include <stdbool.h>
 #include <stdint.h>

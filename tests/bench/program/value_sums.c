@@ -1,6 +1,6 @@
 /* Stores eight bytes per key; keeping the values themselves would take as much memory as the
  * data. */
-#include "programs/bench/value_sums.h"
+#include "value_sums.h"
 
 #include <stdlib.h>
 #include <string.h>

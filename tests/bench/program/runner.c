@@ -3,14 +3,14 @@
  * the measured threads to finish stops the clock and then stops the background writer if there is
  * one.
  */
-#include "programs/bench/runner.h"
+#include "runner.h"
 
 #include <stdlib.h>
 
 #include "os/sync.h"
 #include "os/thread_pool.h"
-#include "programs/bench/process.h"
-#include "programs/bench/workload.h"
+#include "process.h"
+#include "workload.h"
 
 #define NS_PER_MS 1000000u
 

@@ -1,5 +1,5 @@
 /* A figure that does not apply to a workload is null in JSON and a dash in text. */
-#include "programs/bench/report.h"
+#include "report.h"
 
 #define BYTES_PER_MB 1e6
 #define US_PER_S 1e6

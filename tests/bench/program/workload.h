@@ -1,9 +1,9 @@
 /*
- * programs/bench/workload.h: the workloads, named like those of db_bench, and what one thread does
+ * workload.h: the workloads, named like those of db_bench, and what one thread does
  * in each. The threads of a workload share its operations evenly.
  */
-#ifndef PROGRAMS_BENCH_WORKLOAD_H
-#define PROGRAMS_BENCH_WORKLOAD_H
+#ifndef TESTS_BENCH_PROGRAM_WORKLOAD_H
+#define TESTS_BENCH_PROGRAM_WORKLOAD_H
 
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -11,10 +11,10 @@
 
 #include "base/histogram.h"
 #include "base/status.h"
-#include "programs/bench/engine.h"
-#include "programs/bench/generator.h"
-#include "programs/bench/pace.h"
-#include "programs/bench/value_sums.h"
+#include "engine.h"
+#include "generator.h"
+#include "pace.h"
+#include "value_sums.h"
 
 /* The state of one thread in a run. */
 struct task {

@@ -3,13 +3,13 @@
  * delay. So the thread sleeps until shortly before an operation is due and then polls the clock.
  * Between two polls it yields the processor, because the store's own threads may need it.
  */
-#include "programs/bench/pace.h"
+#include "pace.h"
 
 #include <sched.h>
 #include <stdbool.h>
 #include <time.h>
 
-#include "programs/bench/process.h"
+#include "process.h"
 
 #define NS_PER_S 1000000000u
 #define SPIN_NS 100000u

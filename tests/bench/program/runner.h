@@ -1,15 +1,15 @@
 /*
- * programs/bench/runner.h: runs one workload on several threads.
+ * runner.h: runs one workload on several threads.
  */
-#ifndef PROGRAMS_BENCH_RUNNER_H
-#define PROGRAMS_BENCH_RUNNER_H
+#ifndef TESTS_BENCH_PROGRAM_RUNNER_H
+#define TESTS_BENCH_PROGRAM_RUNNER_H
 
 #include "base/histogram.h"
 #include "base/status.h"
-#include "programs/bench/bench.h"
-#include "programs/bench/engine.h"
-#include "programs/bench/generator.h"
-#include "programs/bench/workload.h"
+#include "bench.h"
+#include "engine.h"
+#include "generator.h"
+#include "workload.h"
 
 /* The parameters of a run. All pointers must stay valid until the run is over. */
 struct run_config {

@@ -2,7 +2,7 @@
  * RocksDB through its C API. Its statistics stay off because they slow down every call. The bytes
  * written by flushes and compactions come from the periodic summary, which RocksDB always keeps.
  */
-#include "programs/bench/engine.h"
+#include "engine.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,7 +10,7 @@
 
 #include <rocksdb/c.h>
 
-#include "programs/bench/process.h"
+#include "process.h"
 
 struct rocksdb_store {
     rocksdb_t *db;

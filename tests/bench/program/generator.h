@@ -1,12 +1,12 @@
 /*
- * programs/bench/generator.h: generates the keys and values of a benchmark. They depend on the seed
+ * generator.h: generates the keys and values of a benchmark. They depend on the seed
  * only, so all engines get the same bytes in the same order.
  *
  * Keys represent the numbers 0 to num - 1. A value begins with the number of its key, so a reader
  * can check that it belongs to the key, whichever write was the last.
  */
-#ifndef PROGRAMS_BENCH_GENERATOR_H
-#define PROGRAMS_BENCH_GENERATOR_H
+#ifndef TESTS_BENCH_PROGRAM_GENERATOR_H
+#define TESTS_BENCH_PROGRAM_GENERATOR_H
 
 #include <stdbool.h>
 #include <stddef.h>

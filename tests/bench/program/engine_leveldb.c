@@ -1,5 +1,5 @@
 /* LevelDB through its C API. */
-#include "programs/bench/engine.h"
+#include "engine.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -7,7 +7,7 @@
 
 #include <leveldb/c.h>
 
-#include "programs/bench/process.h"
+#include "process.h"
 
 struct leveldb_store {
     leveldb_t *db;

@@ -1,5 +1,5 @@
 /* The table of engines. LevelDB, RocksDB and LMDB are built in if their libraries were found. */
-#include "programs/bench/engine.h"
+#include "engine.h"
 
 #include <string.h>
 

@@ -4,12 +4,12 @@
  * reads the clock only once. Even one clock read is too costly for a step of a scan, so only one
  * step in SCAN_TIMED_STEP is timed.
  */
-#include "programs/bench/workload.h"
+#include "workload.h"
 
 #include <string.h>
 #include <time.h>
 
-#include "programs/bench/process.h"
+#include "process.h"
 
 #define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many unsynced ones */
 #define FILLSYNC_OPS_MIN 1000

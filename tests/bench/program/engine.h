@@ -1,12 +1,12 @@
 /*
- * programs/bench/engine.h: the interface between varve-bench and a store, and the settings that are
+ * engine.h: the interface between varve-bench and a store, and the settings that are
  * the same for all stores.
  *
  * All functions are thread safe, except open, close and destroy; an iterator belongs to one thread.
  * Functions with `ret_error` describe their failure there and return its status.
  */
-#ifndef PROGRAMS_BENCH_ENGINE_H
-#define PROGRAMS_BENCH_ENGINE_H
+#ifndef TESTS_BENCH_PROGRAM_ENGINE_H
+#define TESTS_BENCH_PROGRAM_ENGINE_H
 
 #include <stdbool.h>
 #include <stddef.h>

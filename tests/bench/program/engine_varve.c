@@ -1,5 +1,5 @@
 /* varve through its public headers. */
-#include "programs/bench/engine.h"
+#include "engine.h"
 
 #include <stdlib.h>
 #include <time.h>

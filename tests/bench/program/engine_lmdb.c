@@ -2,7 +2,7 @@
  * LMDB at its best: a writable map, keys in order appended, and a read transaction and cursor for
  * each processor, which every get and iterator renews.
  */
-#include "programs/bench/engine.h"
+#include "engine.h"
 
 #include <errno.h>
 #include <stdatomic.h>

@@ -1,12 +1,12 @@
 /* A final sample is taken at the end, so even a short workload has one. */
-#include "programs/bench/watch.h"
+#include "watch.h"
 
 #include <stdbool.h>
 #include <stdlib.h>
 
 #include "os/sync.h"
 #include "os/thread_pool.h"
-#include "programs/bench/process.h"
+#include "process.h"
 
 #define WATCH_EVERY_MS 200
 

@@ -1,8 +1,8 @@
 /*
- * programs/bench/report.h: prints the result of a workload, as text or JSON.
+ * report.h: prints the result of a workload, as text or JSON.
  */
-#ifndef PROGRAMS_BENCH_REPORT_H
-#define PROGRAMS_BENCH_REPORT_H
+#ifndef TESTS_BENCH_PROGRAM_REPORT_H
+#define TESTS_BENCH_PROGRAM_REPORT_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "base/crc32c.h"
+#include "bench.h"
 #include "os/heap.h"
-#include "programs/bench/bench.h"
 #include "programs/common/print_line.h"
 
 #define EXIT_USAGE 2

@@ -1,6 +1,6 @@
 /* Owns the store and its directory. Combines the results of a run with the statistics of the store
  * and the kernel. */
-#include "programs/bench/bench.h"
+#include "bench.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -10,12 +10,12 @@
 #include <unistd.h>
 
 #include "base/flags.h"
-#include "programs/bench/generator.h"
-#include "programs/bench/process.h"
-#include "programs/bench/report.h"
-#include "programs/bench/runner.h"
-#include "programs/bench/watch.h"
-#include "programs/bench/workload.h"
+#include "generator.h"
+#include "process.h"
+#include "report.h"
+#include "runner.h"
+#include "watch.h"
+#include "workload.h"
 
 #define PATH_BYTES 4096
 #define NS_PER_MS 1000000u

@@ -1,16 +1,16 @@
 /*
- * programs/bench/watch.h: observes a store while a workload runs: the peak size of its tables, and
+ * watch.h: observes a store while a workload runs: the peak size of its tables, and
  * the progress of the workload.
  */
-#ifndef PROGRAMS_BENCH_WATCH_H
-#define PROGRAMS_BENCH_WATCH_H
+#ifndef TESTS_BENCH_PROGRAM_WATCH_H
+#define TESTS_BENCH_PROGRAM_WATCH_H
 
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 
 #include "base/status.h"
-#include "programs/bench/pace.h"
+#include "pace.h"
 
 /* A progress line about the running workload, for terminals. */
 struct progress {

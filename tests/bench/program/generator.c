@@ -4,7 +4,7 @@
  * result is too large, it is permuted again until it fits. Because every step is reversible, no two
  * inputs get the same result.
  */
-#include "programs/bench/generator.h"
+#include "generator.h"
 
 #include <math.h>
 #include <stdlib.h>

@@ -1,13 +1,13 @@
 /*
- * programs/bench/pace.h: decides when each operation of a thread starts, and from when it is timed.
+ * pace.h: decides when each operation of a thread starts, and from when it is timed.
  *
  * Without a rate an operation starts when the previous one has finished. With a rate the load is
  * open-loop: every operation has a scheduled start, at equal intervals, and the threads take turns.
  * An operation that is late starts at once but is timed from its scheduled start. So the delay that
  * a slow operation causes counts for the operations after it, as it would for users.
  */
-#ifndef PROGRAMS_BENCH_PACE_H
-#define PROGRAMS_BENCH_PACE_H
+#ifndef TESTS_BENCH_PROGRAM_PACE_H
+#define TESTS_BENCH_PROGRAM_PACE_H
 
 #include <stdatomic.h>
 #include <stdbool.h>

@@ -1,5 +1,5 @@
 /* Nothing is cached: each call asks the kernel, mostly through /proc/self. */
-#include "programs/bench/process.h"
+#include "process.h"
 
 #include <fts.h>
 #include <stdbool.h>

@@ -1,4 +1,4 @@
-# varve-bench. LevelDB, RocksDB and LMDB are compared if their libraries are installed.
+# The parts of varve-bench. LevelDB, RocksDB and LMDB are compared if their libraries are installed.
 bench_peer_sources = []
 bench_peer_args = []
 bench_peer_deps = []
@@ -21,5 +21,6 @@ bench_lib = static_library('varve-bench',
   bench_peer_sources,
   c_args: bench_peer_args,
   include_directories: lib_inc, dependencies: [engine_dep] + bench_peer_deps)
-bench_dep = declare_dependency(link_with: bench_lib, include_directories: lib_inc,
+bench_dep = declare_dependency(link_with: bench_lib,
+  include_directories: [lib_inc, include_directories('.')],
   dependencies: [engine_dep, threads_dep] + bench_peer_deps)

@@ -1,8 +1,8 @@
 /*
- * programs/bench/bench.h: a run of varve-bench, and its options.
+ * bench.h: a run of varve-bench, and its options.
  */
-#ifndef PROGRAMS_BENCH_BENCH_H
-#define PROGRAMS_BENCH_BENCH_H
+#ifndef TESTS_BENCH_PROGRAM_BENCH_H
+#define TESTS_BENCH_PROGRAM_BENCH_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -11,8 +11,8 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "programs/bench/engine.h"
-#include "programs/bench/workload.h"
+#include "engine.h"
+#include "workload.h"
 
 #define OPTIONS_WORKLOADS_MAX 64
 #define OPTIONS_THREADS_MAX 64

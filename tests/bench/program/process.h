@@ -1,9 +1,9 @@
 /*
- * programs/bench/process.h: resource usage of this process and of a directory, as the kernel
+ * process.h: resource usage of this process and of a directory, as the kernel
  * reports it.
  */
-#ifndef PROGRAMS_BENCH_PROCESS_H
-#define PROGRAMS_BENCH_PROCESS_H
+#ifndef TESTS_BENCH_PROGRAM_PROCESS_H
+#define TESTS_BENCH_PROGRAM_PROCESS_H
 
 #include <stdint.h>
 
