@@ -146,7 +146,8 @@ struct varve_client_op {
     /* Like ttl_s and expires_at, in milliseconds; used in their place unless 0. A get sets both
      * forms of the expiry time. */
     uint64_t ttl_ms, expires_at_ms;
-    int64_t by; /* of VARVE_CLIENT_ADD */
+    int64_t by;  /* of VARVE_CLIENT_ADD */
+    bool failed; /* result after VARVE_CONFLICT: this operation's condition does not hold */
 };
 /* VARVE_CONFLICT: a check does not hold. VARVE_INVALID with the failure's code "not_a_number": an
  * add has found other text, or would overflow. VARVE_TOO_LARGE: over 10,000 operations, 100 range

@@ -10,57 +10,56 @@
 #include "json/base64.h"
 #include "json/digits.h"
 #include "json/json_cursor.h"
-
-static void write_content(struct json_writer *writer, const struct varve_client_op *op)
-{
-    char by[DIGITS_MAX + 1];
-    json_write_name(writer, op->kind == VARVE_CLIENT_ADD ? "by" : "value");
-    if (op->kind == VARVE_CLIENT_ADD)
-        json_write_raw(writer, varve_slice_of(by, digits_write_signed(op->by, by)));
-    else
-        json_write_base64(writer, op->value);
-    if (op->kind == VARVE_CLIENT_PUT && (op->expires_at != 0 || op->expires_at_ms != 0))
-        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
-    else if (op->ttl_ms != 0)
-        json_member_uint(writer, "ttl_ms", op->ttl_ms);
-    else if (op->ttl_s != 0)
-        json_member_uint(writer, "ttl", op->ttl_s);
-}
+#include "json/operation.h"
 
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
-    static const char *const names[] = {"put",          "delete",       "get", "check",
-                                        "delete_range", "delete_range", "add"};
+    const struct operation_type *type = operation_type_of(op->kind);
+    const bool is_item =
+        (type->members & MEMBER_EXPIRY) && (op->expires_at != 0 || op->expires_at_ms != 0);
     struct json_writer writer;
     json_writer_init(&writer, body);
     json_write_object_begin(&writer);
-    if (op->kind != VARVE_CLIENT_PUT || (op->expires_at == 0 && op->expires_at_ms == 0))
-        json_member_text(&writer, "op", names[op->kind]);
-    item_write_key(&writer,
-                   op->kind == VARVE_CLIENT_DELETE_RANGE    ? "start"
-                   : op->kind == VARVE_CLIENT_DELETE_PREFIX ? "prefix"
-                                                            : "key",
-                   op->key);
-    if (op->kind == VARVE_CLIENT_DELETE_RANGE)
+    if (!is_item)
+        json_member_text(&writer, "op", type->name);
+
+    if (type->members & MEMBER_KEY)
+        item_write_key(&writer, "key", op->key);
+    if (type->members & MEMBER_PREFIX)
+        item_write_key(&writer, "prefix", op->key);
+    if (type->members & MEMBER_BOUNDS) {
+        item_write_key(&writer, "start", op->key);
         item_write_key(&writer, "end", op->end);
-    if (op->kind == VARVE_CLIENT_PUT || op->kind == VARVE_CLIENT_ADD)
-        write_content(&writer, op);
-    if (op->kind == VARVE_CLIENT_CHECK)
+    }
+
+    if (type->members & MEMBER_VALUE) {
+        json_write_name(&writer, "value");
+        json_write_base64(&writer, op->value);
+    }
+    if (type->members & MEMBER_BY) {
+        char by[DIGITS_MAX + 1];
+        json_write_name(&writer, "by");
+        json_write_raw(&writer, varve_slice_of(by, digits_write_signed(op->by, by)));
+    }
+    if (type->members & MEMBER_REVISION)
         json_member_uint(&writer, "revision", op->revision);
+
+    if (is_item)
+        item_write_expiry(&writer, op->expires_at, op->expires_at_ms);
+    else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)
+        json_member_uint(&writer, "ttl_ms", op->ttl_ms);
+    else if ((type->members & MEMBER_TTL) && op->ttl_s != 0)
+        json_member_uint(&writer, "ttl", op->ttl_s);
+
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(body, '\n') : status;
 }
 
-static bool has_result(const struct varve_client_op *op)
-{
-    return op->kind == VARVE_CLIENT_GET || op->kind == VARVE_CLIENT_ADD;
-}
-
-/* Decodes the values of all gets and adds into one buffer. Its size is known in advance, so it
+/* Decodes the values of all results into one buffer. Its size is known in advance, so it
  * never moves. */
-static enum varve_status read_gets(struct buf *bytes, json_t *results, struct varve_client_op *ops,
-                                   size_t count)
+static enum varve_status read_values(struct buf *bytes, json_t *results,
+                                     struct varve_client_op *ops, size_t count)
 {
     size_t size = 0;
     for (size_t i = 0; i < count; i++)
@@ -72,11 +71,12 @@ static enum varve_status read_gets(struct buf *bytes, json_t *results, struct va
         size_t from = bytes->size;
         struct varve_slice text =
             varve_slice_of(json_string_value(value), json_string_length(value));
-        if (!has_result(&ops[i]))
+        const enum operation_result_form form = operation_type_of(ops[i].kind)->result;
+        if (form == RESULT_NOTHING)
             continue;
         if (value != NULL)
-            status = ops[i].kind == VARVE_CLIENT_ADD ? buf_append_slice(bytes, text)
-                                                     : base64_decode(text, bytes);
+            status =
+                form == RESULT_TEXT ? buf_append_slice(bytes, text) : base64_decode(text, bytes);
         ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
         ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
         ops[i].expires_at = (uint64_t)json_integer_value(json_object_get(result, "expires_at"));
@@ -108,10 +108,7 @@ static size_t count_results(struct varve_slice response)
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
-    bool has_gets = false;
-    for (size_t i = 0; i < count; i++)
-        has_gets |= has_result(&ops[i]);
-    if (!has_gets && client->response.size > 0 &&
+    if (!batch_traits_of(ops, count).has_results && client->response.size > 0 &&
         count_results(buf_slice(&client->response)) == count)
         return VARVE_OK;
     json_t *response =
@@ -119,7 +116,7 @@ static enum varve_status read_results(struct varve_client *client, struct varve_
     json_t *results = json_object_get(response, "results");
     enum varve_status status = VARVE_CORRUPT;
     if (json_is_array(results) && json_array_size(results) == count)
-        status = read_gets(&client->bytes, results, ops, count);
+        status = read_values(&client->bytes, results, ops, count);
     json_decref(response);
     if (status == VARVE_OK)
         return VARVE_OK;
@@ -139,8 +136,9 @@ static void read_failed_checks(struct varve_client *client, struct varve_client_
     {
         json_int_t index = json_integer_value(json_object_get(failed, "index"));
         json_int_t revision = json_integer_value(json_object_get(failed, "current_revision"));
-        if (index < 0 || (size_t)index >= count || ops[index].kind != VARVE_CLIENT_CHECK)
+        if (index < 0 || (size_t)index >= count)
             continue;
+        ops[index].failed = true;
         ops[index].revision = (uint64_t)revision;
         client->failure.revision = (uint64_t)revision;
     }
@@ -159,7 +157,11 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     buf_clear(&client->body);
     enum varve_status status = target_begin(client, "/kv/batch");
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        request.writes |= ops[i].kind != VARVE_CLIENT_GET && ops[i].kind != VARVE_CLIENT_CHECK;
+        const struct operation_type *type = operation_type_of(ops[i].kind);
+        if (type == NULL)
+            return request_fail(client, VARVE_INVALID, "operation %zu is of no known kind", i);
+        request.writes |= type->writes;
+        ops[i].failed = false;
         status = write_op(&client->body, &ops[i]);
         if (status != VARVE_OK)
             return request_fail(client, status, "out of memory");
@@ -223,7 +225,7 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
     return status;
 }
 
-struct deletion {
+struct spread_deletion {
     const struct varve_client_range *range;
     enum varve_client_sync sync;
     uint64_t revision;
@@ -233,7 +235,7 @@ struct deletion {
 static enum varve_status delete_in_groups(struct varve_client *client, void *context,
                                           bool *ret_is_final)
 {
-    struct deletion *deletion = context;
+    struct spread_deletion *deletion = context;
     struct group *const first = client->groups->at, *const end = first + client->groups->count;
     for (struct group *group = first; group < end; group++) {
         if (group->is_read && group->map->move.phase != SLOT_NO_MOVE) {
@@ -279,7 +281,7 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
     enum varve_status status = varve_client_batch(client, &op, 1, sync, ret_revision);
     if (status == VARVE_OK || !request_failed_with(client, "needs_group"))
         return status;
-    struct deletion deletion = {.range = range, .sync = sync};
+    struct spread_deletion deletion = {.range = range, .sync = sync};
     if (client->groups != NULL)
         client->groups->is_surveyed = false; /* only new maps show a move */
     status = groups_run(client, delete_in_groups, &deletion);

@@ -63,7 +63,7 @@ static enum varve_status pass_on(struct follower *follower, struct varve_slice l
     if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
         status = item_read(line, object, bytes, &change.item);
     if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
-        status = item_read_bounds(object, "start", bytes, &change.item.key, &change.end);
+        status = item_read_bounds(object, bytes, &change.item.key, &change.end);
     if (status != VARVE_OK)
         return status;
     if (!change.more)

@@ -201,13 +201,13 @@ static enum varve_status read_bound(json_t *object, const char *name, struct buf
     return status;
 }
 
-enum varve_status item_read_bounds(json_t *object, const char *start_name, struct buf *bytes,
-                                   struct varve_slice *ret_start, struct varve_slice *ret_end)
+enum varve_status item_read_bounds(json_t *object, struct buf *bytes, struct varve_slice *ret_start,
+                                   struct varve_slice *ret_end)
 {
     buf_clear(bytes);
     enum varve_status status = buf_reserve(bytes, 4 * VARVE_KEY_BYTES_MAX);
     if (status == VARVE_OK)
-        status = read_bound(object, start_name, bytes, ret_start);
+        status = read_bound(object, "start", bytes, ret_start);
     return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
 }
 

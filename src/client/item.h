@@ -39,10 +39,10 @@ MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, 
 bool item_read_plain(struct varve_slice line, struct buf *bytes,
                      struct varve_client_item *ret_item);
 
-/* Reads the members `start_name` and "end", or their forms in base64url. A bound that is absent is
+/* Reads the members "start" and "end", or their forms in base64url. A bound that is absent is
  * empty. Borrows and fails like item_read. */
-MUST_CHECK enum varve_status item_read_bounds(json_t *object, const char *start_name,
-                                              struct buf *bytes, struct varve_slice *ret_start,
+MUST_CHECK enum varve_status item_read_bounds(json_t *object, struct buf *bytes,
+                                              struct varve_slice *ret_start,
                                               struct varve_slice *ret_end);
 
 /* Reads the member `name` into `*ret_number`. Returns false if it is not a whole number from 0 to

@@ -11,8 +11,8 @@
 
 #include "must.h"
 #include "service/body/json_body.h"
-#include "service/body/json_reader.h"
 #include "json/base64.h"
+#include "json/json_reader.h"
 
 #define ROUNDS 1000
 #define VALUE_BYTES 100

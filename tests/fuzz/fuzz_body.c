@@ -11,8 +11,8 @@
 #include "must.h"
 #include "responses.h"
 #include "service/body/json_body.h"
-#include "service/body/json_reader.h"
 #include "service/config/limits.h"
+#include "json/json_reader.h"
 
 #define VALUE_BYTES_MAX 4096u
 
@@ -55,8 +55,7 @@ static void member_check(const struct json_member *member, const json_t *value)
 static void compare_readers(struct varve_slice text, bool is_operation)
 {
     struct json_members members = {0};
-    struct problem problem = {0};
-    struct json_reader reader = {.body = text, .problem = &problem};
+    struct json_reader reader = {.body = text};
     const char *name;
     json_t *value;
     if (json_reader_check_shape(&reader, text) == VARVE_OK) {
@@ -81,7 +80,7 @@ static void compare_readers(struct varve_slice text, bool is_operation)
         json_decref(tree);
     }
     json_members_deinit(&members);
-    problem_deinit(&problem);
+    json_refusal_deinit(&reader.refusal);
 }
 
 static void try_put(struct varve_slice body)
@@ -109,7 +108,7 @@ static void try_backup(struct varve_slice body)
 
 /* Keys and values must be within the memory of the batch. Copying them lets the sanitizer check
  * that. */
-static void op_check(const struct batch_op *op)
+static void op_check(const struct varve_client_op *op)
 {
     struct buf copy = {0};
     must(op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX);
@@ -123,7 +122,7 @@ static void try_batch(struct varve_slice body, enum batch_form form)
 {
     struct problem problem = {0};
     struct batch_ops batch = {0};
-    enum varve_status status = batch_body_parse(body, form, VALUE_BYTES_MAX, &batch, &problem);
+    enum varve_status status = json_body_parse_batch(body, form, VALUE_BYTES_MAX, &batch, &problem);
     must(status == VARVE_OK ? batch.count > 0 || form == BATCH_LINES : batch.ops == NULL);
     for (size_t i = 0; i < batch.count; i++)
         op_check(&batch.ops[i]);

@@ -232,7 +232,11 @@ class Client(harness.Case):
         self.assertEqual(answer["results"][3], {"op": "get", "found": False})
         self.varve("batch", given=text, code=5)
         self.varve("batch", given=b"{}", code=2)
-        self.varve("batch", given=json.dumps({**ops[1], "tll": 5}).encode(), code=2)
+        wrong = [ops[0], {**ops[1], "tll": 5}, {**ops[2], "by": 1}]
+        done = run_varve(self.url(), "batch", given="\n".join(map(json.dumps, wrong)).encode())
+        self.assertEqual((done.returncode, done.stderr.decode().splitlines()), (2, [
+            'varve: standard input: line 2: the member "tll" is unknown',
+            'varve: standard input: line 3: "by" is not a member of "get"']))
 
     def test_shell(self):
         key = self.fresh() + "a b"

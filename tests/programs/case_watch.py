@@ -103,7 +103,8 @@ class Writes(Case):
         return self.url, os.path.join(folder.name, "data")
 
     def test_range_deletions(self):
-        puts = [{"key": key, "value": ""} for key in ("a", "b", "c", "d/1", "e", "\0")]
+        puts = [{"key": key, "value": ""} for key in ("a", "b", "c", "d/1", "e")]
+        puts.append({"key64": "AA", "value": ""})
         for url in self.places():
             self.varve("batch", url=url, given=lines_of(
                 *puts, {"op": "delete_range", "start": "b", "end64": "Yw"},

@@ -10,9 +10,11 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_range.h"
+#include "json/batch.h"
 #include "json/digits.h"
 
 #define OUTPUT_BYTES ((size_t)1 << 18)
+#define READ_BYTES ((size_t)1 << 16)
 
 struct export
 {
@@ -129,143 +131,55 @@ const struct command command_export = {
 
 /* varve batch: reads operations in the format of POST /kv/batch, one per line. */
 
-#define OPS_MAX 10000u
-
-struct batch {
-    struct varve_client_op ops[OPS_MAX];
-    json_t *lines[OPS_MAX];      /* parsed lines, which `ops` points into */
-    struct buf decoded[OPS_MAX]; /* decoded keys and values, which `ops` points into */
-    uint64_t expected[OPS_MAX];  /* revisions of checks; a conflict changes those in `ops` */
-    size_t count;
-};
-
-static const char *const kinds[] = {"put",          "delete",       "get", "check",
-                                    "delete_range", "delete_range", "add"};
-
-/* Detects unknown members, so that a typo such as "tll" is not silently ignored. */
-static bool has_other_members(json_t *line)
+/* Reads the file, or standard input if `path` is NULL. */
+static enum cli_exit read_input(const char *path, const char *name, struct buf *text)
 {
-    static const char *const names[] = {"op",       "key",           "key64",    "value",
-                                        "encoding", "ttl",           "revision", "expires_at",
-                                        "ttl_ms",   "expires_at_ms", "by"};
-    size_t known = 0;
-    for (size_t i = 0; i < ARRAY_COUNT(names); i++)
-        known += json_object_get(line, names[i]) != NULL;
-    return known != json_object_size(line);
-}
+    FILE *file = path != NULL ? fopen(path, "re") : stdin;
+    if (file == NULL)
+        return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
 
-/* `line` has lost the last digits of a large number, so this parses its text again. */
-static bool read_amount(struct varve_slice text, int64_t *ret_by)
-{
-    json_t *line = json_loadb((const char *)text.data, text.size, JSON_ALLOW_NUL, NULL);
-    json_int_t by = 1;
-    bool is_read = line != NULL && json_unpack(line, "{s?I}", "by", &by) == 0;
-    json_decref(line);
-    *ret_by = by;
-    return is_read;
-}
+    while (feof(file) == 0 && ferror(file) == 0 && buf_reserve(text, READ_BYTES) == VARVE_OK)
+        text->size += fread(text->data + text->size, 1, READ_BYTES, file);
+    enum cli_exit result =
+        feof(file) != 0 ? CLI_OK : cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
 
-/* Like read_op. The line has a prefix or both bounds, and nothing else. */
-static bool read_range_op(struct batch *batch, json_t *line)
-{
-    struct varve_client_op *op = &batch->ops[batch->count];
-    const bool has_prefix = json_object_size(line) == 2;
-    op->kind = has_prefix ? VARVE_CLIENT_DELETE_PREFIX : VARVE_CLIENT_DELETE_RANGE;
-    if (json_object_size(line) > 3 ||
-        item_read_bounds(line, has_prefix ? "prefix" : "start", &batch->decoded[batch->count],
-                         &op->key, &op->end) != VARVE_OK ||
-        op->key.size == 0 || (op->end.size == 0) != has_prefix)
-        return false;
-    batch->lines[batch->count++] = line;
-    return true;
-}
-
-/* Adds the line's operation to the batch. Returns false if the line is not a valid operation. A
- * line without "op", such as an item of an export, is a put. */
-static bool read_op(struct batch *batch, struct varve_slice text, json_t *line)
-{
-    struct varve_client_op *op = &batch->ops[batch->count];
-    struct varve_client_item item = {0};
-    const char *kind = json_string_value(json_object_get(line, "op"));
-    bool has_ttl = json_object_get(line, "ttl") != NULL;
-    bool has_ttl_ms = json_object_get(line, "ttl_ms") != NULL;
-    uint64_t ttl_s = 0;
-    size_t i = 0;
-    while (kind != NULL && i < ARRAY_COUNT(kinds) && strcmp(kinds[i], kind) != 0)
-        i++;
-    op->kind = (enum varve_client_op_kind)i;
-    if (op->kind == VARVE_CLIENT_DELETE_RANGE)
-        return read_range_op(batch, line);
-    const bool may_expire = op->kind == VARVE_CLIENT_PUT || op->kind == VARVE_CLIENT_ADD;
-    if (op->kind == VARVE_CLIENT_ADD ? !read_amount(text, &op->by)
-                                     : json_object_get(line, "by") != NULL)
-        return false;
-    if (i == ARRAY_COUNT(kinds) || has_other_members(line) ||
-        (kind == NULL && json_object_get(line, "op") != NULL) ||
-        item_read(text, line, &batch->decoded[batch->count], &item) != VARVE_OK ||
-        (op->kind == VARVE_CLIENT_PUT) != (json_object_get(line, "value") != NULL) ||
-        (op->kind == VARVE_CLIENT_CHECK && json_object_get(line, "revision") == NULL) ||
-        !item_read_number(line, "ttl", &ttl_s) || !item_read_number(line, "ttl_ms", &op->ttl_ms) ||
-        (has_ttl_ms && (!may_expire || has_ttl || op->ttl_ms < 1)) ||
-        (has_ttl && (!may_expire || ttl_s < 1)))
-        return false;
-    op->key = item.key;
-    op->value = item.value;
-    batch->expected[batch->count] = op->revision =
-        op->kind == VARVE_CLIENT_CHECK ? item.revision : 0;
-    op->expires_at_ms = item.expires_at_ms;
-    op->ttl_s = ttl_s;
-    batch->lines[batch->count++] = line;
-    return true;
-}
-
-static enum cli_exit read_ops(struct batch *batch, const char *path, FILE *file)
-{
-    char *text = NULL;
-    size_t capacity = 0, counted = 0;
-    ssize_t size = 0;
-    enum cli_exit result = CLI_OK;
-    while (result == CLI_OK && (size = getline(&text, &capacity, file)) > 0) {
-        struct item_end end;
-        json_t *line = json_loadb(text, (size_t)size, ITEM_JSON_FLAGS, NULL);
-        if (line != NULL && batch->count > 0 && item_read_end(line, &end)) {
-            json_decref(line); /* the last line of an export is not an operation */
-            if (end.truncated || end.count != batch->count - counted)
-                result = cli_fail(CLI_USAGE, "%s: the export is incomplete", path);
-            counted = batch->count;
-            continue;
-        }
-        if (batch->count == OPS_MAX)
-            result = cli_fail(CLI_USAGE, "%s: a batch has at most %u operations", path, OPS_MAX);
-        else if (line == NULL || !read_op(batch, varve_slice_of(text, (size_t)size), line))
-            result =
-                cli_fail(CLI_USAGE,
-                         "%s: line %zu is not an operation, such as "
-                         "{\"op\":\"put\",\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}",
-                         path, batch->count + 1);
-        if (result != CLI_OK)
-            json_decref(line);
-    }
-    free(text);
-    if (result == CLI_OK && ferror(file) != 0)
-        result = cli_fail(CLI_OTHER, "%s: %s", path, strerror(errno));
+    if (file != stdin)
+        (void)fclose(file); /* the file was only read */
     return result;
+}
+
+/* Prints what the server would say, with line numbers in place of JSON pointers. */
+static enum cli_exit fail_input(const char *name, const struct json_refusal *refusal)
+{
+    if (refusal->fault != JSON_FAULT_CONTENT || refusal->complaint_count == 0)
+        return cli_fail(refusal->fault == JSON_FAULT_NO_MEMORY ? CLI_OTHER : CLI_USAGE, "%s: %s",
+                        name, refusal->detail);
+
+    for (size_t i = 0; i < refusal->complaint_count; i++) {
+        const struct json_complaint *complaint = &refusal->complaints[i];
+        const unsigned long index = strtoul(complaint->pointer + strlen("/ops/"), NULL, 10);
+        (void)cli_fail(CLI_USAGE, "%s: line %lu: %s", name, index + 1, complaint->detail);
+    }
+    return CLI_USAGE;
 }
 
 static void write_result(struct json_writer *writer, const struct varve_client_op *op)
 {
+    const struct operation_type *type = operation_type_of(op->kind);
     json_write_object_begin(writer);
-    json_member_text(writer, "op", kinds[op->kind]);
-    if (op->kind == VARVE_CLIENT_GET)
+    json_member_text(writer, "op", type->name);
+
+    if (type->result == RESULT_ITEM)
         json_member_bool(writer, "found", op->revision != 0);
-    if (op->kind == VARVE_CLIENT_GET && op->revision != 0) {
+    if (type->result == RESULT_ITEM && op->revision != 0) {
         json_write_name(writer, "value");
         json_write_base64(writer, op->value);
         json_member_text(writer, "encoding", "base64");
         json_member_uint(writer, "revision", op->revision);
         item_write_expiry(writer, op->expires_at, op->expires_at_ms);
     }
-    if (op->kind == VARVE_CLIENT_ADD) {
+
+    if (type->result == RESULT_TEXT) {
         json_member_bytes_lossy(writer, "value", op->value);
         json_member_text(writer, "encoding", "utf8");
         item_write_expiry(writer, op->expires_at, op->expires_at_ms);
@@ -273,7 +187,7 @@ static void write_result(struct json_writer *writer, const struct varve_client_o
     json_write_object_end(writer);
 }
 
-static enum varve_status print_results(const struct batch *batch, uint64_t revision)
+static enum varve_status print_results(const struct batch_ops *batch, uint64_t revision)
 {
     struct json_writer writer;
     struct buf text = {0};
@@ -293,56 +207,67 @@ static enum varve_status print_results(const struct batch *batch, uint64_t revis
     return status == VARVE_OK ? output_text("\n") : status;
 }
 
-static enum cli_exit fail_checks(const struct batch *batch)
+/* `expected` has the revisions of the operations before the failure replaced them. */
+static enum cli_exit fail_checks(const struct batch_ops *batch, const uint64_t *expected)
 {
     for (size_t i = 0; i < batch->count; i++) {
         const struct varve_client_op *op = &batch->ops[i];
         char text[160];
-        if (op->kind != VARVE_CLIENT_CHECK || op->revision == batch->expected[i])
+        if (!op->failed)
             continue;
         snprintf(text, sizeof text,
                  "operation %zu expects revision %" PRIu64 ", but it is %" PRIu64 "%s", i + 1,
-                 batch->expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
+                 expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
         (void)cli_fail_key(CLI_CONDITION, op->key, text);
     }
     return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
 }
 
-static enum cli_exit write_batch(struct cli *cli, struct batch *batch)
+static enum cli_exit write_batch(struct cli *cli, struct batch_ops *batch)
 {
+    uint64_t *expected = calloc(batch->count, sizeof *expected);
+    if (expected == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    for (size_t i = 0; i < batch->count; i++)
+        expected[i] = batch->ops[i].revision;
+
     uint64_t revision = 0;
+    enum cli_exit result = CLI_OK;
     enum varve_status status =
         cli->store->ops->batch(cli->store, batch->ops, batch->count, cli_sync(cli), &revision);
     if (status == VARVE_CONFLICT)
-        return fail_checks(batch);
-    if (status != VARVE_OK)
-        return cli_fail_store(cli, status, NULL);
-    return print_results(batch, revision) == VARVE_OK ? CLI_OK : CLI_OTHER;
+        result = fail_checks(batch, expected);
+    else if (status != VARVE_OK)
+        result = cli_fail_store(cli, status, NULL);
+    else if (print_results(batch, revision) != VARVE_OK)
+        result = CLI_OTHER;
+
+    free(expected);
+    return result;
 }
 
 static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
 {
-    const char *path = count > 0 ? operands[0] : "standard input";
-    struct batch *batch = calloc(1, sizeof *batch);
-    if (batch == NULL)
-        return cli_fail(CLI_OTHER, "out of memory");
-    FILE *file = count > 0 ? fopen(path, "re") : stdin;
-    if (file == NULL) {
-        free(batch);
-        return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
-    }
-    enum cli_exit result = read_ops(batch, path, file);
-    if (result == CLI_OK && batch->count == 0)
-        result = cli_fail(CLI_USAGE, "%s: contains no operations", path);
+    const char *path = count > 0 ? operands[0] : NULL;
+    const char *name = path != NULL ? path : "standard input";
+    struct buf text = {0};
+    struct batch_ops batch = {0};
+    struct json_refusal refusal = {0};
+
+    /* The store has its own limit for values, which may be lower. */
+    enum cli_exit result = read_input(path, name, &text);
+    if (result == CLI_OK && text.size > 0 &&
+        batch_parse(buf_slice(&text), BATCH_LINES, VARVE_VALUE_BYTES_MAX, &batch, &refusal) !=
+            VARVE_OK)
+        result = fail_input(name, &refusal);
+    json_refusal_deinit(&refusal);
+    buf_deinit(&text);
+
+    if (result == CLI_OK && batch.count == 0)
+        result = cli_fail(CLI_USAGE, "%s: contains no operations", name);
     if (result == CLI_OK)
-        result = write_batch(cli, batch);
-    for (size_t i = 0; i < OPS_MAX; i++) {
-        json_decref(batch->lines[i]);
-        buf_deinit(&batch->decoded[i]);
-    }
-    free(batch);
-    if (file != stdin)
-        (void)fclose(file); /* the file was only read */
+        result = write_batch(cli, &batch);
+    batch_ops_deinit(&batch);
     return result;
 }
 

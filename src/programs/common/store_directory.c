@@ -12,7 +12,7 @@
 #include "client/item.h"
 #include "programs/common/key_range.h"
 #include "programs/common/store.h"
-#include "service/core/transaction.h"
+#include "service/core/operations.h"
 #include "json/json_writer.h"
 
 struct shared {
@@ -28,7 +28,7 @@ struct directory {
     struct transaction transaction;
     struct varve_value *pinned; /* values that the last get or batch returned */
     size_t pinned_count;
-    bool has_no_sum; /* an add of the last batch was refused */
+    const char *not_a_number; /* why an add of the last batch was refused; or NULL */
     struct buf document;
     struct varve_client_failure failure;
 };
@@ -65,7 +65,8 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
 static enum varve_status begin(struct directory *dir, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
-    dir->transaction.will_write = dir->has_no_sum = false;
+    dir->transaction.will_write = false;
+    dir->not_a_number = NULL;
     for (size_t i = 0; i < dir->pinned_count; i++)
         varve_value_release(&dir->pinned[i]);
     free(dir->pinned);
@@ -74,124 +75,81 @@ static enum varve_status begin(struct directory *dir, size_t count)
     return count == 0 || dir->pinned != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
 }
 
-static enum varve_status pin(struct directory *dir, struct varve_slice key,
-                             const struct varve_value **ret_value)
-{
-    struct varve_value *value = &dir->pinned[dir->pinned_count];
-    enum varve_status status = transaction_read(&dir->transaction, key, value);
-    if (status == VARVE_OK)
-        dir->pinned_count++;
-    *ret_value = value;
-    return status;
-}
-
 static enum varve_status directory_get(struct store *store, struct varve_slice key,
                                        struct varve_slice *ret_value, uint64_t *ret_revision)
 {
     struct directory *dir = of(store);
-    const struct varve_value *value = NULL;
     enum varve_status status = begin(dir, 1);
+    struct varve_value *value = dir->pinned;
     if (status == VARVE_OK)
-        status = pin(dir, key, &value);
+        status = transaction_read(&dir->transaction, key, value);
     if (status != VARVE_OK)
         return fail(dir, status, status == VARVE_NOT_FOUND ? "there is no such key" : NULL);
+    dir->pinned_count = 1;
     *ret_value = value->data;
     if (ret_revision != NULL)
         *ret_revision = value->revision;
     return VARVE_OK;
 }
 
-static enum varve_status run_put(struct directory *dir, const struct varve_client_op *op)
+static struct transaction_expiry expiry_of(struct directory *dir, const struct varve_client_op *op)
 {
-    if (op->ttl_ms != 0 || item_expiry_needs_ms(op->expires_at_ms))
-        return transaction_put_ms(&dir->transaction, op->key, op->value,
-                                  op->ttl_ms != 0 ? varve_expiry_after_ms(dir->db, op->ttl_ms)
-                                                  : op->expires_at_ms);
-    return transaction_put(&dir->transaction, op->key, op->value,
-                           op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
-                                          : item_expiry_s(op->expires_at, op->expires_at_ms));
+    if (op->ttl_ms != 0)
+        return (struct transaction_expiry){varve_expiry_after_ms(dir->db, op->ttl_ms), true};
+    if (op->ttl_s != 0)
+        return (struct transaction_expiry){varve_expiry_after(dir->db, op->ttl_s), false};
+
+    /* In other operations these members are results, perhaps of an earlier attempt. */
+    if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) == 0)
+        return (struct transaction_expiry){0};
+    if (item_expiry_needs_ms(op->expires_at_ms))
+        return (struct transaction_expiry){op->expires_at_ms, true};
+    return (struct transaction_expiry){item_expiry_s(op->expires_at, op->expires_at_ms), false};
 }
 
-static enum varve_status run_add(struct directory *dir, struct varve_client_op *op)
+/* Executes the operation, and stores its result in it. */
+static enum varve_status execute_op(struct directory *dir, struct varve_client_op *op)
 {
-    const struct transaction_expiry expiry = {
-        .at = op->ttl_ms != 0  ? varve_expiry_after_ms(dir->db, op->ttl_ms)
-              : op->ttl_s != 0 ? varve_expiry_after(dir->db, op->ttl_s)
-                               : 0,
-        .in_ms = op->ttl_ms != 0};
-    struct transaction_sum sum;
-    enum varve_status status = transaction_add(&dir->transaction, op->key, op->by, expiry, &sum);
-    dir->has_no_sum = sum.refusal != SUM_WRITTEN;
-    op->value = sum.text;
-    op->expires_at_ms = sum.expires_at_ms;
-    op->expires_at = item_expiry_s(0, sum.expires_at_ms);
+    struct operation_result result;
+    enum varve_status status =
+        operation_execute(&dir->transaction, op, expiry_of(dir, op), &result);
+    dir->pinned[dir->pinned_count++] = result.value;
+    dir->not_a_number = result.not_a_number;
+
+    if (operation_type_of(op->kind)->result != RESULT_NOTHING) {
+        op->value = result.value.data;
+        op->revision = result.value.revision;
+        op->expires_at_ms = result.value.expires_at_ms;
+        op->expires_at = item_expiry_s(result.value.expires_at, result.value.expires_at_ms);
+    }
     return status;
 }
 
-static enum varve_status run_op(struct directory *dir, struct varve_client_op *op)
+static enum varve_status attempt_batch(struct directory *dir, struct varve_client_op *ops,
+                                       size_t count, enum varve_sync sync, uint64_t *ret_revision)
 {
-    const struct varve_value *value = NULL;
-    enum varve_status status = VARVE_OK;
-    switch (op->kind) {
-    case VARVE_CLIENT_PUT:
-        return run_put(dir, op);
-    case VARVE_CLIENT_ADD:
-        return run_add(dir, op);
-    case VARVE_CLIENT_DELETE_RANGE:
-        return op->key.size > 0 && varve_slice_compare(op->key, op->end) < 0
-                   ? transaction_delete_range(&dir->transaction, op->key, op->end)
-                   : status_raise(VARVE_INVALID);
-    case VARVE_CLIENT_DELETE_PREFIX:
-        return op->key.size > 0 ? transaction_delete_prefix(&dir->transaction, op->key)
-                                : status_raise(VARVE_INVALID);
-    case VARVE_CLIENT_DELETE:
-        return transaction_delete(&dir->transaction, op->key);
-    case VARVE_CLIENT_GET:
-        status = pin(dir, op->key, &value); /* the value is zeroed if the key is absent */
-        op->value = value->data;
-        op->revision = value->revision;
-        op->expires_at = value->expires_at;
-        op->expires_at_ms = value->expires_at_ms;
-        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
-    case VARVE_CLIENT_CHECK:
-        return VARVE_OK;
-    }
-    return status_raise(VARVE_INVALID);
-}
-
-/* Executes a batch. Its checks are the first conditions. */
-static enum varve_status run_ops(struct directory *dir, struct varve_client_op *ops, size_t count)
-{
-    struct transaction *transaction = &dir->transaction;
     enum varve_status status = begin(dir, count);
-    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        if (ops[i].kind == VARVE_CLIENT_CHECK)
-            status = transaction_require_revision(transaction, ops[i].key, ops[i].revision);
-        else if (ops[i].kind == VARVE_CLIENT_GET)
-            status = transaction_snapshot(transaction);
-        else
-            transaction->will_write = true;
-    }
+    if (status == VARVE_OK)
+        status = operations_begin(&dir->transaction, ops, count, batch_traits_of(ops, count));
     for (size_t i = 0; status == VARVE_OK && i < count; i++)
-        status = run_op(dir, &ops[i]);
-    return status;
+        status = execute_op(dir, &ops[i]);
+    return status == VARVE_OK ? transaction_commit(&dir->transaction, sync, ret_revision) : status;
 }
 
-/* After a conflict, gives each failed check the current revision of its key. Returns false if no
- * check has failed: another thread has changed a key that the batch has read. */
-static bool report_checks(struct directory *dir, struct varve_client_op *ops, size_t count)
+/* Describes the failure of a batch as the client library does. */
+static enum varve_status fail_batch(struct directory *dir, enum varve_status status,
+                                    const struct varve_client_op *ops, size_t count)
 {
-    bool has_failed = false;
-    uint64_t revision = 0;
-    for (size_t i = 0, check = 0; i < count; i++) {
-        if (ops[i].kind != VARVE_CLIENT_CHECK ||
-            transaction_condition_held(&dir->transaction, check++, &revision))
-            continue;
-        (void)fail(dir, VARVE_CONFLICT, "a condition does not hold");
-        dir->failure.revision = ops[i].revision = revision;
-        has_failed = true;
+    transaction_clear(&dir->transaction, SIZE_MAX);
+    (void)fail(dir, status,
+               status == VARVE_CONFLICT ? "a condition does not hold" : dir->not_a_number);
+    if (dir->not_a_number != NULL)
+        snprintf(dir->failure.code, sizeof dir->failure.code, "not_a_number");
+    for (size_t i = 0; status == VARVE_CONFLICT && i < count; i++) {
+        if (ops[i].failed)
+            dir->failure.revision = ops[i].revision;
     }
-    return has_failed;
+    return status;
 }
 
 static enum varve_status directory_batch(struct store *store, struct varve_client_op *ops,
@@ -202,22 +160,16 @@ static enum varve_status directory_batch(struct store *store, struct varve_clien
     uint64_t revision = 0;
     enum varve_status status = VARVE_OK;
     do {
-        status = run_ops(dir, ops, count);
-        if (status == VARVE_OK)
-            status = transaction_commit(&dir->transaction, sync_of(sync), &revision);
-    } while (status == VARVE_CONFLICT && !report_checks(dir, ops, count));
-    if (status != VARVE_OK) /* otherwise the results may borrow from the transaction */
-        transaction_clear(&dir->transaction, SIZE_MAX);
-    if (dir->has_no_sum) {
-        (void)fail(dir, status, "the value is not a decimal integer, or the sum would overflow");
-        snprintf(dir->failure.code, sizeof dir->failure.code, "not_a_number");
-        return status;
-    }
+        status = attempt_batch(dir, ops, count, sync_of(sync), &revision);
+    } while (status == VARVE_CONFLICT && !operations_mark_failed(&dir->transaction, ops, count));
     if (status != VARVE_OK)
-        return status == VARVE_CONFLICT ? status : fail(dir, status, NULL);
-    for (size_t i = 0; i < count; i++)
-        if (ops[i].kind == VARVE_CLIENT_GET && ops[i].revision == TRANSACTION_OWN_REVISION)
+        return fail_batch(dir, status, ops, count);
+
+    /* The transaction is not cleared, because results may borrow from it. */
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].revision == TRANSACTION_OWN_REVISION)
             ops[i].revision = revision;
+    }
     if (ret_revision != NULL)
         *ret_revision = revision;
     return VARVE_OK;

@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "base/utf8.h"
-#include "service/body/json_reader.h"
 #include "service/config/limits.h"
+#include "json/json_reader.h"
 #include "json/json_writer.h"
 
 #define REVISION_DIGITS_MAX 20u
@@ -412,13 +412,14 @@ enum varve_status json_results_add(struct json_results *results, const char *op)
     return end_result(results, &w);
 }
 
-enum varve_status json_results_add_get(struct json_results *results, struct varve_slice value,
-                                       enum value_encoding encoding, struct json_stamp stamp)
+enum varve_status json_results_add_item(struct json_results *results, const char *op,
+                                        struct varve_slice value, enum value_encoding encoding,
+                                        struct json_stamp stamp)
 {
     if (value.size > LIMIT_BATCH_RESPONSE_BYTES)
         return status_raise(VARVE_TOO_LARGE); /* too large, so encoding can be skipped */
     struct json_writer w;
-    begin_result(results, &w, "get");
+    begin_result(results, &w, op);
     json_member_bool(&w, "found", true);
     write_value(&w, value, encoding);
     if (stamp.revision != JSON_REVISION_OF_BATCH) {
@@ -434,20 +435,20 @@ enum varve_status json_results_add_get(struct json_results *results, struct varv
     return end_result(results, &w);
 }
 
-enum varve_status json_results_add_missing(struct json_results *results)
+enum varve_status json_results_add_missing(struct json_results *results, const char *op)
 {
     struct json_writer w;
-    begin_result(results, &w, "get");
+    begin_result(results, &w, op);
     json_member_bool(&w, "found", false);
     return end_result(results, &w);
 }
 
-enum varve_status json_results_add_sum(struct json_results *results, struct varve_slice sum,
-                                       uint64_t expires_at_ms)
+enum varve_status json_results_add_text(struct json_results *results, const char *op,
+                                        struct varve_slice text, uint64_t expires_at_ms)
 {
     struct json_writer w;
-    begin_result(results, &w, "add");
-    write_value(&w, sum, VALUE_UTF8);
+    begin_result(results, &w, op);
+    write_value(&w, text, VALUE_UTF8);
     write_expiry(&w, expires_at_ms);
     return end_result(results, &w);
 }

@@ -120,13 +120,13 @@ MUST_CHECK enum varve_status json_results_add(struct json_results *results,
                                               const char *op); /* {"op":…} */
 /* If an earlier operation of the same batch wrote the value, pass JSON_REVISION_OF_BATCH as the
  * revision. */
-MUST_CHECK enum varve_status json_results_add_get(struct json_results *results,
-                                                  struct varve_slice value,
-                                                  enum value_encoding encoding,
-                                                  struct json_stamp stamp);
-MUST_CHECK enum varve_status json_results_add_missing(struct json_results *results);
-MUST_CHECK enum varve_status json_results_add_sum(struct json_results *results,
-                                                  struct varve_slice sum, uint64_t expires_at_ms);
+MUST_CHECK enum varve_status json_results_add_item(struct json_results *results, const char *op,
+                                                   struct varve_slice value,
+                                                   enum value_encoding encoding,
+                                                   struct json_stamp stamp);
+MUST_CHECK enum varve_status json_results_add_missing(struct json_results *results, const char *op);
+MUST_CHECK enum varve_status json_results_add_text(struct json_results *results, const char *op,
+                                                   struct varve_slice text, uint64_t expires_at_ms);
 /* Returns an upper bound of the response's size. */
 size_t json_results_bytes_max(const struct json_results *results);
 /* Appends {"revision":…,"results":[…]}. */

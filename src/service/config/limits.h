@@ -1,10 +1,12 @@
 /*
  * service/config/limits.h: the limits of the HTTP interface that are not configurable, as constants
- * only. Configurable limits are in service/config/config.h, and those of the store in
- * varve/options.h.
+ * only. Configurable limits are in service/config/config.h, those of JSON bodies in json/limits.h,
+ * and those of the store in varve/options.h.
  */
 #ifndef SERVICE_CONFIG_LIMITS_H
 #define SERVICE_CONFIG_LIMITS_H
+
+#include "json/limits.h"
 
 #define LIMIT_TARGET_BYTES (15u << 10) /* a request's path and query; 414 if exceeded */
 #define LIMIT_HEADER_BYTES (16u << 10) /* header without the target; 431 if exceeded */
@@ -15,16 +17,10 @@
 #define LIMIT_TOKENS 128u           /* tokens in the token file */
 #define LIMIT_TOKEN_FILE_BYTES (256u << 10)
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
-#define LIMIT_JSON_DEPTH 64u                      /* nesting depth of arrays and objects */
-#define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53)     /* "expires_at" of imported items */
-#define LIMIT_JSON_VALUES 200000u           /* brackets and commas in a body; 413 if exceeded */
-#define LIMIT_BATCH_OPS 10000u              /* operations in a batch; 413 if exceeded */
-#define LIMIT_INLINE_JSON_BYTES (64u << 10) /* JSON above this size is handled by a worker */
-#define LIMIT_BATCH_ATTEMPTS 20u            /* tries of a conflicting batch before a 503 */
-#define LIMIT_TTL_S 315360000u              /* ten years */
-#define LIMIT_TTL_MS (UINT64_C(1000) * LIMIT_TTL_S)
-#define LIMIT_FREE_BODY_BYTES (64u << 10)      /* larger bodies count against the body budget */
-#define LIMIT_BODY_STEP_BYTES (64u << 10)      /* bodies are charged in steps of this size */
+#define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* JSON above this size is handled by a worker */
+#define LIMIT_BATCH_ATTEMPTS 20u                  /* tries of a conflicting batch before a 503 */
+#define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies count against the body budget */
+#define LIMIT_BODY_STEP_BYTES (64u << 10)         /* bodies are charged in steps of this size */
 #define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
@@ -36,6 +32,5 @@
 #define LIMIT_WAIT_S 300u                   /* `wait` of a read or a long poll */
 #define LIMIT_HEARTBEAT_S_DEFAULT 15u
 #define LIMIT_HEARTBEAT_S_MAX 60u
-#define LIMIT_PROBLEM_ERRORS 20u /* entries of a problem's "errors" */
 
 #endif

@@ -15,7 +15,6 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
-#include "service/body/json_reader.h"
 #include "service/body/json_response.h"
 #include "service/core/transaction.h"
 #include "service/http/daemon.h"
@@ -29,6 +28,7 @@
 #include "service/net/connection.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
+#include "json/json_reader.h"
 
 struct body_digest;
 

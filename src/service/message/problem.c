@@ -167,21 +167,26 @@ enum varve_status problem_set_status(struct problem *ret_problem, enum varve_sta
     return status;
 }
 
-bool problem_add_error(struct problem *problem, const char *pointer, const char *format, ...)
+enum varve_status problem_set_refusal(struct problem *ret_problem, struct json_refusal *refusal,
+                                      enum problem_code too_many)
 {
-    if (problem->error_count == LIMIT_PROBLEM_ERRORS)
-        return false;
-    if (problem->errors == NULL)
-        problem->errors = calloc(LIMIT_PROBLEM_ERRORS, sizeof *problem->errors);
-    if (problem->errors == NULL)
-        return false;
-    struct problem_error *error = &problem->errors[problem->error_count++];
-    snprintf(error->pointer, sizeof error->pointer, "%s", pointer);
-    va_list args;
-    va_start(args, format);
-    vsnprintf(error->detail, sizeof error->detail, format, args);
-    va_end(args);
-    return problem->error_count < LIMIT_PROBLEM_ERRORS;
+    const enum problem_code codes[] = {
+        [JSON_FAULT_SYNTAX] = PROBLEM_INVALID_JSON,
+        [JSON_FAULT_CONTENT] = PROBLEM_INVALID_BODY,
+        [JSON_FAULT_TOO_MANY] = too_many,
+        [JSON_FAULT_VALUE_TOO_LARGE] = PROBLEM_VALUE_TOO_LARGE,
+        [JSON_FAULT_NO_MEMORY] = PROBLEM_OUT_OF_MEMORY,
+    };
+    enum varve_status status =
+        problem_set(ret_problem, codes[refusal->fault], "%s", refusal->detail);
+    ret_problem->has_limit = ret_problem->has_actual = status == VARVE_TOO_LARGE;
+    ret_problem->limit = refusal->limit;
+    ret_problem->actual = refusal->actual;
+    ret_problem->errors = refusal->complaints;
+    ret_problem->error_count = refusal->complaint_count;
+
+    *refusal = (struct json_refusal){0};
+    return status;
 }
 
 enum varve_status problem_add_failed_op(struct problem *problem, size_t index,

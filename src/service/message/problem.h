@@ -14,6 +14,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "json/json_reader.h"
 
 /* name, code, HTTP status, closes the connection, seconds of Retry-After (0: none), title */
 #define PROBLEM_MAP(X)                                                                             \
@@ -85,11 +86,6 @@ enum problem_code {
         PROBLEM_COUNT
 };
 
-struct problem_error {
-    char pointer[96]; /* JSON pointer into the body; truncated if longer */
-    char detail[160];
-};
-
 struct problem_failed_op {
     size_t index;              /* position of the operation in its batch */
     uint64_t current_revision; /* current revision of the operation's key */
@@ -101,9 +97,9 @@ struct problem {
     char detail[256];
     bool has_limit, has_actual;
     uint64_t limit, actual;
-    const char *allow;            /* static: the Allow field of a 405; NULL: none */
-    const char *challenge;        /* static: WWW-Authenticate of a 401 or 403; NULL: none */
-    struct problem_error *errors; /* owned */
+    const char *allow;             /* static: the Allow field of a 405; NULL: none */
+    const char *challenge;         /* static: WWW-Authenticate of a 401 or 403; NULL: none */
+    struct json_complaint *errors; /* owned */
     size_t error_count;
     bool has_current_revision;
     uint64_t current_revision;         /* 0: the key is absent */
@@ -131,10 +127,10 @@ enum problem_code problem_code_of(enum varve_status status); /* for a failure of
 /* Sets code and detail for a failure of the store. Returns `status`. */
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status);
 
-/* Adds an entry to "errors", up to LIMIT_PROBLEM_ERRORS. The entry is omitted if that limit is
- * reached or allocation fails. Returns false if no more can be added. */
-bool problem_add_error(struct problem *problem, const char *pointer, const char *format, ...)
-    PRINTF_LIKE(3, 4);
+/* Sets the problem for a body that was refused, and empties `refusal`. `too_many` is the code for
+ * JSON_FAULT_TOO_MANY. Returns the status, like problem_set. */
+enum varve_status problem_set_refusal(struct problem *ret_problem, struct json_refusal *refusal,
+                                      enum problem_code too_many);
 
 /* Adds an entry to "failed_ops". VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status problem_add_failed_op(struct problem *problem, size_t index,

@@ -514,17 +514,3 @@ enum varve_status query_get_bound(struct query *query, const char *name, const c
     *ret_bound = bound;
     return VARVE_OK;
 }
-
-const char *deletion_check(const struct deletion *deletion)
-{
-    if (deletion->has_prefix && (deletion->has_start || deletion->has_end))
-        return "\"prefix\" cannot be combined with \"start\" or \"end\"";
-    if (deletion->has_prefix)
-        return deletion->prefix.size > 0 ? NULL : "\"prefix\" must not be empty";
-    if (deletion->start.size == 0 || deletion->end.size == 0)
-        return "a range deletion needs \"prefix\", or \"start\" and \"end\", which must not be "
-               "empty";
-    if (varve_slice_compare(deletion->start, deletion->end) >= 0)
-        return "\"start\" must be less than \"end\"";
-    return NULL;
-}

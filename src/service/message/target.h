@@ -19,36 +19,7 @@
 #include "service/config/limits.h"
 #include "service/core/meter.h"
 #include "service/message/problem.h"
-
-/* Encodings of a value. If a response cannot use the requested encoding for a value, it falls back
- * from either JSON encoding to VALUE_UTF8, and from VALUE_UTF8 to VALUE_BASE64. */
-enum value_encoding {
-    VALUE_BASE64,
-    VALUE_UTF8, /* a string */
-    VALUE_JSON, /* embedded as a JSON value */
-    /* For NDJSON: embedded only if the value contains no line break and has no blanks around it. */
-    VALUE_JSON_LINE,
-};
-
-#define VALUE_ENCODINGS "\"base64\", \"utf8\" or \"json\""
-
-static inline const char *value_encoding_name(enum value_encoding encoding)
-{
-    static const char *const names[] = {"base64", "utf8", "json", "json"};
-    return names[encoding];
-}
-
-/* Returns false if no encoding has that name. */
-static inline bool value_encoding_find(struct varve_slice name, enum value_encoding *ret_encoding)
-{
-    for (enum value_encoding i = VALUE_BASE64; i <= VALUE_JSON; i++) {
-        if (slice_is(name, value_encoding_name(i))) {
-            *ret_encoding = i;
-            return true;
-        }
-    }
-    return false;
-}
+#include "json/encoding.h"
 
 struct query_param {
     struct varve_slice name, value;
@@ -146,15 +117,5 @@ struct varve_slice target_authority(struct varve_slice raw);
 MUST_CHECK enum varve_status target_check_params(const struct target *target,
                                                  const char *const *names,
                                                  struct problem *ret_problem);
-
-/* The keys that a range deletion names, in a query or in a batch. */
-struct deletion {
-    struct varve_slice prefix, start, end; /* borrowed */
-    bool has_prefix, has_start, has_end;
-};
-
-/* Returns what is wrong with the bounds, or NULL. An empty or missing bound is wrong, because a
- * variable that is not set must not delete all keys. */
-const char *deletion_check(const struct deletion *deletion);
 
 #endif

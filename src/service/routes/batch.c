@@ -18,12 +18,14 @@
 #include "service/body/json_body.h"
 #include "service/body/json_response.h"
 #include "service/config/limits.h"
+#include "service/core/operations.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
 
 struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
-    bool is_parsed, writes, reads, checks, adds;
+    struct batch_traits traits;
+    bool is_parsed;
     bool has_no_sum; /* an add has failed, and has set the problem */
     bool has_begun;  /* this attempt has its snapshot and its checks */
     size_t done;     /* operations executed in this attempt */
@@ -36,124 +38,79 @@ static void free_batch(void *state)
     free(batch);
 }
 
-/* Returns whether the event loop must leave the result of a get that found `value` to a worker. */
-static bool is_long_json(const struct exchange *exchange, const struct batch_op *op,
-                         struct varve_slice value)
+/* Returns whether the event loop must leave a result with this value to a worker. */
+static bool is_long_json(const struct exchange *exchange, struct varve_slice key,
+                         struct varve_slice value, enum value_encoding encoding)
 {
-    return !exchange->needs_worker &&
-           json_results_bytes_max(&exchange->results) +
-                   json_response_item_bytes_max(op->key, value, op->encoding) >
-               LIMIT_INLINE_JSON_BYTES;
+    return !exchange->needs_worker && json_results_bytes_max(&exchange->results) +
+                                              json_response_item_bytes_max(key, value, encoding) >
+                                          LIMIT_INLINE_JSON_BYTES;
 }
 
-static enum varve_status get(struct exchange *exchange, const struct batch_op *op)
+static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
+                                    enum value_encoding encoding, const struct varve_value *value)
 {
-    struct varve_value value = {0};
-    enum varve_status status = transaction_read(&exchange->transaction, op->key, &value);
-    struct json_stamp stamp = {.revision = value.revision, .expires_at_ms = value.expires_at_ms};
+    const struct operation_type *type = operation_type_of(op->kind);
+    struct json_results *results = &exchange->results;
+    if (type->result == RESULT_NOTHING)
+        return json_results_add(results, type->name);
+    if (type->result == RESULT_TEXT)
+        return json_results_add_text(results, type->name, value->data, value->expires_at_ms);
+    if (value->revision == 0)
+        return json_results_add_missing(results, type->name);
+
+    /* The worker executes the operation again, which is harmless only if it has not written. */
+    if (!type->writes && is_long_json(exchange, op->key, value->data, encoding)) {
+        exchange->needs_worker = true;
+        return VARVE_WOULD_BLOCK;
+    }
+    struct json_stamp stamp = {.revision = value->revision, .expires_at_ms = value->expires_at_ms};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = JSON_REVISION_OF_BATCH;
-    if (status == VARVE_NOT_FOUND) {
-        status = json_results_add_missing(&exchange->results);
-    } else if (status == VARVE_OK && is_long_json(exchange, op, value.data)) {
-        exchange->needs_worker = true;
-        status = VARVE_WOULD_BLOCK;
-    } else if (status == VARVE_OK) {
-        status = json_results_add_get(&exchange->results, value.data, op->encoding, stamp);
-    }
-    varve_value_release(&value);
+    return json_results_add_item(results, type->name, value->data, encoding, stamp);
+}
+
+/* Executes the next operation, and adds its result to the response. */
+static enum varve_status execute_op(struct exchange *exchange, struct batch *batch)
+{
+    struct varve_client_op *op = &batch->ops.ops[batch->done];
+    const struct lifetime lifetime = {op->ttl_s, op->ttl_ms, op->expires_at, op->expires_at_ms};
+    struct operation_result result;
+    enum varve_status status = operation_execute(&exchange->transaction, op,
+                                                 exchange_expiry(exchange, &lifetime), &result);
+
+    batch->has_no_sum = result.not_a_number != NULL;
+    if (batch->has_no_sum)
+        status = problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
+                             "/ops/%zu: %s; nothing was applied", batch->done, result.not_a_number);
+    if (status == VARVE_OK)
+        status = add_result(exchange, op, batch->ops.encodings[batch->done], &result.value);
+    varve_value_release(&result.value);
     return status;
 }
 
-static enum varve_status add(struct exchange *exchange, const struct batch_op *op)
-{
-    struct batch *batch = exchange->state;
-    struct transaction_sum sum;
-    enum varve_status status = transaction_add(&exchange->transaction, op->key, op->by,
-                                               exchange_expiry(exchange, &op->lifetime), &sum);
-    batch->has_no_sum = sum.refusal != SUM_WRITTEN;
-    if (batch->has_no_sum)
-        return problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
-                           "/ops/%zu: %s; nothing was applied", batch->done,
-                           sum.refusal == SUM_OVERFLOWS
-                               ? "the sum would overflow"
-                               : "the key's value is not a decimal integer");
-    return status == VARVE_OK
-               ? json_results_add_sum(&exchange->results, sum.text, sum.expires_at_ms)
-               : status;
-}
-
-static enum varve_status execute_op(struct exchange *exchange, const struct batch_op *op)
-{
-    struct transaction *transaction = &exchange->transaction;
-    enum varve_status status = VARVE_OK;
-    switch (op->kind) {
-    case BATCH_PUT:
-        status = exchange_put(exchange, op->key, op->value, &op->lifetime);
-        return status == VARVE_OK ? json_results_add(&exchange->results, "put") : status;
-    case BATCH_DELETE:
-        status = transaction_delete(transaction, op->key);
-        return status == VARVE_OK ? json_results_add(&exchange->results, "delete") : status;
-    case BATCH_DELETE_RANGE:
-        status = op->end.size > 0 ? transaction_delete_range(transaction, op->key, op->end)
-                                  : transaction_delete_prefix(transaction, op->key);
-        return status == VARVE_OK ? json_results_add(&exchange->results, "delete_range") : status;
-    case BATCH_GET:
-        return get(exchange, op);
-    case BATCH_ADD:
-        return add(exchange, op);
-    case BATCH_CHECK:
-        break;
-    }
-    return json_results_add(&exchange->results, "check");
-}
-
-/* Parses the body and checks the token's scopes. Checks need the read scope only in a batch without
- * writes. An empty batch is an import of an empty stream, so it needs the write scope. On failure
- * the problem is set. */
+/* Parses the body and checks the token's scopes. On failure the problem is set. */
 static enum varve_status parse(struct exchange *exchange, struct batch *batch)
 {
     enum batch_form form =
         exchange->representation == REPRESENTATION_NDJSON ? BATCH_LINES : BATCH_OBJECT;
-    enum varve_status status =
-        batch_body_parse(buf_slice(&exchange->body), form, exchange->transaction.max_value_bytes,
-                         &batch->ops, &exchange->problem);
+    enum varve_status status = json_body_parse_batch(buf_slice(&exchange->body), form,
+                                                     exchange->transaction.max_value_bytes,
+                                                     &batch->ops, &exchange->problem);
     buf_deinit(&exchange->body); /* free it now, because it may be large */
-    for (size_t i = 0; i < batch->ops.count; i++) {
-        enum batch_op_kind kind = batch->ops.ops[i].kind;
-        batch->writes |= kind != BATCH_GET && kind != BATCH_CHECK;
-        batch->reads |= kind == BATCH_GET || kind == BATCH_ADD;
-        batch->adds |= kind == BATCH_ADD;
-        batch->checks |= kind == BATCH_CHECK;
-    }
-    if (status == VARVE_OK && (batch->writes || batch->ops.count == 0))
+    batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
+
+    /* An empty batch is the import of an empty stream. Conditions need the read scope only in a
+     * batch without writes. */
+    const bool is_write = batch->traits.writes || batch->ops.count == 0;
+    if (status == VARVE_OK && is_write)
         status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
-    if (status == VARVE_OK && (batch->reads || (batch->checks && !batch->writes)))
+    if (status == VARVE_OK && (batch->traits.has_results || !is_write))
         status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
-    if (status == VARVE_OK && batch->writes && exchange->work.reads_stale)
+
+    if (status == VARVE_OK && batch->traits.writes && exchange->work.reads_stale)
         return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                            "consistency=stale is for batches without writes");
-    return status;
-}
-
-static enum varve_status begin_attempt(struct transaction *transaction, struct batch *batch)
-{
-    struct routing *routing = &transaction->work->routing;
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && routing->placement != NULL && i < batch->ops.count;
-         i++) {
-        if (batch->ops.ops[i].kind != BATCH_DELETE_RANGE)
-            status = routing_note_key(routing, batch->ops.ops[i].key);
-    }
-    if (status == VARVE_OK && batch->reads)
-        status = transaction_snapshot(transaction);
-    transaction->will_write = batch->writes;
-    batch->has_begun = status == VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && batch->checks && i < batch->ops.count; i++) {
-        const struct batch_op *op = &batch->ops.ops[i];
-        if (op->kind == BATCH_CHECK)
-            status = transaction_require_revision(transaction, op->key, op->revision);
-    }
     return status;
 }
 
@@ -188,11 +145,12 @@ static enum varve_status execute(struct exchange *exchange)
     if (status != VARVE_OK)
         return status;
     if (!batch->has_begun)
-        status = begin_attempt(transaction, batch);
+        status = operations_begin(transaction, batch->ops.ops, batch->ops.count, batch->traits);
+    batch->has_begun = status == VARVE_OK;
     while (status == VARVE_OK && batch->done < batch->ops.count) {
         status = work_go_on(&exchange->work);
         if (status == VARVE_OK)
-            status = execute_op(exchange, &batch->ops.ops[batch->done]);
+            status = execute_op(exchange, batch);
         batch->done += status == VARVE_OK;
     }
     if (status == VARVE_OK)
@@ -220,7 +178,7 @@ static enum exchange_step respond(struct exchange *exchange, uint64_t revision)
     json_results_deinit(&exchange->results);
     /* Writes are committed by now, so the response must not say that they failed. */
     if (status != VARVE_OK)
-        return exchange_fail(exchange, batch->writes ? VARVE_OUTCOME_UNKNOWN : status);
+        return exchange_fail(exchange, batch->traits.writes ? VARVE_OUTCOME_UNKNOWN : status);
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
@@ -235,19 +193,19 @@ static bool report_checks(struct exchange *exchange)
 {
     const struct batch *batch = exchange->state;
     struct problem *problem = &exchange->problem;
-    for (size_t i = 0, check = 0; i < batch->ops.count; i++) {
-        uint64_t revision = 0;
-        if (batch->ops.ops[i].kind != BATCH_CHECK ||
-            transaction_condition_held(&exchange->transaction, check++, &revision))
-            continue;
-        if (problem->failed_ops.size == 0)
-            (void)problem_set(problem, PROBLEM_PRECONDITION_FAILED,
-                              "a check in the batch failed; nothing was applied");
-        enum varve_status status = problem_add_failed_op(problem, i, revision);
-        if (status != VARVE_OK)
-            return problem_set_status(problem, status) != VARVE_OK;
+    if (!operations_mark_failed(&exchange->transaction, batch->ops.ops, batch->ops.count))
+        return false;
+
+    (void)problem_set(problem, PROBLEM_PRECONDITION_FAILED,
+                      "a check in the batch failed; nothing was applied");
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < batch->ops.count; i++) {
+        if (batch->ops.ops[i].failed)
+            status = problem_add_failed_op(problem, i, batch->ops.ops[i].revision);
     }
-    return problem->failed_ops.size > 0;
+    if (status != VARVE_OK)
+        (void)problem_set_status(problem, status);
+    return true;
 }
 
 static exchange_then_fn commit; /* declared early, because a conflict leads back to it */
@@ -266,7 +224,7 @@ static enum exchange_step handle_conflict(struct exchange *exchange)
     if (report_checks(exchange))
         return exchange_refuse(exchange);
     forget_attempt(exchange);
-    return exchange_execute_anew(exchange, batch->adds, commit);
+    return exchange_execute_anew(exchange, batch->traits.updates, commit);
 }
 
 static enum exchange_step finish_batch(struct exchange *exchange, enum varve_status status)
@@ -287,9 +245,9 @@ static enum exchange_step commit(struct exchange *exchange, enum varve_status st
         return handle_conflict(exchange);
     if (status != VARVE_OK)
         return give_up(exchange);
-    exchange->wait.write.tries = batch->reads ? exchange->conflicts + 1 : 0;
-    return batch->writes ? exchange_commit(exchange, finish_batch)
-                         : respond(exchange, exchange->transaction.revision);
+    exchange->wait.write.tries = batch->traits.reads ? exchange->conflicts + 1 : 0;
+    return batch->traits.writes ? exchange_commit(exchange, finish_batch)
+                                : respond(exchange, exchange->transaction.revision);
 }
 
 static enum varve_status prepare_batch(struct exchange *exchange)
@@ -311,7 +269,7 @@ static enum exchange_step handle_batch_again(struct exchange *exchange)
     const struct batch *batch = exchange->state;
     exchange->needs_worker = exchange->body_seen > LIMIT_INLINE_JSON_BYTES;
     forget_attempt(exchange);
-    if (!batch->writes || batch->ops.count > 0)
+    if (!batch->traits.writes || batch->ops.count > 0)
         return exchange_execute(exchange, execute, commit);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,
                       "the store has just been sharded; nothing was applied");

@@ -8,7 +8,7 @@ service_tests = {
   'log': ['log_writer', 'logger'],
   'net': ['event_loop', 'transport'],
   'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
-  'body': ['batch_body', 'json_body', 'json_reader', 'json_response'],
+  'body': ['batch_body', 'json_body', 'json_response'],
   'scan': ['cursor', 'range_query', 'scan'],
   'http': ['exchange_pool', 'lifecycle', 'wire'],
 }

@@ -129,11 +129,11 @@ TEST(batch_results)
     ck_text(buf_slice(&out), "{\"revision\":60,\"results\":[]}");
     buf_clear(&out);
     ck_ok(json_results_add(&results, "put"));
-    ck_ok(json_results_add_get(&results, L("hi"), VALUE_UTF8, AT(JSON_REVISION_OF_BATCH)));
-    ck_ok(json_results_add_missing(&results));
-    ck_ok(json_results_add_get(&results, L("hi"), VALUE_BASE64, AT(12)));
+    ck_ok(json_results_add_item(&results, "get", L("hi"), VALUE_UTF8, AT(JSON_REVISION_OF_BATCH)));
+    ck_ok(json_results_add_missing(&results, "get"));
+    ck_ok(json_results_add_item(&results, "get", L("hi"), VALUE_BASE64, AT(12)));
     ck_ok(json_results_add(&results, "delete"));
-    ck_ok(json_results_add_get(&results, L(""), VALUE_BASE64, AT(JSON_REVISION_OF_BATCH)));
+    ck_ok(json_results_add_item(&results, "get", L(""), VALUE_BASE64, AT(JSON_REVISION_OF_BATCH)));
     ck_ok(json_results_finish(&results, UINT64_MAX, &out));
     ck_text(buf_slice(&out),
             "{\"revision\":18446744073709551615,\"results\":[{\"op\":\"put\"},"
@@ -164,9 +164,9 @@ TEST(expiring_values)
             "\"count\":1,\"truncated\":false,\"revision\":9}");
     buf_clear(&out);
     ck_ok(json_results_add(&results, "check"));
-    ck_ok(json_results_add_get(&results, L(""), VALUE_UTF8, stamp));
-    ck_ok(json_results_add_get(
-        &results, L(""), VALUE_UTF8,
+    ck_ok(json_results_add_item(&results, "get", L(""), VALUE_UTF8, stamp));
+    ck_ok(json_results_add_item(
+        &results, "get", L(""), VALUE_UTF8,
         (struct json_stamp){.revision = JSON_REVISION_OF_BATCH, .expires_at_ms = 1900000001000}));
     ck_ok(json_results_finish(&results, 60, &out));
     ck_assert_uint_le(out.size, json_results_bytes_max(&results));
@@ -191,13 +191,13 @@ TEST(batch_response_has_a_limit)
         buf_clear(&out);
         ck_ok(json_results_finish(&results, UINT64_MAX, &out));
         ck_assert_uint_le(out.size, LIMIT_BATCH_RESPONSE_BYTES);
-        status = json_results_add_get(&results, buf_slice(&value), VALUE_BASE64,
-                                      AT(JSON_REVISION_OF_BATCH));
+        status = json_results_add_item(&results, "get", buf_slice(&value), VALUE_BASE64,
+                                       AT(JSON_REVISION_OF_BATCH));
     }
     ck_status(status, VARVE_TOO_LARGE);
     ck_assert_uint_eq(count, 24); /* 23 values of 1.4 MB fit into 32 MiB; the 24th fails */
     ck_ok(buf_append_zeros(&value, LIMIT_BATCH_RESPONSE_BYTES));
-    ck_status(json_results_add_get(&results, buf_slice(&value), VALUE_BASE64, AT(1)),
+    ck_status(json_results_add_item(&results, "get", buf_slice(&value), VALUE_BASE64, AT(1)),
               VARVE_TOO_LARGE);
     json_results_deinit(&results);
     buf_deinit(&value);

@@ -114,11 +114,13 @@ TEST(statuses_of_the_store)
 TEST(errors)
 {
     struct problem problem = {0};
-    (void)problem_set(&problem, PROBLEM_INVALID_BODY, "x");
-    for (size_t i = 1; i <= LIMIT_PROBLEM_ERRORS; i++)
-        ck_assert_int_eq(problem_add_error(&problem, "/ops/3", "number %zu", i),
-                         i < LIMIT_PROBLEM_ERRORS);
-    ck_assert(!problem_add_error(&problem, "/ops/4", "one too many"));
+    struct json_reader reader = {0};
+    for (size_t i = 1; i <= LIMIT_PROBLEM_ERRORS; i++) {
+        json_reader_complain(&reader, "/ops/3", NULL, "number %zu", i);
+        ck_assert_int_eq(reader.full, i == LIMIT_PROBLEM_ERRORS);
+    }
+    json_reader_complain(&reader, "/ops/4", NULL, "one too many");
+    (void)problem_set_refusal(&problem, &reader.refusal, PROBLEM_BATCH_TOO_LARGE);
     json_t *root = encode(&problem, L("x"));
     const json_t *list = json_object_get(root, "errors");
     ck_assert_uint_eq(json_array_size(list), LIMIT_PROBLEM_ERRORS);
@@ -133,11 +135,19 @@ TEST(errors)
     problem_deinit(&problem);
 }
 
+static void add_error(struct problem *problem, const char *pointer, const char *detail)
+{
+    struct json_reader reader = {0};
+    json_reader_complain(&reader, pointer, NULL, "%s", detail);
+    problem->errors = reader.refusal.complaints;
+    problem->error_count = reader.refusal.complaint_count;
+}
+
 TEST(hostile_texts)
 {
     struct problem problem = {0};
     (void)problem_set(&problem, PROBLEM_INVALID_PARAMETER, "\"%s\"", "\xff\x01\n\\ \xc3\xa9 \xe2");
-    (void)problem_add_error(&problem, "/a\xff", "\"\x02%s", "\xe2\x82");
+    add_error(&problem, "/a\xff", "\"\x02\xe2\x82");
     json_t *root = encode(&problem, L("a\"b\\ </script>"));
     ck_assert_str_eq(text_of(root, "detail"), "\"\xef\xbf\xbd\x01\n\\ \xc3\xa9 \xef\xbf\xbd\"");
     ck_assert_str_eq(text_of(root, "instance"), "urn:varve:request:a\"b\\ </script>");
@@ -152,7 +162,7 @@ TEST(long_texts_are_cut)
     memset(text, 'x', sizeof text - 1);
     text[sizeof text - 1] = '\0';
     (void)problem_set(&problem, PROBLEM_INVALID_REQUEST, "%s", text);
-    (void)problem_add_error(&problem, text, "%s", text);
+    add_error(&problem, text, text);
     json_t *root = encode(&problem, varve_slice_of(text, LIMIT_REQUEST_ID_BYTES));
     ck_assert_uint_eq(strlen(text_of(root, "detail")), sizeof problem.detail - 1);
     ck_assert_uint_eq(strlen(text_of(root, "instance")), 18 + LIMIT_REQUEST_ID_BYTES);

@@ -5,69 +5,131 @@
  * is recursive and allocates memory for every value, so the nesting depth and the number of values
  * are checked before it is called. tests/bench/codecs.sh compares the two parsers.
  */
-#include "service/body/json_reader.h"
+#include "json/json_reader.h"
 
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/slice.h"
-#include "service/config/limits.h"
 #include "json/base64.h"
+#include "json/limits.h"
 
 #define NUMBER_DIGITS_MAX 18u /* more digits could overflow */
-#define POINTER_BYTES sizeof(((struct problem_error *)0)->pointer)
+#define POINTER_BYTES sizeof(((struct json_complaint *)0)->pointer)
+
+void json_refusal_deinit(struct json_refusal *refusal)
+{
+    free(refusal->complaints);
+    *refusal = (struct json_refusal){0};
+}
+
+enum varve_status json_reader_stop(struct json_reader *reader, enum json_fault fault,
+                                   const char *format, ...)
+{
+    static const enum varve_status statuses[] = {
+        [JSON_FAULT_SYNTAX] = VARVE_INVALID,      [JSON_FAULT_CONTENT] = VARVE_INVALID,
+        [JSON_FAULT_TOO_MANY] = VARVE_TOO_LARGE,  [JSON_FAULT_VALUE_TOO_LARGE] = VARVE_TOO_LARGE,
+        [JSON_FAULT_NO_MEMORY] = VARVE_NO_MEMORY,
+    };
+    json_refusal_deinit(&reader->refusal);
+    reader->refusal.fault = fault;
+
+    va_list args;
+    va_start(args, format);
+    vsnprintf(reader->refusal.detail, sizeof reader->refusal.detail, format, args);
+    va_end(args);
+
+    reader->full = true;
+    reader->status = status_raise(statuses[fault]);
+    return reader->status;
+}
+
+enum varve_status json_reader_too_many(struct json_reader *reader, const char *whole,
+                                       uint64_t limit, uint64_t actual, const char *parts)
+{
+    (void)json_reader_stop(reader, JSON_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole,
+                           limit, parts);
+    reader->refusal.limit = limit;
+    reader->refusal.actual = actual;
+    return reader->status;
+}
+
+enum varve_status json_reader_out_of_memory(struct json_reader *reader)
+{
+    return json_reader_stop(reader, JSON_FAULT_NO_MEMORY, "out of memory");
+}
 
 enum varve_status json_reader_check_shape(struct json_reader *reader, struct varve_slice text)
 {
     if (!json_text_count(text, 0, &reader->value_count))
-        return problem_set(reader->problem, PROBLEM_INVALID_JSON,
-                           "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
+        return json_reader_stop(reader, JSON_FAULT_SYNTAX,
+                                "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
     if (reader->value_count > LIMIT_JSON_VALUES)
-        return problem_set_limit(reader->problem, reader->too_many, LIMIT_JSON_VALUES,
-                                 reader->value_count, "the body has more than %u JSON values",
-                                 LIMIT_JSON_VALUES);
+        return json_reader_too_many(reader, "a body", LIMIT_JSON_VALUES, reader->value_count,
+                                    "JSON values");
     return VARVE_OK;
+}
+
+/* Returns false if no further complaint can be added. Without memory this one is left out too;
+ * the refusal's detail still says what is wrong. */
+static bool add_complaint(struct json_refusal *refusal, const char *pointer, const char *detail)
+{
+    if (refusal->complaints == NULL)
+        refusal->complaints = calloc(LIMIT_PROBLEM_ERRORS, sizeof *refusal->complaints);
+    if (refusal->complaints == NULL || refusal->complaint_count == LIMIT_PROBLEM_ERRORS)
+        return false;
+
+    struct json_complaint *complaint = &refusal->complaints[refusal->complaint_count++];
+    snprintf(complaint->pointer, sizeof complaint->pointer, "%s", pointer);
+    snprintf(complaint->detail, sizeof complaint->detail, "%s", detail);
+    return refusal->complaint_count < LIMIT_PROBLEM_ERRORS;
+}
+
+/* Writes `parent`/`member` as a JSON pointer (RFC 6901). */
+static void write_pointer(const char *parent, const char *member, char ret_pointer[POINTER_BYTES])
+{
+    snprintf(ret_pointer, POINTER_BYTES, "%s%s", parent, member != NULL ? "/" : "");
+    size_t at = strlen(ret_pointer);
+    for (; member != NULL && *member != '\0' && at + 2 < POINTER_BYTES; member++) {
+        if (*member == '~' || *member == '/') {
+            ret_pointer[at++] = '~';
+            ret_pointer[at++] = *member == '~' ? '0' : '1';
+        } else {
+            ret_pointer[at++] = *member;
+        }
+    }
+    ret_pointer[at] = '\0';
 }
 
 void json_reader_complain(struct json_reader *reader, const char *parent, const char *member,
                           const char *format, ...)
 {
-    char pointer[POINTER_BYTES];
-    size_t at = (size_t)snprintf(pointer, sizeof pointer, "%s%s", parent, member ? "/" : "");
-    for (; member != NULL && *member != '\0' && at + 2 < sizeof pointer; member++) {
-        bool escaped = *member == '~' || *member == '/'; /* RFC 6901 */
-        if (escaped)
-            pointer[at++] = '~';
-        pointer[at++] = (char)(!escaped ? *member : *member == '~' ? '0' : '1');
-    }
-    pointer[at] = '\0';
+    char pointer[POINTER_BYTES], detail[JSON_COMPLAINT_BYTES];
+    write_pointer(parent, member, pointer);
 
-    char detail[sizeof reader->problem->errors->detail];
     va_list args;
     va_start(args, format);
     vsnprintf(detail, sizeof detail, format, args);
     va_end(args);
-    if (reader->status == VARVE_OK)
-        reader->status = problem_set(reader->problem, PROBLEM_INVALID_BODY, "%s: %s",
-                                     pointer[0] != '\0' ? pointer : "the body", detail);
-    reader->full = !problem_add_error(reader->problem, pointer, "%s", detail);
-}
 
-void json_reader_fail(struct json_reader *reader, enum varve_status status)
-{
-    reader->status = problem_set_status(reader->problem, status);
-    reader->full = true;
+    /* The first complaint is also the detail of the whole refusal. */
+    if (reader->status == VARVE_OK)
+        (void)json_reader_stop(reader, JSON_FAULT_CONTENT, "%s: %s",
+                               pointer[0] != '\0' ? pointer : "the body", detail);
+    reader->full = !add_complaint(&reader->refusal, pointer, detail);
 }
 
 static void complain_too_large(struct json_reader *reader, const char *parent, size_t actual)
 {
-    reader->status = problem_set_limit(
-        reader->problem, PROBLEM_VALUE_TOO_LARGE, reader->value_bytes_max, actual,
-        "%s/value: the value is larger than %zu bytes", parent, reader->value_bytes_max);
-    reader->full = true;
+    (void)json_reader_stop(reader, JSON_FAULT_VALUE_TOO_LARGE,
+                           "%s/value: the value is larger than %zu bytes", parent,
+                           reader->value_bytes_max);
+    reader->refusal.limit = reader->value_bytes_max;
+    reader->refusal.actual = actual;
 }
 
 /* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
@@ -90,11 +152,10 @@ enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *
 {
     size_t line = 0, column = 0;
     find_place(reader, at, &line, &column);
-    reader->full = true;
-    reader->status = problem_set(reader->problem, PROBLEM_INVALID_JSON, "line %zu, column %zu: %s",
-                                 line, column, detail);
+    (void)json_reader_stop(reader, JSON_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
+                           detail);
     if (reader->pointer != NULL)
-        (void)problem_add_error(reader->problem, reader->pointer, "%s", detail);
+        (void)add_complaint(&reader->refusal, reader->pointer, detail);
     return reader->status;
 }
 
@@ -103,10 +164,8 @@ enum varve_status json_reader_parse(struct json_reader *reader, struct varve_sli
 {
     json_error_t error = {0};
     json_t *value = json_loadb((const char *)text.data, text.size, JSON_TEXT_FLAGS, &error);
-    if (value == NULL && json_error_code(&error) == json_error_out_of_memory) {
-        json_reader_fail(reader, status_raise(VARVE_NO_MEMORY));
-        return reader->status;
-    }
+    if (value == NULL && json_error_code(&error) == json_error_out_of_memory)
+        return json_reader_out_of_memory(reader);
     if (value == NULL) {
         size_t at = error.position > 0 ? (size_t)error.position - 1 : 0;
         return json_reader_refuse(reader, text.data + (at < text.size ? at : text.size),
@@ -309,8 +368,7 @@ enum varve_status json_reader_read_members(struct json_reader *reader, struct va
     if (nul != NULL)
         return json_reader_refuse(reader, nul, "unexpected NUL character");
     /* The object is valid, so take_object must have run out of memory. */
-    json_reader_fail(reader, status_raise(VARVE_NO_MEMORY));
-    return reader->status;
+    return json_reader_out_of_memory(reader);
 }
 
 void json_members_deinit(struct json_members *members)
@@ -355,7 +413,7 @@ static bool decode_value(struct json_reader *reader, const char *parent,
             "not base64 (RFC 4648 section 4: padded, without line breaks); for text add "
             "\"encoding\":\"utf8\"");
     else if (status != VARVE_OK)
-        json_reader_fail(reader, status);
+        (void)json_reader_out_of_memory(reader);
     return status == VARVE_OK;
 }
 

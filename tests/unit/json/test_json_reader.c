@@ -1,19 +1,18 @@
 /* Reads members without building a tree, and compares the result with jansson's. */
-#include "service/body/json_reader.h"
+#include "json/json_reader.h"
 
 #include "support.h"
 
 static enum varve_status read_text(struct varve_slice text, bool is_operation,
                                    struct json_members *ret_members)
 {
-    struct problem problem = {0};
-    struct json_reader reader = {.body = text, .problem = &problem};
+    struct json_reader reader = {.body = text};
     *ret_members = (struct json_members){0};
     enum varve_status status =
         json_reader_read_members(&reader, text, "", is_operation, ret_members);
     if (status == VARVE_OK)
         status = reader.status;
-    problem_deinit(&problem);
+    json_refusal_deinit(&reader.refusal);
     return status;
 }
 

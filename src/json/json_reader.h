@@ -1,10 +1,10 @@
 /*
- * service/body/json_reader.h: the common part of the parsers for JSON bodies. It checks JSON text
+ * json/json_reader.h: the common part of the parsers for JSON bodies. It checks JSON text
  * against the limits of requests, parses the members of an object, checks each one and collects all
  * errors. A reader is for one thread.
  */
-#ifndef SERVICE_BODY_JSON_READER_H
-#define SERVICE_BODY_JSON_READER_H
+#ifndef JSON_JSON_READER_H
+#define JSON_JSON_READER_H
 
 #include <jansson.h>
 #include <stdbool.h>
@@ -15,8 +15,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/message/problem.h"
-#include "service/message/target.h"
+#include "json/encoding.h"
 #include "json/json_cursor.h"
 
 /* Flags for jansson: strict, except for errors that callers report better themselves. Integers are
@@ -33,16 +32,41 @@ bool json_text_is_document(struct varve_slice text);
  * total depth exceeds LIMIT_JSON_DEPTH. */
 bool json_text_count(struct varve_slice text, size_t depth, size_t *count);
 
-/* The state while one body is parsed. */
+#define JSON_COMPLAINT_BYTES 160u
+
+/* What is wrong with one member or operation. */
+struct json_complaint {
+    char pointer[96]; /* JSON pointer into the body; truncated if longer */
+    char detail[JSON_COMPLAINT_BYTES];
+};
+
+enum json_fault {
+    JSON_FAULT_SYNTAX,          /* VARVE_INVALID: the body is not JSON of the expected shape */
+    JSON_FAULT_CONTENT,         /* VARVE_INVALID: members are wrong, and `complaints` lists them */
+    JSON_FAULT_TOO_MANY,        /* VARVE_TOO_LARGE: too many JSON values or operations */
+    JSON_FAULT_VALUE_TOO_LARGE, /* VARVE_TOO_LARGE */
+    JSON_FAULT_NO_MEMORY,       /* VARVE_NO_MEMORY */
+};
+
+/* Why a body is refused. A zeroed struct is empty. The texts may contain bytes of the body. */
+struct json_refusal {
+    enum json_fault fault;
+    char detail[256];
+    uint64_t limit, actual;            /* of a fault that is VARVE_TOO_LARGE */
+    struct json_complaint *complaints; /* owned; at most LIMIT_PROBLEM_ERRORS */
+    size_t complaint_count;
+};
+void json_refusal_deinit(struct json_refusal *refusal);
+
+/* The state while one body is parsed. To initialize, zero it and set the first two members. */
 struct json_reader {
-    struct varve_slice body;    /* borrowed */
-    size_t value_count;         /* opening brackets and commas counted so far */
-    enum problem_code too_many; /* the problem's code if there are too many values */
-    const char *pointer;        /* borrowed: JSON pointer of the parsed text; NULL: none */
-    struct problem *problem;
-    enum varve_status status; /* VARVE_OK, or the status that goes with `problem` */
-    bool full;                /* no more errors can be added; until then, checks continue */
+    struct varve_slice body; /* borrowed */
     size_t value_bytes_max;
+    size_t value_count;          /* opening brackets and commas counted so far */
+    const char *pointer;         /* borrowed: JSON pointer of the parsed text; NULL: none */
+    enum varve_status status;    /* VARVE_OK, or the status that goes with `refusal` */
+    bool full;                   /* no more errors can be added; until then, checks continue */
+    struct json_refusal refusal; /* the reader's owner frees it */
 };
 
 /* Checks the nesting depth and the number of values against their limits, by counting brackets and
@@ -59,11 +83,18 @@ MUST_CHECK enum varve_status json_reader_parse(struct json_reader *reader, struc
 enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *at,
                                      const char *detail);
 
+/* Stops the checks, and replaces the errors that were found so far. Returns `reader->status`. */
+enum varve_status json_reader_stop(struct json_reader *reader, enum json_fault fault,
+                                   const char *format, ...) PRINTF_LIKE(3, 4);
+/* The same for JSON_FAULT_TOO_MANY: "`whole` has at most `limit` `parts`". */
+enum varve_status json_reader_too_many(struct json_reader *reader, const char *whole,
+                                       uint64_t limit, uint64_t actual, const char *parts);
+/* The same for JSON_FAULT_NO_MEMORY. */
+enum varve_status json_reader_out_of_memory(struct json_reader *reader);
+
 /* Adds an error about the value at `parent`/`member`; `member` may be NULL. */
 void json_reader_complain(struct json_reader *reader, const char *parent, const char *member,
                           const char *format, ...) PRINTF_LIKE(4, 5);
-/* Stops the checks. `status` replaces the errors that were found so far. */
-void json_reader_fail(struct json_reader *reader, enum varve_status status);
 
 struct varve_slice json_string_slice(const json_t *string);
 bool json_string_is(const json_t *value, const char *text);

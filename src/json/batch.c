@@ -1,0 +1,348 @@
+/*
+ * A batch may be large, so its JSON is never parsed into one tree. A scanner that knows only
+ * strings and brackets finds where each operation begins and ends. Each operation is parsed on its
+ * own, by jansson unless it is simple, and its keys and values are copied into one buffer. Decoded
+ * text is never longer than its JSON, so a buffer of the body's size is never reallocated and
+ * slices into it stay valid.
+ *
+ * The parser is still strict: the scanner checks the text between the operations, and jansson
+ * checks everything else. The scanner accepts mismatched brackets, such as [}, as the end of an
+ * operation, and jansson then reports the error.
+ */
+#include "json/batch.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include <varve/batch.h>
+
+#include "base/slice.h"
+#include "json/base64.h"
+#include "json/digits.h"
+#include "json/limits.h"
+
+#define OP_POINTER_BYTES 32u
+
+static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
+{
+    static const char parent[] = "/ops/";
+    memcpy(ret_pointer, parent, sizeof parent - 1);
+    size_t size = digits_write(index, ret_pointer + sizeof parent - 1);
+    ret_pointer[sizeof parent - 1 + size] = '\0';
+}
+
+/*
+ * Parses the next operation, and fails if `text` cannot be parsed as JSON. Valid JSON that is not a
+ * valid operation returns VARVE_OK, with the errors recorded in `reader`.
+ */
+static enum varve_status read_op(struct json_reader *reader, struct varve_slice text,
+                                 const char *parent, bool is_line, struct batch_ops *batch)
+{
+    struct json_members members = {0};
+    reader->pointer = parent;
+    enum varve_status status = json_reader_read_members(reader, text, parent, true, &members);
+    reader->pointer = NULL;
+    if (status == VARVE_END)
+        json_reader_complain(reader, parent, NULL, "the operation is not an object");
+    else if (status == VARVE_OK && !reader->full)
+        operation_read(reader, parent, is_line, &members, &batch->decoded,
+                       &batch->ops[batch->count], &batch->encodings[batch->count]);
+    json_members_deinit(&members);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+void batch_ops_deinit(struct batch_ops *batch)
+{
+    free(batch->ops);
+    free(batch->encodings);
+    buf_deinit(&batch->decoded);
+    *batch = (struct batch_ops){0};
+}
+
+/* Where the operations are in the body. */
+struct op_list {
+    struct json_cursor cursor; /* at the next operation to read */
+    bool in_lines;             /* one operation per line; false: the elements of an array */
+    size_t count;
+};
+
+static bool take_line(struct json_cursor *cursor, struct varve_slice *ret_text)
+{
+    if (cursor->at == cursor->end)
+        return false;
+    size_t rest = (size_t)(cursor->end - cursor->at);
+    const uint8_t *feed = memchr(cursor->at, '\n', rest);
+    size_t size = feed != NULL ? (size_t)(feed - cursor->at) : rest;
+    *ret_text = varve_slice_of(cursor->at, size);
+    cursor->at += size + (feed != NULL);
+    return true;
+}
+
+/* Scans the whole array to check its syntax and to count its elements. */
+static enum varve_status count_elements(struct json_reader *reader, struct json_cursor *cursor,
+                                        struct op_list *list)
+{
+    struct varve_slice text;
+    list->cursor = *cursor;
+    if (json_take(cursor, ']'))
+        return VARVE_OK;
+    for (;;) {
+        if (!json_take_value(cursor, &text))
+            return json_reader_refuse(reader, cursor->at, "a value is missing or incomplete");
+        list->count++;
+        if (json_take(cursor, ']'))
+            return VARVE_OK;
+        if (!json_take(cursor, ','))
+            return json_reader_refuse(reader, cursor->at, "\",\" or \"]\" expected");
+    }
+}
+
+#define LINES_HINT "to send one operation per line, use application/x-ndjson"
+
+/*
+ * Returns whether `name` is "op", "key" or "key64". Such a name at the top level of the body
+ * suggests that the client did not wrap its operations in "ops".
+ */
+static bool is_of_operation(const json_t *name)
+{
+    return json_string_is(name, "op") || json_string_is(name, "key") ||
+           json_string_is(name, "key64");
+}
+
+struct found {
+    bool ops, array;
+};
+
+/*
+ * Scans past the value of the top-level member `name`. For "ops", records the array's position and
+ * length in `list`. Any other member is reported as unknown.
+ */
+static enum varve_status take_member(struct json_reader *reader, struct json_cursor *cursor,
+                                     const json_t *name, struct found *found, struct op_list *list)
+{
+    struct varve_slice text;
+    bool is_ops = json_string_is(name, "ops");
+    if (is_ops && found->ops)
+        return json_reader_refuse(reader, cursor->at, "the member \"ops\" occurs twice");
+    found->ops |= is_ops;
+    if (is_ops && json_take(cursor, '[')) {
+        found->array = true;
+        return count_elements(reader, cursor, list);
+    }
+    if (!is_ops && !reader->full)
+        json_reader_complain(reader, "", json_string_value(name),
+                             "the member \"%.64s\" is unknown%s", json_string_value(name),
+                             is_of_operation(name) ? "; " LINES_HINT : "");
+    if (!json_take_value(cursor, &text))
+        return json_reader_refuse(reader, cursor->at, "a value is missing or incomplete");
+    return VARVE_OK;
+}
+
+static enum varve_status take_members(struct json_reader *reader, struct json_cursor *cursor,
+                                      struct found *found, struct op_list *list)
+{
+    if (json_take(cursor, '}'))
+        return VARVE_OK;
+    for (;;) {
+        struct varve_slice text;
+        json_t *name = NULL;
+        if (!json_is_next(cursor, '"') || !json_take_value(cursor, &text))
+            return json_reader_refuse(reader, cursor->at, "the name of a member is missing");
+        enum varve_status status = json_reader_parse(reader, text, &name);
+        if (status == VARVE_OK && !json_take(cursor, ':'))
+            status = json_reader_refuse(reader, cursor->at, "\":\" expected");
+        if (status == VARVE_OK)
+            status = take_member(reader, cursor, name, found, list);
+        json_decref(name);
+        if (status != VARVE_OK || json_take(cursor, '}'))
+            return status;
+        if (!json_take(cursor, ','))
+            return json_reader_refuse(reader, cursor->at, "\",\" or \"}\" expected");
+    }
+}
+
+/* Finds the operations in {"ops":[…]} and checks that nothing follows. */
+static enum varve_status find_ops(struct json_reader *reader, struct op_list *list)
+{
+    struct json_cursor cursor = json_cursor_of(reader->body);
+    struct found found = {0};
+    enum varve_status status = json_reader_check_shape(reader, reader->body);
+    if (status != VARVE_OK)
+        return status;
+    if (!json_take(&cursor, '{'))
+        return json_reader_stop(reader, JSON_FAULT_SYNTAX, "the body is not an object");
+    status = take_members(reader, &cursor, &found, list);
+    if (status != VARVE_OK)
+        return status;
+    if (!json_is_at_end(&cursor))
+        return json_reader_refuse(reader, cursor.at,
+                                  *cursor.at == '{'
+                                      ? "there is another object after the first; " LINES_HINT
+                                      : "there is text after the object");
+    if (reader->full)
+        return VARVE_OK;
+    if (!found.ops)
+        json_reader_complain(reader, "", NULL, "the member \"ops\" is missing");
+    else if (!found.array)
+        json_reader_complain(reader, "", "ops", "\"ops\" is not an array");
+    else if (list->count == 0)
+        json_reader_complain(reader, "", "ops", "\"ops\" is empty");
+    return VARVE_OK;
+}
+
+/* Returns whether `line` is the trailer of an exported stream: its first member is "count". */
+static bool is_stream_end(struct varve_slice line)
+{
+    struct json_cursor cursor = json_cursor_of(line);
+    struct varve_slice name = {0};
+    return json_take(&cursor, '{') && json_take_value(&cursor, &name) &&
+           slice_is(name, "\"count\"");
+}
+
+/* Returns whether a trailer can have a member of that name. */
+static bool is_of_stream_end(const char *name)
+{
+    static const char *const names[] = {"count", "revision", "truncated", "next_cursor", "damaged"};
+    for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
+        if (strcmp(name, names[i]) == 0)
+            return true;
+    }
+    return false;
+}
+
+/*
+ * Parses the trailer of an exported stream, which follows `count` lines. Reports an error if
+ * "limit" truncated the export or if lines are missing, because a part would be mistaken for a full
+ * copy.
+ */
+static enum varve_status check_stream_end(struct json_reader *reader, struct varve_slice line,
+                                          const char *pointer, size_t count)
+{
+    json_t *end = NULL;
+    reader->pointer = pointer;
+    enum varve_status status = json_reader_check_shape(reader, line);
+    if (status == VARVE_OK)
+        status = json_reader_parse(reader, line, &end);
+    reader->pointer = NULL;
+    if (status != VARVE_OK)
+        return status;
+    const json_t *truncated = json_object_get(end, "truncated");
+    const json_t *counted = json_object_get(end, "count");
+    if (truncated != NULL && !json_is_false(truncated))
+        json_reader_complain(reader, pointer, "truncated",
+                             "the stream is incomplete; export it without \"limit\"");
+    else if (!json_is_number(counted) || json_number_value(counted) != (double)count)
+        json_reader_complain(reader, pointer, "count",
+                             "the stream has %zu lines before this one; to import a part of a "
+                             "stream, leave out its last line",
+                             count);
+    for (void *at = json_object_iter(end); at != NULL && !reader->full;
+         at = json_object_iter_next(end, at)) {
+        const char *name = json_object_iter_key(at);
+        if (!is_of_stream_end(name))
+            json_reader_complain(reader, pointer, name, "the member \"%.64s\" is unknown", name);
+    }
+    json_decref(end);
+    return VARVE_OK;
+}
+
+/* Finds the operations of an NDJSON body, one per line. The last line feed may be missing. */
+static enum varve_status find_lines(struct json_reader *reader, struct op_list *list)
+{
+    char pointer[OP_POINTER_BYTES];
+    struct varve_slice text = {0};
+    struct json_cursor cursor = json_cursor_of(reader->body);
+    list->cursor = cursor;
+    list->in_lines = true;
+    while (take_line(&cursor, &text)) {
+        write_op_pointer(list->count++, pointer);
+        if (json_is_blank(text)) {
+            reader->pointer = pointer;
+            return json_reader_refuse(reader, text.data, "the line is blank");
+        }
+    }
+    if (!is_stream_end(text))
+        return VARVE_OK;
+    list->count--;
+    return check_stream_end(reader, text, pointer, list->count);
+}
+
+static enum varve_status next_op(struct json_reader *reader, struct op_list *list,
+                                 struct varve_slice *ret_text)
+{
+    if (list->in_lines) {
+        (void)take_line(&list->cursor, ret_text);
+        return json_reader_check_shape(reader, *ret_text);
+    }
+    (void)json_take_value(&list->cursor, ret_text);
+    (void)json_take(&list->cursor, ',');
+    return VARVE_OK;
+}
+
+static enum varve_status begin_ops(struct json_reader *reader, const struct op_list *list,
+                                   struct batch_ops *batch)
+{
+    if (list->count > LIMIT_BATCH_OPS)
+        return json_reader_too_many(reader, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
+
+    batch->ops = calloc(list->count, sizeof *batch->ops);
+    batch->encodings = calloc(list->count, sizeof *batch->encodings);
+    if (batch->ops == NULL || batch->encodings == NULL ||
+        buf_reserve(&batch->decoded, reader->body.size + BASE64_DECODE_SLACK) != VARVE_OK)
+        return json_reader_out_of_memory(reader);
+    return VARVE_OK;
+}
+
+static enum varve_status read_ops(struct json_reader *reader, struct op_list *list,
+                                  struct batch_ops *batch)
+{
+    size_t ranges = 0;
+    enum varve_status status = begin_ops(reader, list, batch);
+    if (status != VARVE_OK)
+        return status;
+
+    for (; batch->count < list->count && !reader->full; batch->count++) {
+        char parent[OP_POINTER_BYTES];
+        struct varve_slice text = {0};
+        write_op_pointer(batch->count, parent);
+        status = next_op(reader, list, &text);
+        if (status == VARVE_OK)
+            status = read_op(reader, text, parent, list->in_lines, batch);
+        if (status != VARVE_OK)
+            return status;
+        if ((operation_type_of(batch->ops[batch->count].kind)->members & MEMBER_KEY) == 0)
+            ranges++;
+    }
+
+    if (ranges > VARVE_BATCH_RANGES_MAX)
+        return json_reader_too_many(reader, "a batch", VARVE_BATCH_RANGES_MAX, ranges,
+                                    "range deletions");
+    return VARVE_OK;
+}
+
+enum varve_status batch_parse(struct varve_slice body, enum batch_form form, size_t value_bytes_max,
+                              struct batch_ops *ret_ops, struct json_refusal *ret_refusal)
+{
+    struct json_reader reader = {.body = body, .value_bytes_max = value_bytes_max};
+    struct batch_ops batch = {0};
+    struct op_list list = {0};
+    enum varve_status status = VARVE_OK;
+
+    if (json_is_blank(body))
+        status = json_reader_stop(&reader, JSON_FAULT_SYNTAX, "the body is empty");
+    else if (form == BATCH_LINES)
+        status = find_lines(&reader, &list);
+    else
+        status = find_ops(&reader, &list);
+    if (status == VARVE_OK && list.count > 0)
+        status = read_ops(&reader, &list, &batch);
+
+    /* Complaints about members do not end the parsing, so only the reader knows of them. */
+    if (status == VARVE_OK && reader.status == VARVE_OK) {
+        *ret_ops = batch;
+        return VARVE_OK;
+    }
+    batch_ops_deinit(&batch);
+    *ret_refusal = reader.refusal;
+    return reader.status;
+}

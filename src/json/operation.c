@@ -1,0 +1,276 @@
+/* The table of operations, and the parser of one operation. */
+#include "json/operation.h"
+
+#include <stdio.h>
+
+#include <varve/options.h>
+
+#include "json/base64.h"
+
+static const struct operation_type types[] = {
+    [VARVE_CLIENT_PUT] = {"put",
+                          MEMBER_KEY | MEMBER_VALUE | MEMBER_ENCODING | MEMBER_TTL | MEMBER_EXPIRY,
+                          .writes = true},
+    [VARVE_CLIENT_DELETE] = {"delete", MEMBER_KEY, .writes = true},
+    [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true,
+                          .result = RESULT_ITEM},
+    [VARVE_CLIENT_CHECK] = {"check", MEMBER_KEY | MEMBER_REVISION},
+    /* These two have one name in JSON, where their members tell them apart. */
+    [VARVE_CLIENT_DELETE_RANGE] = {"delete_range", MEMBER_BOUNDS, .writes = true},
+    [VARVE_CLIENT_DELETE_PREFIX] = {"delete_range", MEMBER_PREFIX, .writes = true},
+    [VARVE_CLIENT_ADD] = {"add", MEMBER_KEY | MEMBER_BY | MEMBER_TTL, .reads = true, .writes = true,
+                          .result = RESULT_TEXT},
+};
+
+const struct operation_type *operation_type_of(enum varve_client_op_kind kind)
+{
+    return (size_t)kind < ARRAY_COUNT(types) ? &types[kind] : NULL;
+}
+
+struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count)
+{
+    struct batch_traits traits = {0};
+    for (size_t i = 0; i < count; i++) {
+        const struct operation_type *type = &types[ops[i].kind];
+        traits.reads |= type->reads;
+        traits.writes |= type->writes;
+        traits.updates |= type->reads && type->writes;
+        traits.has_results |= type->result != RESULT_NOTHING;
+    }
+    return traits;
+}
+
+const char *deletion_check(const struct deletion *deletion)
+{
+    if (deletion->has_prefix && (deletion->has_start || deletion->has_end))
+        return "\"prefix\" cannot be combined with \"start\" or \"end\"";
+    if (deletion->has_prefix)
+        return deletion->prefix.size > 0 ? NULL : "\"prefix\" must not be empty";
+    if (deletion->start.size == 0 || deletion->end.size == 0)
+        return "a range deletion needs \"prefix\", or \"start\" and \"end\", which must not be "
+               "empty";
+    if (varve_slice_compare(deletion->start, deletion->end) >= 0)
+        return "\"start\" must be less than \"end\"";
+    return NULL;
+}
+
+/* Parsing */
+
+/* Appends the bytes of a key or bound to `decoded`. Returns what is wrong with them, or NULL. */
+static const char *decode_key(struct json_reader *reader, const struct json_member *member,
+                              bool is_plain, struct buf *decoded, struct varve_slice *ret_key)
+{
+    if (member->kind != JSON_MEMBER_STRING)
+        return "is not a string";
+    if (is_plain && json_string_has_nul(member->text))
+        return "must not contain NUL; send it as base64url, with 64 after its name";
+
+    const size_t from = decoded->size;
+    enum varve_status status = is_plain ? buf_append_slice(decoded, member->text)
+                                        : base64url_decode(member->text, decoded);
+    if (status == VARVE_INVALID)
+        return "is not base64url (RFC 4648 section 5)";
+    if (status != VARVE_OK) {
+        (void)json_reader_out_of_memory(reader);
+        return NULL;
+    }
+
+    if (decoded->size == from || decoded->size - from > VARVE_KEY_BYTES_MAX)
+        return "must have 1 to 4096 bytes";
+    *ret_key = varve_slice_of(decoded->data + from, decoded->size - from);
+    return NULL;
+}
+
+/* Reads a key or bound from the member `plain`, or else from `encoded`, whose name has 64 appended.
+ * Returns false if both are absent. `ret_key` stays empty after an error. */
+static bool read_bytes(struct json_reader *reader, const char *parent, const char *plain_name,
+                       const struct json_member *plain, const struct json_member *encoded,
+                       struct buf *decoded, struct varve_slice *ret_key)
+{
+    const bool is_plain = json_member_is_given(plain);
+    const struct json_member *member = is_plain ? plain : encoded;
+    if (!json_member_is_given(member) || reader->full)
+        return json_member_is_given(member);
+
+    const char *wrong = is_plain && json_member_is_given(encoded)
+                            ? "cannot be combined with its base64url form"
+                            : decode_key(reader, member, is_plain, decoded, ret_key);
+    if (wrong != NULL) {
+        char name[sizeof "prefix64"];
+        snprintf(name, sizeof name, "%s%s", plain_name, is_plain ? "" : "64");
+        json_reader_complain(reader, parent, name, "\"%s\" %s", name, wrong);
+    }
+    return true;
+}
+
+static void read_key(struct json_reader *reader, const char *parent,
+                     const struct json_members *members, struct buf *decoded,
+                     struct varve_slice *ret_key)
+{
+    if (json_member_is_given(&members->key) == json_member_is_given(&members->key64))
+        json_reader_complain(reader, parent, NULL,
+                             "exactly one of \"key\" and \"key64\" is needed");
+    else
+        (void)read_bytes(reader, parent, "key", &members->key, &members->key64, decoded, ret_key);
+}
+
+/* Also decides between the two kinds of range deletion. */
+static void read_range(struct json_reader *reader, const char *parent,
+                       const struct json_members *members, struct buf *decoded,
+                       struct varve_client_op *op)
+{
+    struct deletion keys = {0};
+    keys.has_prefix = read_bytes(reader, parent, "prefix", &members->prefix, &members->prefix64,
+                                 decoded, &keys.prefix);
+    keys.has_start = read_bytes(reader, parent, "start", &members->start, &members->start64,
+                                decoded, &keys.start);
+    keys.has_end =
+        read_bytes(reader, parent, "end", &members->end, &members->end64, decoded, &keys.end);
+
+    const char *wrong = deletion_check(&keys);
+    if (wrong != NULL && !reader->full)
+        json_reader_complain(reader, parent, NULL, "%s", wrong);
+
+    op->kind = keys.has_prefix ? VARVE_CLIENT_DELETE_PREFIX : VARVE_CLIENT_DELETE_RANGE;
+    op->key = keys.has_prefix ? keys.prefix : keys.start;
+    op->end = keys.end;
+}
+
+static void complain_of_name(struct json_reader *reader, const char *parent)
+{
+    char names[JSON_COMPLAINT_BYTES] = "";
+    for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
+        const size_t used = strlen(names);
+        if (kind != VARVE_CLIENT_DELETE_PREFIX)
+            snprintf(names + used, sizeof names - used, "%s\"%s\"", used > 0 ? ", " : "",
+                     types[kind].name);
+    }
+    json_reader_complain(reader, parent, "op", "\"op\" must be one of %s", names);
+}
+
+static bool read_kind(struct json_reader *reader, const char *parent, const struct json_member *op,
+                      enum varve_client_op_kind *ret_kind)
+{
+    for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
+        if (json_member_is(op, types[kind].name)) {
+            *ret_kind = (enum varve_client_op_kind)kind;
+            return true;
+        }
+    }
+
+    if (json_member_is_given(op))
+        complain_of_name(reader, parent);
+    else
+        json_reader_complain(reader, parent, NULL, "the member \"op\" is missing");
+    return false;
+}
+
+static void read_revision(struct json_reader *reader, const char *parent,
+                          const struct json_member *revision, uint64_t *ret_revision)
+{
+    if (!json_member_is_given(revision))
+        json_reader_complain(reader, parent, NULL, "the member \"revision\" is missing");
+    else if (revision->kind != JSON_MEMBER_INTEGER || revision->number < 0)
+        json_reader_complain(
+            reader, parent, "revision",
+            "\"revision\" must be a non-negative integer; 0 means that the key is absent");
+    else
+        *ret_revision = (uint64_t)revision->number;
+}
+
+static void read_amount(struct json_reader *reader, const char *parent,
+                        const struct json_member *by, int64_t *ret_amount)
+{
+    if (!json_member_is_given(by))
+        *ret_amount = 1;
+    else if (by->kind == JSON_MEMBER_INTEGER)
+        *ret_amount = by->number;
+    else
+        json_reader_complain(reader, parent, "by", "\"by\" must be a signed integer of 64 bits");
+}
+
+static void read_lifetime(struct json_reader *reader, const char *parent,
+                          const struct json_members *members, struct varve_client_op *op)
+{
+    struct lifetime lifetime = {0};
+    json_reader_read_lifetime(reader, parent, members, &lifetime);
+    op->ttl_s = lifetime.ttl_s;
+    op->ttl_ms = lifetime.ttl_ms;
+    op->expires_at = lifetime.expires_at_s;
+    op->expires_at_ms = lifetime.expires_at_ms;
+}
+
+/* Reports an error for each member that is given, but not among the `allowed` ones. */
+static void refuse_members(struct json_reader *reader, const char *parent, const char *op_name,
+                           unsigned allowed, const struct json_members *members)
+{
+    const struct {
+        const char *name;
+        const struct json_member *member;
+        enum operation_member is;
+    } rules[] = {
+        {"key", &members->key, MEMBER_KEY},
+        {"key64", &members->key64, MEMBER_KEY},
+        {"prefix", &members->prefix, MEMBER_PREFIX},
+        {"prefix64", &members->prefix64, MEMBER_PREFIX},
+        {"start", &members->start, MEMBER_BOUNDS},
+        {"start64", &members->start64, MEMBER_BOUNDS},
+        {"end", &members->end, MEMBER_BOUNDS},
+        {"end64", &members->end64, MEMBER_BOUNDS},
+        {"value", &members->value, MEMBER_VALUE},
+        {"ttl", &members->ttl, MEMBER_TTL},
+        {"ttl_ms", &members->ttl_ms, MEMBER_TTL},
+        {"by", &members->by, MEMBER_BY},
+        {"encoding", &members->encoding, MEMBER_ENCODING},
+        {"revision", &members->revision, MEMBER_REVISION},
+        {"expires_at", &members->expires_at, MEMBER_EXPIRY},
+        {"expires_at_ms", &members->expires_at_ms, MEMBER_EXPIRY},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(rules) && !reader->full; i++) {
+        const char *name = rules[i].name;
+        if (!json_member_is_given(rules[i].member) || (allowed & rules[i].is) != 0)
+            continue;
+        if (rules[i].is == MEMBER_EXPIRY)
+            json_reader_complain(
+                reader, parent, name,
+                "\"%s\" is only for lines without \"op\"; use \"ttl\" or \"ttl_ms\" here", name);
+        else
+            json_reader_complain(reader, parent, name, "\"%s\" is not a member of \"%s\"", name,
+                                 op_name);
+    }
+}
+
+void operation_read(struct json_reader *reader, const char *parent, bool is_line,
+                    const struct json_members *members, struct buf *decoded,
+                    struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
+{
+    const bool is_item = is_line && !json_member_is_given(&members->op);
+    ret_op->kind = VARVE_CLIENT_PUT;
+    if (!is_item && !read_kind(reader, parent, &members->op, &ret_op->kind))
+        return;
+    const struct operation_type *type = &types[ret_op->kind];
+
+    /* An exported item has its revision, which is ignored, and may have an expiry time, even one in
+     * the past. */
+    unsigned allowed = is_item ? type->members | MEMBER_REVISION : type->members & ~MEMBER_EXPIRY;
+    if (type->members & MEMBER_KEY) {
+        read_key(reader, parent, members, decoded, &ret_op->key);
+    } else {
+        read_range(reader, parent, members, decoded, ret_op);
+        allowed |= MEMBER_BOUNDS | MEMBER_PREFIX; /* read_range refuses their combination */
+    }
+    refuse_members(reader, parent, type->name, allowed, members);
+    if (reader->full)
+        return;
+
+    if (type->members & MEMBER_VALUE)
+        json_reader_read_value(reader, parent, members, decoded, &ret_op->value);
+    else if (type->members & MEMBER_ENCODING)
+        json_reader_read_encoding(reader, parent, &members->encoding, ret_encoding);
+    if (type->members & MEMBER_REVISION)
+        read_revision(reader, parent, &members->revision, &ret_op->revision);
+    if (type->members & MEMBER_BY)
+        read_amount(reader, parent, &members->by, &ret_op->by);
+    if (type->members & MEMBER_TTL)
+        read_lifetime(reader, parent, members, ret_op);
+}

@@ -1,0 +1,41 @@
+/*
+ * service/core/operations.h: executes the operations of a batch (json/operation.h) in a
+ * transaction. The HTTP port uses it, and so does varve when it opens a directory. For one thread
+ * at a time.
+ */
+#ifndef SERVICE_CORE_OPERATIONS_H
+#define SERVICE_CORE_OPERATIONS_H
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include "service/core/transaction.h"
+#include "json/operation.h"
+
+/* Begins an attempt in an empty transaction: takes the snapshot if the batch reads, and makes its
+ * checks the first conditions. Fails like transaction_snapshot and transaction_require. */
+MUST_CHECK enum varve_status operations_begin(struct transaction *transaction,
+                                              struct varve_client_op *ops, size_t count,
+                                              struct batch_traits traits);
+
+struct operation_result {
+    /* If the operation's type has a result. Its revision is 0 if the key is absent, and
+     * TRANSACTION_OWN_REVISION if the batch has written it. The caller releases it in any case. */
+    struct varve_value value;
+    const char *not_a_number; /* static: why an add has failed with VARVE_INVALID; or NULL */
+};
+
+/* `expiry` is what the operation's time to live or expiry time comes to. Fails like the functions
+ * of the transaction. */
+MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,
+                                               struct varve_client_op *op,
+                                               struct transaction_expiry expiry,
+                                               struct operation_result *ret_result);
+
+/* After VARVE_CONFLICT: sets `failed` and the key's current revision in each operation whose
+ * condition does not hold. Returns false if there is none. Then another commit has changed a key
+ * that the batch has read, and the batch can be executed again. */
+bool operations_mark_failed(const struct transaction *transaction, struct varve_client_op *ops,
+                            size_t count);
+
+#endif
