@@ -58,8 +58,6 @@ OUT_OF_REACH = {
         another-engine-not-recognised planted-link-followed""",
     "needs more than 64 snapshots at once; stress has one for each of at most 64 threads":
         "versions-of-later-snapshots-dropped",
-    "needs several stores in one process": """
-        block-of-another-store table-of-another-store shared-memory-without-a-limit""",
     "needs a manual compaction during a write stall": "manual-look-for-due-work",
     "changes no result, only time, space or the copies in lost/": """
         read-again-without-an-end cut-tail-not-saved covered-tables-stay

@@ -16,21 +16,6 @@
 
 #include "engine/core/core.h"
 
-/* At this nice value, compactions get a quarter of a processor when they compete with callers; see
- * "Priority" in engine/jobs/README.md. */
-#define COMPACTION_NICE 5
-
-struct thread_pool_options background_workers(size_t flushes, size_t compactions)
-{
-    return (struct thread_pool_options){
-        .name = "varve-work",
-        .high_priority_workers = flushes,
-        .low_priority_workers = compactions,
-        .low_priority_nice = COMPACTION_NICE,
-        .on_demand = true,
-    };
-}
-
 void background_deinit(struct background *background)
 {
     cond_deinit(&background->mu.progress);

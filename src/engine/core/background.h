@@ -80,10 +80,6 @@ struct background {
 };
 void background_deinit(struct background *background);
 
-/* Returns options for a pool with `flushes` workers for flushes and short jobs, and `compactions`
- * workers for compactions. */
-struct thread_pool_options background_workers(size_t flushes, size_t compactions);
-
 /* Any thread may call these, even with wal.lock held. */
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */

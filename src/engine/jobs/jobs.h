@@ -14,7 +14,6 @@ struct reserve;
 struct stall;
 struct sweep;
 struct wal_set;
-struct write_room;
 
 /* The parts of the store that the jobs work on. */
 struct jobs {
@@ -25,7 +24,6 @@ struct jobs {
     struct wal_set *wal;
     struct stall *stall;
     struct feed *feed;
-    struct write_room *room; /* rotates the memtable when other stores need its memory */
 };
 
 /* Borrows `jobs` until background_deinit. */

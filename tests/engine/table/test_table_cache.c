@@ -172,13 +172,10 @@ TEST(second_chance)
 {
     struct fixture f;
     set_up(&f, 4);
-    struct table_handle *first = acquire(&f, 0);
-    sstable_reader_set_cache_id(table_handle_reader(first), 999); /* lost if it is reopened */
-    table_cache_release(f.cache, first);
+    table_cache_release(f.cache, acquire(&f, 0));
+    ck_assert_int_eq(unlink(tmpdir_path(&f.dir, "000001.sst")), 0); /* it cannot be reopened */
     for (size_t i = 0; i < 10 * TABLES; i++) {
-        struct table_handle *again = acquire(&f, 0);
-        ck_assert_uint_eq(sstable_reader_cache_id(table_handle_reader(again)), 999);
-        table_cache_release(f.cache, again);
+        table_cache_release(f.cache, acquire(&f, 0));
         table_cache_release(f.cache, acquire(&f, 1 + i % 2));
         if (i % 4 == 0)
             table_cache_release(f.cache, acquire(&f, 3 + i % (TABLES - 3)));
