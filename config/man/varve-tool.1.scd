@@ -59,6 +59,12 @@ with "possibly lost" name what may be missing. They do not prevent the repair.
 	Repair even if data is lost. Keys in the printed ranges may then be missing, have an older
 	value, or be back after a delete.
 
+*--stop-at-damage*
+	Also drop all writes after the first one that the log has lost. The store is then as it was
+	at an earlier time, and shows no part of a later batch. Use it with *--dry-run* or
+	*--accept-data-loss*. It fails if no earlier state is left: if the manifest or data of a table
+	is lost, or if a full disk has made the tables depend on the lost writes.
+
 # OPTIONS OF STRESS
 
 *--seconds* _N_, *--operations* _N_

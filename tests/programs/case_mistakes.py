@@ -366,7 +366,6 @@ class Root(Case):
         write_private(self.dir + "/secret", secret.decode())
         self.make("model", USER)
         self.well("varve-tool", "backup", "model", "model-backup")
-        salvage = "--recovery-mode=salvage", "--accept-data-loss"
         for number, (link, pattern) in enumerate(
                 (link, pattern) for link in (os.symlink, os.link)
                 for pattern in ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")):
@@ -380,7 +379,8 @@ class Root(Case):
                     link(self.dir + "/secret", path)
             self.give(new, USER)
             daemon = subprocess.Popen(
-                [program("varved"), "--data-dir", store, "--drain-delay-ms=0", *salvage,
+                [program("varved"), "--data-dir", store, "--drain-delay-ms=0",
+                 "--recovery-mode=missing-tables",
                  "--listen=127.0.0.1:%d" % harness.free_port()], stderr=subprocess.PIPE)
             with daemon:
                 next((line for line in daemon.stderr if b"ready" in line), None)

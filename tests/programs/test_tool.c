@@ -250,6 +250,8 @@ TEST(test_repair)
     flip_byte(&f, "store", ".sst");
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 1);
     expect_output(&f, "damaged blocks; revisions from 1 to 600, keys from \"key-0");
+    ck_assert_int_eq(run_tool(&f, "repair", "--stop-at-damage", path_of(&f, "store")), 3);
+    expect_output(&f, "no earlier state of the store is left");
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
     ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", path_of(&f, "store")), 0);
     ck_assert_int_eq(run_tool(&f, "check", "--deep", path_of(&f, "store")), 0);

@@ -237,7 +237,7 @@ static void damage_explain(struct varve_error *error, const struct table *table)
     size_t size = strlen(error->text);
     snprintf(error->text + size, sizeof error->text - size,
              "; put the right file back, restore a backup, or see varve-tool repair --dry-run. "
-             "Recovery mode salvage opens the store "
+             "recovery_mode = missing-tables opens the store "
              "without it: reads of its %" PRIu64
              " entries, from \"%s\" to \"%s\", then fail until it is back",
              table->meta.entry_count, escape_short(entry_user_key(table_smallest(table)), from),

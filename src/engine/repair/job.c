@@ -11,9 +11,20 @@ enum varve_status repair_report(struct repair_job *job, const struct finding *fi
     enum varve_status status = finding_describe(finding, &job->report);
     if (status != VARVE_OK)
         return status;
-    job->losses += finding->is_loss;
-    job->options->found(job->options->context, finding, (const char *)job->report.data + begin);
+
+    if (finding->is_loss)
+        job->losses++;
+    if (job->options->found != NULL)
+        job->options->found(job->options->context, finding, (const char *)job->report.data + begin);
     return buf_append_byte(&job->report, '\n');
+}
+
+enum varve_status repair_refuse_to_stop(struct repair_job *job, const char *reason)
+{
+    return error_set(job->error, VARVE_INVALID, job->files.dir, STATUS_NO_OFFSET,
+                     "no earlier state of the store is left, because %s; restore a backup, or "
+                     "repair without --stop-at-damage",
+                     reason);
 }
 
 void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms)

@@ -2,6 +2,8 @@
  * Unlike recovery, this does not depend on the manifest. */
 #include "engine/repair/job.h"
 
+#include <stdio.h>
+
 #include "engine/recovery/replay_buffer.h"
 #include "engine/wal/replay.h"
 
@@ -13,10 +15,15 @@
 struct log_repair {
     struct repair_job *job;
     struct replay_buffer buffer;
+    uint64_t segment_id;     /* the segment that is being read */
     uint64_t next_sequence;  /* the first sequence not yet seen in a table or frame */
     uint64_t obsolete_until; /* frames up to this sequence are left out */
     struct buf damage;       /* array of struct finding: damage since the last frame */
     uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
+    /* With stop_at_damage: set at the first loss. Then the intact batches that were left out. */
+    bool has_stopped;
+    struct finding dropped;
+    uint64_t dropped_batches;
 };
 
 static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_t offset,
@@ -37,11 +44,16 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         last - log->next_sequence < LEAP_MIN)
         status = damage_add(log, log->uncertain_id, 0, 0,
                             "writes are missing from the log, and were not flushed to a table");
-    if (status == VARVE_OK && log->damage.size > 0 && is_loss &&
-        log->next_sequence <= log->job->state.needed_sequence)
+
+    /* See "A log that the tables need" in recovery/README.md. */
+    const bool loses_writes = log->damage.size > 0 && is_loss;
+    const bool splits_batches =
+        loses_writes && log->next_sequence <= log->job->state.needed_sequence;
+    if (status == VARVE_OK && splits_batches)
         status = damage_add(log, ((struct finding *)(void *)log->damage.data)->id, 0, 0,
                             "lost batches may show in part, since a full disk has dropped keys "
                             "that they deleted or replaced");
+
     struct finding *found = (struct finding *)(void *)log->damage.data;
     for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
         found[i].is_loss = is_loss;
@@ -51,7 +63,13 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
     }
     buf_clear(&log->damage);
     log->uncertain_id = 0;
-    return status;
+    if (status != VARVE_OK || !loses_writes || !log->job->options->stop_at_damage)
+        return status;
+
+    if (splits_batches)
+        return repair_refuse_to_stop(log->job, "the tables already show a part of lost batches");
+    log->has_stopped = true;
+    return VARVE_OK;
 }
 
 static enum varve_status buffer_flush(struct log_repair *log)
@@ -94,6 +112,17 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
 
     if (sequence <= log->obsolete_until)
         return VARVE_OK;
+    if (log->has_stopped) {
+        if (log->dropped_batches == 0)
+            log->dropped = (struct finding){.kind = FILE_WAL,
+                                            .id = log->segment_id,
+                                            .is_loss = true,
+                                            .first_revision = sequence};
+        log->dropped.last_revision = sequence;
+        log->dropped_batches++;
+        return VARVE_OK;
+    }
+
     enum varve_status status = batch_reader_init(&reader, batch);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
         if (op.kind == ENTRY_DELETE_RANGE)
@@ -129,12 +158,12 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
                                 .state = &job->state,
                                 .each = batch_keep,
                                 .damaged = damage_found,
-                                .salvages = true,
                                 .found = frame_found,
                                 .context = log};
     struct log_end end = {0};
     char path[FILENAME_BYTES_MAX];
 
+    log->segment_id = id;
     enum varve_status status = filename_path(path, job->files.dir, FILE_WAL, id);
     if (status == VARVE_OK)
         status = replay_buffer_log(&log->buffer, job->files.env, path);
@@ -179,6 +208,16 @@ static enum varve_status end_examine(struct log_repair *log, uint64_t next)
     return log->damage.size == 0 ? repair_report(job, &doubt) : VARVE_OK;
 }
 
+static enum varve_status dropped_report(const struct log_repair *log)
+{
+    char text[100];
+    struct finding dropped = log->dropped;
+    snprintf(text, sizeof text, "%" PRIu64 " intact batches after the damage are dropped too",
+             log->dropped_batches);
+    dropped.text = text;
+    return repair_report(log->job, &dropped);
+}
+
 enum varve_status repair_log(struct repair_job *job)
 {
     const struct id_list *segments = &job->files.scan.segments;
@@ -210,6 +249,8 @@ enum varve_status repair_log(struct repair_job *job)
         status = end_examine(&log, next);
     if (status == VARVE_OK)
         status = damage_report(&log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
+    if (status == VARVE_OK && log.dropped_batches > 0)
+        status = dropped_report(&log);
     replay_buffer_deinit(&log.buffer);
     buf_deinit(&log.damage);
     return status;

@@ -178,6 +178,21 @@ static enum varve_status ranges_keep(struct repair_job *job)
     return status;
 }
 
+/* Like repair_tables, for stop_at_damage. An earlier state consists of exactly the tables of the
+ * manifest, with all their entries, and the start of the log. */
+static enum varve_status tables_keep_exactly(struct repair_job *job)
+{
+    if (job->manifest_id == 0)
+        return repair_refuse_to_stop(job, "the manifest is lost");
+
+    /* Tables that the manifest does not name may have writes from after the damage. */
+    job->adopts = false;
+    enum varve_status status = repair_tables(job);
+    if (status == VARVE_OK && job->losses > 0)
+        return repair_refuse_to_stop(job, "data of tables is lost");
+    return status;
+}
+
 static enum varve_status job_run(struct repair_job *job)
 {
     struct buf live = {0};
@@ -191,7 +206,7 @@ static enum varve_status job_run(struct repair_job *job)
     job->first_new_id = job->next_file_id =
         max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
     if (status == VARVE_OK)
-        status = repair_tables(job);
+        status = job->options->stop_at_damage ? tables_keep_exactly(job) : repair_tables(job);
     /* New runs must not join a kept one, whatever the manifest says the next id is. */
     for (size_t i = 0; i < job->tables.added_count; i++)
         job->state.next_run_id = max_u64(job->state.next_run_id, job->tables.added[i].run_id + 1);

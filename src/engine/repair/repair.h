@@ -7,7 +7,8 @@
 #include "engine/repair/job.h"
 
 /* Reports each finding to options->found. A dry run returns VARVE_OK even if it finds damage.
- * Returns VARVE_CORRUPT if data would be lost and the mode does not allow that. After other errors
+ * Returns VARVE_CORRUPT if data would be lost and the mode does not allow that. With
+ * stop_at_damage, every mode returns VARVE_INVALID if no earlier state is left. After other errors
  * (VARVE_NOT_FOUND, VARVE_LOCKED, VARVE_UNSUPPORTED, VARVE_NO_SPACE, VARVE_IO, ...) the call can be
  * repeated. */
 MUST_CHECK enum varve_status store_repair(struct env *env, const char *path,

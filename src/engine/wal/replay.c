@@ -180,8 +180,7 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     struct log_damage damage = {.what = what,
                                 .segment_id = id,
                                 .offset = what->offset != STATUS_NO_OFFSET ? what->offset : 0,
-                                .end_offset = reader->file_bytes,
-                                .first_sequence = replay->has_gap ? 0 : replay->next_sequence};
+                                .end_offset = reader->file_bytes};
     enum varve_status status = VARVE_END;
     *ret_more = false;
     replay->has_gap = true;
@@ -214,7 +213,7 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
     replay->first_sequence = 0;
     enum varve_status status = filename_path(path, replay->dir, FILE_WAL, id);
     if (status == VARVE_OK)
-        status = (replay->salvages ? wal_reader_open_damaged : wal_reader_open)(
+        status = (replay->found != NULL ? wal_reader_open_damaged : wal_reader_open)(
             &reader, replay->env, path, id, manifest_state_sealed_length(replay->state, id), &what);
     while (more) {
         if (status == VARVE_OK)
@@ -238,13 +237,8 @@ static enum varve_status segment_visit(struct log_replay *replay, const struct s
     struct varve_error what = {0};
     bool in_log = id_list_has(&files->scan.segments, id);
     enum varve_status status = store_check_segment(files, replay->state, id, &in_log, &what);
-    if (status == VARVE_IO && replay->salvages) /* the error is reported when the segment is read */
-        status = VARVE_OK;
     if (status == VARVE_CORRUPT && replay->damaged != NULL) {
-        const struct log_damage damage = {.what = &what,
-                                          .segment_id = id,
-                                          .first_sequence =
-                                              replay->has_gap ? 0 : replay->next_sequence};
+        const struct log_damage damage = {.what = &what, .segment_id = id};
         replay->has_gap = true;
         status = replay->damaged(replay->context, &damage);
     } else if (status != VARVE_OK && ret_error != NULL) {

@@ -20,9 +20,7 @@ typedef enum varve_status (*log_batch_fn)(void *context, const struct wal_frame 
 struct log_damage {
     const struct varve_error *what; /* description of the damage */
     uint64_t segment_id, offset, end_offset;
-    /* Sequences in [first_sequence, next_sequence) are missing. A bound is 0 if it is unknown;
-     * next_sequence is also 0 if no frame follows. */
-    uint64_t first_sequence, next_sequence;
+    uint64_t next_sequence; /* of the next valid frame; 0: none follows, or it is unknown */
 };
 /* Returns VARVE_OK to continue at the next valid frame. Any other status ends the replay. */
 typedef enum varve_status (*log_damage_fn)(void *context, const struct log_damage *damage);
@@ -33,9 +31,9 @@ struct log_replay {
     const struct manifest_state *state;
     log_batch_fn each;     /* NULL: batches are only checked */
     log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
-    bool salvages;         /* open segments with wal_reader_open_damaged */
     /* If not NULL, receives each intact frame before its batches. The manifest is then not relied
-     * on: a frame need not continue the one before it, and this function judges what is missing. */
+     * on: a frame need not continue the one before it, and this function decides what is missing.
+     * Segments are opened with wal_reader_open_damaged. */
     enum varve_status (*found)(void *context, const struct wal_frame *frame);
     void *context;
     /* The replay updates the fields below, which must be zero at the start. */

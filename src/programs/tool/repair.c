@@ -35,14 +35,19 @@ static int dry_run_print(const char *path, const struct repair_result *result)
     return TOOL_DAMAGED;
 }
 
-static int repaired_print(const char *path, const struct repair_result *result)
+static int repaired_print(const char *path, const struct repair_options *options,
+                          const struct repair_result *result)
 {
-    const char *how = result->losses == 0 ? no_loss_text(result)
-                                          : "with loss: keys in these ranges may be missing, have "
-                                            "an older value, or reappear after being deleted";
-    print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
+    const char *how = "with loss: keys in these ranges may be missing, have an older value, or "
+                      "reappear after being deleted";
     if (result->was_resumed)
         how = "by finishing an interrupted repair; report.txt says what is or may be lost";
+    else if (result->losses == 0)
+        how = no_loss_text(result);
+    else if (options->stop_at_damage)
+        how = "with loss: the store is as it was before the first lost write";
+
+    print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
     print_line(stdout, "%s: repaired, %s%s", path, how,
                result->losses > 0 && result->is_uncertain
                    ? "; without a usable manifest, other keys may be affected too"
@@ -50,10 +55,12 @@ static int repaired_print(const char *path, const struct repair_result *result)
     return TOOL_OK;
 }
 
-enum { DRY_RUN, ACCEPT_DATA_LOSS };
+enum { DRY_RUN, ACCEPT_DATA_LOSS, STOP_AT_DAMAGE };
 static const struct flag flags[] = {
     [DRY_RUN] = {"dry_run", FLAG_SWITCH, NULL, "print what is damaged and lost; change nothing"},
     [ACCEPT_DATA_LOSS] = {"accept_data_loss", FLAG_SWITCH, NULL, "repair even if data is lost"},
+    [STOP_AT_DAMAGE] = {"stop_at_damage", FLAG_SWITCH, NULL,
+                        "also drop all writes after the first lost one"},
 };
 
 static int run(char **operands, const struct flag_value *values)
@@ -62,7 +69,9 @@ static int run(char **operands, const struct flag_value *values)
     if (dry && accepts)
         return tool_refuse(&tool_repair, "use --dry-run or --accept-data-loss, but not both");
     const char *path = operands[0];
-    struct repair_options options = {.mode = REPAIR_DRY_RUN, .found = finding_print};
+    struct repair_options options = {.mode = REPAIR_DRY_RUN,
+                                     .stop_at_damage = values[STOP_AT_DAMAGE].given,
+                                     .found = finding_print};
     struct repair_result result = {0};
     struct varve_error error = {0};
     if (!dry)
@@ -73,7 +82,7 @@ static int run(char **operands, const struct flag_value *values)
     if (status != VARVE_OK)
         return tool_fail("cannot repair the store", status, &error);
     if (result.was_damaged)
-        return dry ? dry_run_print(path, &result) : repaired_print(path, &result);
+        return dry ? dry_run_print(path, &result) : repaired_print(path, &options, &result);
     print_line(stdout, "%s: sound, nothing to repair%s", path,
                result.has_torn_tail
                    ? "; varve-tool verify shows a torn tail, which the next open truncates"

@@ -342,14 +342,12 @@ enum varve_status config_print(const struct service_config *config, struct buf *
 
 enum varve_status config_help(struct buf *out)
 {
-    enum varve_status status = buf_append_format(
-        out, "  --config=FILE\n        read settings from FILE\n"
-             "  --accept-data-loss\n        drop the damaged parts of the log that "
-             "recovery skipped, and allow writes\n"
-             "  --check-config\n        check the settings and exit\n"
-             "  --print-config\n        print all settings as a file and exit\n"
-             "  --version\n        print the version and exit\n"
-             "  --help\n        print this help and exit\n\n");
+    enum varve_status status =
+        buf_append_format(out, "  --config=FILE\n        read settings from FILE\n"
+                               "  --check-config\n        check the settings and exit\n"
+                               "  --print-config\n        print all settings as a file and exit\n"
+                               "  --version\n        print the version and exit\n"
+                               "  --help\n        print this help and exit\n\n");
     for (size_t i = 0; status == VARVE_OK && i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
         const struct flag flag = {.name = field->name};

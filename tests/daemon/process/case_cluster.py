@@ -317,7 +317,7 @@ class Damaged(ClusterCase):
         node.start(wait=False)
         self.assertEqual(node.wait_end(), 4)
         self.assertIn("empty directory", node.log().splitlines()[-1])
-        self.assertNotRegex(node.log(), "repair|restore a|salvage")
+        self.assertNotRegex(node.log(), "repair|restore a|missing-tables")
 
 
 @unittest.skipIf(BUDGET == "small", "it needs 288 MiB of values")
@@ -344,7 +344,8 @@ class Settings(unittest.TestCase):
     def test_mistakes_are_refused(self):
         good = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1"}
         for change in ({}, {"cluster": "none"}, {"node-name": "A"}, {"peer-url": "none"},
-                       {"etcd-endpoints": "http://192.0.2.1:2379"}, {"recovery-mode": "salvage"},
+                       {"etcd-endpoints": "http://192.0.2.1:2379"},
+                       {"recovery-mode": "missing-tables"},
                        {"etcd-endpoints": "https://192.0.2.1:2379", "etcd-ca-file": "absent"},
                        {"peer-token-file": "absent"}):
             result = run_varved("--check-config", *("--%s=%s" % p for p in (good | change).items()))

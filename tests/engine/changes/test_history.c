@@ -275,12 +275,8 @@ TEST_LOOP(a_damaged_kept_segment_ends_the_history, 0, 2 * HARMS)
     fixture_deinit(&f);
 }
 
-static void finding_skip(void *context, const struct finding *finding, const char *line)
-{
-}
-
-/* By salvage, by point-in-time recovery, and by a repair. */
-TEST_LOOP(a_loss_of_data_begins_a_new_history, 0, 3)
+/* By a repair that keeps the writes after the damage, and by one that does not. */
+TEST_LOOP(a_loss_of_data_begins_a_new_history, 0, 2)
 {
     struct fixture f;
     struct replica replica;
@@ -291,18 +287,9 @@ TEST_LOOP(a_loss_of_data_begins_a_new_history, 0, 3)
         rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     die(&f);
     frame_damage(&f, 4, 1);
-    if (_i == 2)
-        ck_ok(store_repair(
-            f.env, RIG_STORE,
-            &(struct repair_options){.mode = REPAIR_ACCEPT_LOSS, .found = finding_skip}, &result,
-            NULL));
-    f.options.recovery_mode = _i == 0 ? VARVE_RECOVERY_SALVAGE : VARVE_RECOVERY_POINT_IN_TIME;
-    reopen(&f); /* the first two show what would be left */
-    ck_status(try_since(f.db, 0, 31 - (_i == 1)), VARVE_HISTORY_GONE);
-    die(&f);
-    f.options.accept_data_loss = true;
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = _i == 1};
+    ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
     reopen(&f);
-    ck_assert(rig_stats(f.db).changes_kept_bytes == 0 || _i == 2);
     ck_assert(!has_segment(&f, 3));
     ck_status(try_since(f.db, 0, 31), VARVE_HISTORY_GONE);
     ck_status(replica_attach(&replica, f.db), VARVE_HISTORY_CHANGED);

@@ -68,7 +68,6 @@ struct script {
     struct varve_db *db;
     struct model model;
     enum varve_recovery_mode recovery_mode;
-    bool accept_data_loss;
 };
 
 /* Runs `call` with allocation failure injection enabled. If the call fails, checks that the
@@ -188,7 +187,6 @@ static enum varve_status script_open(struct script *script)
     rig_options(&options);
     options.wal_segments_spare = 1;
     options.recovery_mode = script->recovery_mode;
-    options.accept_data_loss = script->accept_data_loss;
     return db_open(script->path, &options, &script->env, true, &script->db, &error);
 }
 
@@ -297,43 +295,63 @@ static void script_run_damaged(struct script *script)
     db_abandon(script->db);
 }
 
-/*
- * The first write in the WAL is damaged. Salvage opens the store without that write: first
- * read-only, then with accept_data_loss.
- */
-static void script_run_salvaged(struct script *script)
+/* A table is missing. The store opens without it, and serves the keys of the other table. */
+static void script_run_without_a_table(struct script *script)
 {
+    char path[FILENAME_BYTES_MAX];
+    struct varve_value value = {0};
+
     TRY(script_open(script));
-    for (unsigned i = 0; i < 20; i++)
+    for (unsigned i = 0; i < 20; i++) {
         TRY(varve_put(script->db, varve_slice_of(&i, 1), varve_slice_str("v"), VARVE_SYNC_ON,
                       NULL));
-    uint64_t segment_id = script->db->wal.writer.segment_id;
-    db_abandon(script->db);
-    file_damage(script, FILE_WAL, segment_id, WAL_HEADER_BLOCK_BYTES + 50);
-    script->recovery_mode = VARVE_RECOVERY_SALVAGE;
-    for (int i = 0; i < 2; i++) {
-        struct varve_value value = {0};
-        script->accept_data_loss = i == 1;
-        script->db = NULL;
-        TRY(script_open(script));
-        TRY(varve_get(script->db, varve_slice_str("\x13"), NULL, &value));
-        varve_value_release(&value);
-        ck_assert_uint_eq(script->db->core.recovery.entries, 19);
-        db_abandon(script->db);
+        if (i % 10 == 9)
+            TRY(varve_flush(script->db, true));
     }
+    const struct table *oldest = script->db->versions.manifest.mu.state.version->by_id.tables[0];
+    must_ok(filename_path(path, script->path, FILE_TABLE, oldest->meta.file_id));
+    db_abandon(script->db);
+    script->db = NULL;
+    must_ok(env_remove(env_posix(), path));
+
+    script->recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
+    TRY(script_open(script));
+    TRY(varve_get(script->db, varve_slice_str("\x13"), NULL, &value));
+    varve_value_release(&value);
+    db_abandon(script->db);
 }
 
-static void finding_skip(void *context, const struct finding *finding, const char *line)
+/* The eleventh write in the WAL is damaged. The repair keeps the ten before it. */
+static void script_run_stopped(struct script *script)
 {
-    (void)context;
-    (void)finding;
-    (void)line;
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = true};
+    struct repair_result result;
+    uint64_t offset = 0;
+
+    TRY(script_open(script));
+    for (unsigned i = 0; i < 20; i++) {
+        if (i == 10)
+            offset = script->db->wal.writer.offset;
+        TRY(varve_put(script->db, varve_slice_of(&i, 1), varve_slice_str("v"), VARVE_SYNC_ON,
+                      NULL));
+    }
+    uint64_t segment_id = script->db->wal.writer.segment_id;
+    db_abandon(script->db);
+    script->db = NULL;
+    file_damage(script, FILE_WAL, segment_id, (long)offset + 50);
+
+    TRY(store_repair(&script->env, script->path, &options, &result, NULL));
+    TRY(script_open(script));
+    allocations.fail_at = 0;
+    rig_expect(script->db, "\x09", "v");
+    rig_expect(script->db, "\x13", NULL);
+    db_abandon(script->db);
 }
 
 /* The manifest's first record and a table's footer are damaged. The repair loses no entry. */
 static void script_run_repaired(struct script *script)
 {
-    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = finding_skip};
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS};
     struct repair_result result;
     uint64_t fail_at = allocations.fail_at;
     allocations.fail_at = 0;
@@ -375,10 +393,11 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     return allocations.calls;
 }
 
-TEST_LOOP(every_allocation_fails_once, 0, 4)
+TEST_LOOP(every_allocation_fails_once, 0, 5)
 {
     static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
-                                                       script_run_salvaged, script_run_repaired};
+                                                       script_run_without_a_table,
+                                                       script_run_stopped, script_run_repaired};
     uint64_t calls = run_once(scripts[_i], UINT64_MAX);
     uint64_t runs = budget_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
     if (_i > 0) /* fewer runs: most calls are the same as in the first script */

@@ -508,7 +508,7 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     if (seed % 2 == 1)
         rig_options_cramp(&h.options);
     h.options.compaction = style;
-    h.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    h.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     h.options.level0_trigger = 2 + pick(&h, 3);
     h.options.level_multiplier = 2 + pick(&h, 2);
     h.options.max_levels = 2 + pick(&h, VARVE_LEVELS_MAX - 1);

@@ -17,6 +17,7 @@
 
 #include "budget.h"
 #include "crash_env.h"
+#include "engine/repair/repair.h"
 #include "format/wal_reader.h"
 #include "must.h"
 #include "store_rig.h"
@@ -176,26 +177,32 @@ static void check_opened(struct bytes *bytes, struct varve_db *db, const char *p
     model_deinit(&found);
 }
 
-/* For a store that fails to open because its WAL is damaged: tries the salvage and point-in-time
- * recovery modes. Both must open it. After point-in-time recovery, the content must be an earlier
- * state of the store. */
-static void recovery_modes_try(const struct bytes *bytes, struct crash_env *image, const char *path,
-                               uint64_t offset, const char *what)
+static struct varve_db *repaired_open(struct crash_env *image, bool stop_at_damage)
 {
+    const struct repair_options repair = {.mode = REPAIR_ACCEPT_LOSS,
+                                          .stop_at_damage = stop_at_damage};
     struct varve_options options;
-    struct varve_db *db = NULL;
+    struct varve_error error = {0};
+    enum varve_status status =
+        store_repair(crash_env_env(image), RIG_STORE, &repair, &(struct repair_result){0}, &error);
+    ck_assert_msg(status == VARVE_OK, "%s: %s", error.path, error.text);
+    options_make(&options);
+    return rig_open(crash_env_env(image), &options);
+}
+
+/* For a store that fails to open because its WAL is damaged: both kinds of repair must succeed.
+ * After the one that stops at the damage, the content must be an earlier state of the store. */
+static void repairs_try(const struct bytes *bytes, struct crash_env *image, const char *path,
+                        uint64_t offset, const char *what)
+{
     struct model found = {0};
     uint64_t commits = 0;
-    options_make(&options);
-    options.recovery_mode = VARVE_RECOVERY_SALVAGE;
-    enum varve_status status = rig_try_open(crash_env_env(image), &options, &db, NULL);
-    ck_assert_msg(status == VARVE_OK, "%s at %" PRIu64 " %s: salvage returns %s", path, offset,
-                  what, varve_status_name(status));
-    db_abandon(db);
-    options.recovery_mode = VARVE_RECOVERY_POINT_IN_TIME;
-    status = rig_try_open(crash_env_env(image), &options, &db, NULL);
-    ck_assert_msg(status == VARVE_OK, "%s at %" PRIu64 " %s: point-in-time returns %s", path,
-                  offset, what, varve_status_name(status));
+
+    struct crash_env *copy = crash_env_clone(image);
+    db_abandon(repaired_open(copy, false));
+    crash_env_free(copy);
+
+    struct varve_db *db = repaired_open(image, true);
     ck_assert_int_eq(rig_try_read(db, NULL, &found), VARVE_OK);
     const struct model_entry *entry = model_get(&found, varve_slice_str("number"));
     if (entry != NULL && entry->value.size == sizeof commits)
@@ -225,7 +232,7 @@ static void image_try(struct bytes *bytes, struct crash_env *image, const char *
                       "%s at %" PRIu64 " %s: the open returns %s (%s)", path, offset, what,
                       varve_status_name(status), error.text);
         if (strcmp(path, bytes->log_path) == 0)
-            recovery_modes_try(bytes, image, path, offset, what);
+            repairs_try(bytes, image, path, offset, what);
     }
     ck_assert_uint_eq(crash_env_handles(image), 0);
 }

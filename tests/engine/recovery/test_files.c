@@ -168,12 +168,12 @@ static void expect_damaged(struct fixture *f, const char *key)
 }
 
 /*
- * Salvages a store whose newer table is damaged or missing. Then restores `content` to that table's
+ * Opens a store whose newer table is damaged or missing. Then restores `content` to that table's
  * file, and checks that a compaction makes its key readable again.
  */
-static void salvage(struct fixture *f, const char *path, struct varve_slice content)
+static void open_without_table(struct fixture *f, const char *path, struct varve_slice content)
 {
-    f->options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    f->options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     reopen(f);
     ck_assert_uint_eq(files_find(f, RIG_STORE "/lost/loss-", ".txt", NULL), 1);
     expect_damaged(f, "a");
@@ -211,7 +211,7 @@ TEST(exchanged_tables_are_rejected)
             break;
         }
         expect_refused(&f, VARVE_CORRUPT, tables[1].path, 0);
-        salvage(&f, tables[1].path, buf_slice(&tables[1].content));
+        open_without_table(&f, tables[1].path, buf_slice(&tables[1].content));
         buf_deinit(&tables[0].content);
         buf_deinit(&tables[1].content);
         fixture_deinit(&f);

@@ -9,6 +9,7 @@
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
 #include "engine/recovery/verify.h"
+#include "engine/repair/repair.h"
 #include "fault_env.h"
 #include "format/wal_writer.h"
 #include "must.h"
@@ -186,10 +187,9 @@ TEST(frames_after_the_sealed_end_are_rejected)
     wal_writer_close(&writer);
     expect_verified(&f, 1, 0);
     expect_refused(&f, VARVE_CORRUPT, "a record of the manifest", 0);
-    f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
-    f.options.accept_data_loss = true;
+    ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){.mode = REPAIR_ACCEPT_LOSS},
+                       &(struct repair_result){0}, NULL));
     reopen(&f);
-    ck_assert_uint_eq(f.db->core.recovery.truncated_frames, 0); /* salvage keeps the frame */
     rig_expect(f.db, "a", "1");
     fixture_deinit(&f);
 }

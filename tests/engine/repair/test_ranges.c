@@ -63,10 +63,6 @@ static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *
     return count;
 }
 
-static void finding_ignore(void *context, const struct finding *finding, const char *line)
-{
-}
-
 /* Harms the first file of a kind. Returns false if there is none. */
 static bool harm(struct fixture *f, const char *part, bool removes, struct prng *prng)
 {
@@ -85,7 +81,7 @@ enum { MANIFEST_LOST, MANIFEST_DAMAGED, TABLE_DAMAGED, HARMS };
 
 TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
 {
-    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_ignore};
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
     uint64_t tombstones = 0;
     for (uint64_t seed = 0; seed < budget_choose(20, 60, 2000); seed++) {
         struct prng prng = prng_make(seed);
@@ -112,11 +108,11 @@ TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
     ck_assert_uint_gt(tombstones, 10);
 }
 
-/* It is no damage, so no recovery mode and no repair may drop it. */
+/* It is no damage, so neither recovery nor a repair may drop it. */
 TEST(an_operation_of_a_newer_version_is_unsupported)
 {
     static const uint8_t batch[] = {1, 0, 0, 0, ENTRY_DELETE_RANGE + 1, 1, 'k', 0};
-    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_ignore};
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
     struct repair_result result;
     struct prng prng = prng_make(1);
     struct fixture f;
@@ -126,9 +122,6 @@ TEST(an_operation_of_a_newer_version_is_unsupported)
     ck_ok(wal_writer_add(writer, varve_slice_of(batch, sizeof batch)));
     ck_ok(wal_writer_commit(writer));
     die(&f);
-    expect_refused(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
-    f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
-    f.options.accept_data_loss = true;
     expect_refused(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, NULL, NULL), VARVE_UNSUPPORTED);
     ck_assert(harm(&f, "manifest", false, &prng));

@@ -1,12 +1,13 @@
 /*
  * Checks damaged stores against a model that knows which entries still have an intact block or
- * frame. Both repair and recovery mode salvage must recover those entries, and must report the
- * others as lost. VARVE_STORES sets the number of damaged stores.
+ * frame. A repair must recover those entries, and must report the others as lost. A repair that
+ * stops at the damage must give an earlier state. VARVE_STORES sets the number of damaged stores.
  */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "base/crc32c.h"
+#include "base/minmax.h"
 #include "budget.h"
 #include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
@@ -36,14 +37,15 @@ struct trial {
     char name[200], report[8000];
     struct scene_file harmed[3];
     size_t harmed_count;
-    bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain;
+    bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain, stops_at_damage;
     bool is_lost[SCENE_WRITES]; /* indexed like scene->entries */
     struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
     size_t loss_count, doubt_count;
 };
 
 static struct {
-    unsigned damaged, unaffected, with_loss, salvaged, whole, lost, unnoticeable[2], old_manifests;
+    unsigned damaged, unaffected, with_loss, opened, stopped, whole, lost, unnoticeable[2],
+        old_manifests;
     unsigned doubted, uncertain;
 } totals;
 
@@ -117,7 +119,8 @@ static void finding_add(void *context, const struct finding *found, const char *
 
 static enum varve_status repair(struct trial *t, struct env *env, enum repair_mode mode)
 {
-    const struct repair_options options = {.mode = mode, .found = finding_add, .context = t};
+    const struct repair_options options = {
+        .mode = mode, .stop_at_damage = t->stops_at_damage, .found = finding_add, .context = t};
     struct repair_result result;
     t->loss_count = t->doubt_count = 0;
     t->report[0] = '\0';
@@ -284,15 +287,15 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
 }
 
 /* Checks all keys against the model, and that a new write gets a higher revision than all earlier
- * ones. Then abandons `db`. A salvage keeps damaged tables, so reads of their keys may fail. */
-static void expect_content(struct trial *t, struct varve_db *db, bool salvaged,
+ * ones. Then abandons `db`. If it was not repaired, reads of damaged tables may fail. */
+static void expect_content(struct trial *t, struct varve_db *db, bool keeps_damage,
                            bool ret_is_current[SCENE_KEYS])
 {
     uint64_t revision = 0;
     for (unsigned key = 0; key < SCENE_KEYS; key++) {
         struct varve_value value = {0};
         enum varve_status status = varve_get(db, scene_key(key), NULL, &value);
-        bool refused = salvaged && status == VARVE_CORRUPT && is_in_harmed_table(t, key);
+        bool refused = keeps_damage && status == VARVE_CORRUPT && is_in_harmed_table(t, key);
         expect(t, refused || status == VARVE_OK || status == VARVE_NOT_FOUND);
         ret_is_current[key] = refused || expect_key(t, key, status == VARVE_OK ? &value : NULL);
         varve_value_release(&value);
@@ -334,40 +337,91 @@ static void expect_repaired(struct trial *t, struct crash_env *disk, struct env 
     crash_env_free(disk);
 }
 
-/* Parses the lost revision ranges in a salvage report into `t->losses`. */
-static void salvage_report_parse(struct trial *t)
+/* True if a file of this kind is damaged. */
+static bool has_harmed(const struct trial *t, enum file_kind kind)
 {
-    t->loss_count = t->doubt_count = 0;
-    for (const char *at = t->report; (at = strstr(at, ": lost: ")) != NULL; at++) {
-        struct loss loss = {{FILE_WAL, 0}, 0, UINT64_MAX, -1, SCENE_KEYS};
-        must(sscanf(strchr(at, ';'), "; revisions from %" SCNu64 " to %" SCNu64,
-                    &loss.first_revision, &loss.last_revision) >= 1);
-        t->losses[t->loss_count++] = loss;
-    }
+    for (size_t i = 0; i < t->harmed_count; i++)
+        if (t->harmed[i].kind == kind)
+            return true;
+    return false;
 }
 
-static void expect_salvaged(struct trial *t, struct env *env)
+/* Recovery mode missing-tables opens the store whatever happened to its tables. */
+static void expect_opened_without_tables(struct trial *t, struct env *env)
 {
     bool is_current[SCENE_KEYS];
     struct varve_options options;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     rig_options(&options);
-    options.recovery_mode = VARVE_RECOVERY_SALVAGE;
-    options.accept_data_loss = true;
+    options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     options.log = line_add;
     options.log_context = t;
-    snprintf(t->report, sizeof t->report, "salvage:\n");
+    snprintf(t->report, sizeof t->report, "missing-tables:\n");
     if (rig_try_open(env, &options, &db, &error) != VARVE_OK) {
         line_add(t, VARVE_LOG_ERROR, error.text);
-        expect(t, t->lacks_manifest || is_harmed(t, (struct scene_file){FILE_CURRENT, 0}));
+        expect(t, t->lacks_manifest || has_harmed(t, FILE_CURRENT) || has_harmed(t, FILE_WAL));
         expect(t, strstr(error.text, "varve-tool repair") != NULL);
         return;
     }
-    totals.salvaged++;
+
+    totals.opened++;
     expect_content(t, db, true, is_current);
-    salvage_report_parse(t);
+    t->loss_count = t->doubt_count = 0;
     expect_report(t, is_current, false);
+}
+
+/* Returns the latest revision at which the scene had exactly the content of `db`, or -1. */
+static int64_t state_find(const struct scene *scene, struct varve_db *db)
+{
+    uint64_t found[SCENE_KEYS] = {0}, then[SCENE_KEYS] = {0}; /* revisions; 0: absent */
+    for (unsigned key = 0; key < SCENE_KEYS; key++) {
+        struct varve_value value = {0};
+        enum varve_status status = varve_get(db, scene_key(key), NULL, &value);
+        must(status == VARVE_OK || status == VARVE_NOT_FOUND);
+        found[key] = value.revision;
+        varve_value_release(&value);
+    }
+
+    int64_t latest = memcmp(found, then, sizeof then) == 0 ? 0 : -1;
+    const struct scene_entry *end = scene->writes + scene->write_count;
+    for (const struct scene_entry *w = scene->writes; w < end; w++) {
+        then[w->key] = w->deletes ? 0 : w->revision;
+        const bool ends_batch = w + 1 == end || w[1].revision != w->revision;
+        if (ends_batch && memcmp(found, then, sizeof then) == 0)
+            latest = (int64_t)w->revision;
+    }
+    return latest;
+}
+
+/* A repair that stops at the damage gives an earlier state, with all writes before the first lost
+ * one. It may refuse only if more than the log is damaged. */
+static void expect_stopped(struct trial *t, struct env *env)
+{
+    t->stops_at_damage = true;
+    const enum varve_status status = repair(t, env, REPAIR_ACCEPT_LOSS);
+    t->stops_at_damage = false;
+    if (status == VARVE_INVALID) {
+        expect(t, t->lacks_manifest || has_harmed(t, FILE_CURRENT) || has_harmed(t, FILE_TABLE));
+        return;
+    }
+    expect(t, status == VARVE_OK);
+
+    struct varve_db *db = rig_open(env, NULL);
+    const int64_t revision = state_find(t->scene, db);
+    db_abandon(db);
+    expect(t, revision >= 0);
+
+    uint64_t first_lost = UINT64_MAX;
+    for (size_t i = 0; i < t->scene->entry_count; i++)
+        if (t->is_lost[i])
+            first_lost = min_u64(first_lost, t->scene->entries[i].revision);
+    for (size_t i = 0; !t->lacks_manifest && i < t->scene->write_count; i++) {
+        const uint64_t written = t->scene->writes[i].revision;
+        expect(t, written >= first_lost || written <= (uint64_t)revision);
+    }
+    if (t->loss_count > 0)
+        totals.stopped++;
 }
 
 /* True if the manifest was truncated at the end of a record, so that it looks intact. */
@@ -434,7 +488,11 @@ static void trial_run(struct trial *t)
     free(foretold);
 
     copy = crash_env_clone(t->disk);
-    expect_salvaged(t, crash_env_env(copy));
+    expect_opened_without_tables(t, crash_env_env(copy));
+    crash_env_free(copy);
+
+    copy = crash_env_clone(t->disk);
+    expect_stopped(t, crash_env_env(copy));
     crash_env_free(copy);
 }
 
@@ -467,12 +525,12 @@ TEST(damaged_stores_match_the_model)
     uint64_t stores = budget_number("VARVE_STORES", budget_choose(30, 120, 20000));
     for (uint64_t seed = budget_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
         scene_run(seed);
-    printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened by "
-           "salvage\n"
+    printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened "
+           "without a repair; %u returned to an earlier state\n"
            "entries: %u whole, %u lost\n"
            "loss without a trace: %u stores with a cut unsealed log, %u without their manifest\n",
-           totals.damaged, totals.with_loss, totals.unaffected, totals.salvaged, totals.whole,
-           totals.lost, totals.unnoticeable[0], totals.unnoticeable[1]);
+           totals.damaged, totals.with_loss, totals.unaffected, totals.opened, totals.stopped,
+           totals.whole, totals.lost, totals.unnoticeable[0], totals.unnoticeable[1]);
     printf("%u without a usable manifest; in %u of them a loss is named only as possible\n",
            totals.uncertain, totals.doubted);
     printf("%u more with a manifest cut after a record: only their content was compared\n",
@@ -497,6 +555,7 @@ TEST(a_damaged_last_frame_is_named)
                              1)); /* damages the sync marker after the frame */
     trial_note(&t, last->file);
     trial_run(&t);
+    must_ok(repair(&t, t.env, REPAIR_DRY_RUN));
     expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
     crash_env_free(t.disk);
     scene_free(scene);
@@ -646,7 +705,7 @@ TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
         expect_report(&t, is_current, true);
         expect(&t, strstr(t.report, name) != NULL);
         if (file.kind == FILE_WAL)
-            expect_salvaged(&t, fault_env_env(faults[2]));
+            expect_stopped(&t, fault_env_env(faults[2]));
         expect(&t, strstr(t.report, name) != NULL);
         for (size_t i = 0; i < 3; i++)
             fault_env_free(faults[i]);

@@ -205,10 +205,6 @@ TEST_LOOP(label_and_position_change_together, 0, 4)
     }
 }
 
-static void finding_ignore(void *context, const struct finding *finding, const char *line)
-{
-}
-
 TEST(copies_and_repairs_keep_the_label)
 {
     struct repair_result result;
@@ -221,8 +217,7 @@ TEST(copies_and_repairs_keep_the_label)
     ck_ok(env_remove(f.env, "/fetched/BACKUP"));
     die(&f);
     ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));
-    ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS, finding_ignore},
-                       &result, NULL));
+    ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS}, &result, NULL));
     const char *const paths[] = {"/restored", "/fetched", RIG_STORE};
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
         struct varve_db *db = NULL;

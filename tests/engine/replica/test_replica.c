@@ -95,7 +95,7 @@ TEST(only_the_log_changes_a_replica)
     ck_status(varve_put(f.db, S("a"), S("v"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
     ck_status(varve_apply(f.db, &(struct varve_position){2}, NULL, 0), VARVE_INVALID);
     shut(&f);
-    f.options.recovery_mode = VARVE_RECOVERY_SALVAGE;
+    f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     expect_refused(&f, VARVE_INVALID, "recovery_mode tail or strict", 0);
     f.options.recovery_mode = VARVE_RECOVERY_TAIL;
     f.options.replica = false;
@@ -112,10 +112,6 @@ TEST(copies_are_plain_stores)
     plain_expect("/restored", rig_stats(f.db));
 }
 
-static void finding_ignore(void *context, const struct finding *finding, const char *line)
-{
-}
-
 TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
 {
     struct repair_result result;
@@ -126,8 +122,7 @@ TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
         ck_ok(db_replica_leave(RIG_STORE, f.env, NULL));
     } else {
         ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));
-        ck_ok(store_repair(f.env, RIG_STORE,
-                           &(struct repair_options){REPAIR_LOSSLESS, finding_ignore}, &result,
+        ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS}, &result,
                            NULL));
     }
     power_cut(&f, CRASH_CUT_NONE);

@@ -136,3 +136,16 @@ void file_write(struct fixture *f, const char *path, const void *data, size_t si
     must_ok(env_file_sync(file));
     must_ok(env_file_close(file));
 }
+
+uint64_t three_segments(struct fixture *f)
+{
+    fixture_init(f);
+    uint64_t first = active_segment(f);
+    rig_put(f->db, "a", "1", VARVE_SYNC_OFF);
+    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    rig_put(f->db, "b", "2", VARVE_SYNC_OFF);
+    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    rig_put(f->db, "c", "3", VARVE_SYNC_ON);
+    ck_assert_uint_eq(active_segment(f), first + 2);
+    return first;
+}

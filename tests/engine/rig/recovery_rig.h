@@ -38,6 +38,10 @@ void power_cut(struct fixture *f, enum crash_cut cut);
  */
 void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset);
 
+/* Like fixture_init, then writes a=1, b=2 and c=3 to one live segment each. Returns the id of the
+ * first. */
+uint64_t three_segments(struct fixture *f);
+
 uint64_t active_segment(struct fixture *f);
 /* Returns the path in a static buffer, which the fourth call after this one overwrites. */
 const char *segment_path(uint64_t id);

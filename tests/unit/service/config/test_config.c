@@ -305,16 +305,6 @@ TEST(variables)
     ck_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
 }
 
-/* So that it cannot stay in a file or a unit, and give up data at some later start. */
-TEST(data_loss_is_accepted_only_by_a_flag)
-{
-    struct service_config config = {0};
-    ck_load(&config, ARGS("--accept-data-loss"), NULL);
-    ck_assert(config.engine.accept_data_loss);
-    ck_refused(NO_ARGS, ENV("VARVE_ACCEPT_DATA_LOSS=true"), "only a flag");
-    ck_file_refused(L("accept_data_loss = true\n"), "only a flag");
-}
-
 TEST(largest_request_fits_into_a_batch_and_the_queue)
 {
     struct service_config config = {0};

@@ -1,6 +1,7 @@
 /*
  * One batch deletes keys on a full disk, and a flush or a sweep drops some of them. Then the batch
- * is damaged in the log. No recovery mode shows half of it, and a repair says that it may.
+ * is damaged in the log. A repair that stops at the damage never shows half of it, and any other
+ * repair says that it may.
  */
 #include <string.h>
 
@@ -9,9 +10,6 @@
 #include "full_disk_rig.h"
 #include "must.h"
 #include "suite.h"
-
-static const enum varve_recovery_mode modes[] = {VARVE_RECOVERY_TAIL, VARVE_RECOVERY_SALVAGE,
-                                                 VARVE_RECOVERY_POINT_IN_TIME};
 
 struct deletion {
     size_t keys_before, keys_after;
@@ -65,30 +63,32 @@ struct watch {
     unsigned refused;
 };
 
-/* Damages the batch in a copy of the files as they are now, and opens it in each mode. */
+/* Damages the batch in a copy of the files as they are now, and repairs that. */
 static void images_check(void *context)
 {
+    const struct repair_options stop = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = true};
     struct watch *watch = context;
-    for (size_t m = 0; m < ARRAY_COUNT(modes); m++) {
-        struct fixture image = fixture_image(watch->f, CRASH_CUT_ALL);
-        struct varve_error error = {0};
-        struct model found = {0};
-        (void)crash_env_flip_byte(image.crash, watch->deletion.segment, watch->deletion.offset, 1);
-        image.options.recovery_mode = modes[m];
-        if (rig_try_open(image.env, &image.options, &image.db, &error) == VARVE_OK) {
-            ck_ok(rig_try_read(image.db, NULL, &found));
-            ck_assert_msg(found.count == watch->deletion.keys_before ||
-                              found.count == watch->deletion.keys_after,
-                          "mode %d shows %zu keys, not %zu or %zu", modes[m], found.count,
-                          watch->deletion.keys_before, watch->deletion.keys_after);
-        } else if (modes[m] != VARVE_RECOVERY_TAIL) {
-            ck_assert_msg(strstr(error.text, "in part") != NULL, "%s", error.text);
-            repair_check(&image);
-            watch->refused++;
-        }
-        model_deinit(&found);
-        fixture_deinit(&image);
+    struct fixture image = fixture_image(watch->f, CRASH_CUT_ALL);
+    struct varve_error error = {0};
+    struct model found = {0};
+
+    (void)crash_env_flip_byte(image.crash, watch->deletion.segment, watch->deletion.offset, 1);
+    crash_env_set_capacity(image.crash, 4 * DISK_BYTES);
+    if (store_repair(image.env, RIG_STORE, &stop, &(struct repair_result){0}, &error) == VARVE_OK) {
+        reopen(&image);
+        ck_ok(rig_try_read(image.db, NULL, &found));
+        ck_assert_msg(found.count == watch->deletion.keys_before ||
+                          found.count == watch->deletion.keys_after,
+                      "it shows %zu keys, not %zu or %zu", found.count, watch->deletion.keys_before,
+                      watch->deletion.keys_after);
+    } else {
+        ck_assert_msg(strstr(error.text, "a part of lost batches") != NULL, "%s", error.text);
+        expect_refused(&image, VARVE_CORRUPT, "varve-tool repair", 0);
+        repair_check(&image);
+        watch->refused++;
     }
+    model_deinit(&found);
+    fixture_deinit(&image);
 }
 
 /* Looks at the files after each edit of the manifest. */
