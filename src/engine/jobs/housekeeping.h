@@ -11,60 +11,26 @@
 #include <stdint.h>
 
 #include "engine/core/snapshot.h"
-#include "engine/read/lookup.h"
+#include "engine/jobs/dir_watch.h"
+#include "engine/jobs/garbage_sample.h"
 #include "os/thread_pool.h"
 
 struct background;
 struct core;
 struct feed;
 struct iterators;
-struct manifest;
 struct manual;
 struct memtable_pool;
 struct reserve;
 struct stall;
-struct table_cache;
 struct version_set;
 struct wal_set;
 struct write_room;
 
-/*
- * Notices when somebody moves or removes files of an open store.
- */
-
-/* Only the commit thread uses it. */
-struct home_watch {
-    struct core *core;
-    struct manifest *manifest;
-    struct table_cache *tables;
-    size_t next_table; /* index of the next table to check, among all tables */
-    uint64_t checked_us;
-    unsigned reported; /* bits of enum store_dir_change that were logged */
-};
-
-/* Call it often; it checks about once a second. Logs once if the directory was moved or LOCK was
- * removed. Rewrites CURRENT and the manifest if they are gone, and leaves missing tables to a
- * background job to rewrite. If the active WAL segment is gone, acknowledged writes would be lost,
- * so the store becomes read-only. */
-void home_watch_check(struct home_watch *watch);
-
-/*
- * Estimates the share of garbage in the tables by sampling entries at evenly spaced offsets.
- */
-
-struct garbage_sample {
-    unsigned percent;
-    struct buf first, last; /* the smallest and largest user key that was found to be garbage */
-};
-
-/*
- * What is due.
- */
-
 /* Only the commit thread uses it. Times are monotonic. */
 struct housekeeping {
     struct core *core;
-    struct home_watch home_watch;
+    struct dir_watch dir_watch;
     struct version_set *versions;
     struct iterators *iterators;
     struct background *background;
