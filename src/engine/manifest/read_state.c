@@ -151,3 +151,15 @@ struct read_state *read_state_slot_replace(struct read_state_slot *slot,
         read_state_share_unref(&before->shares[i]);
     return before;
 }
+
+size_t read_state_slot_largest_waiting_bytes(struct read_state_slot *slot)
+{
+    uint64_t sequence = 0;
+    size_t largest = 0;
+    struct read_state *read_state = read_state_slot_acquire(slot, &sequence);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        if (memtable_used_bytes(read_state->waiting[i]) > largest)
+            largest = memtable_used_bytes(read_state->waiting[i]);
+    read_state_unref(read_state);
+    return largest;
+}

@@ -92,4 +92,7 @@ void read_state_share_unref(struct read_state_share *share); /* like read_state_
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
                                            struct read_state *read_state);
 
+/* The size of the largest memtable that waits for its flush; 0 if there is none. */
+size_t read_state_slot_largest_waiting_bytes(struct read_state_slot *slot);
+
 #endif

@@ -15,6 +15,7 @@
 #include "engine/wal/wal.h"
 #include "engine/write/conditions.h"
 #include "engine/write/room.h"
+#include "engine/write/space.h"
 #include "format/batch_codec.h"
 
 static struct commit_write *write_of(struct commit_env *env)
@@ -232,7 +233,7 @@ static void do_idle_work(struct commit_env *env)
     struct commit_write *write = write_of(env);
     if (sync_marker_is_due(write->wal))
         sync_marker_append(write);
-    write_room_rotate_if_disk_full_locked(write->room);
+    write_space_rotate_if_full_locked(write->space);
 }
 
 enum varve_status commit_write_position_locked(struct commit_write *write,

@@ -13,6 +13,7 @@ struct range_list;
 struct read_state;
 struct wal_set;
 struct write_room;
+struct write_space;
 
 struct commit_write {
     struct commit_env env;
@@ -20,6 +21,7 @@ struct commit_write {
     struct wal_set *wal;
     struct reserve *reserve;
     struct write_room *room;
+    struct write_space *space;
     /* For a group with range deletions, from its `write` to its `publish`: the active memtable's
      * new list, and the read state that will have it. */
     struct range_list *ranges;

@@ -8,14 +8,18 @@
 #include "engine/core/background.h"
 #include "engine/core/core.h"
 
+/* A stalled write checks for failures at this interval, even if nothing progresses. */
+#define STALL_CHECK_MS 100u
+
 /* An episode begins when the write slowdown reaches this percentage of its maximum. */
 #define REPORTED_PERCENT 10u
 /* An episode ends when nothing has stalled writes for this long. */
 #define QUIET_US ((uint64_t)5000000)
 
-void stall_init(struct stall *stall, struct core *core, struct background *background)
+void stall_init(struct stall *stall, struct core *core, struct background *background,
+                struct mutex *wal_lock)
 {
-    *stall = (struct stall){.core = core, .background = background};
+    *stall = (struct stall){.core = core, .background = background, .wal_lock = wal_lock};
     mutex_init(&stall->mu.lock);
 }
 
@@ -174,7 +178,7 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt)
         stall_pause(stall);
 }
 
-void stall_stop(struct stall *stall, enum varve_stall_cause cause)
+static void stall_stop(struct stall *stall, enum varve_stall_cause cause)
 {
     mutex_lock(&stall->mu.lock);
     stall->mu.stopped++;
@@ -183,7 +187,7 @@ void stall_stop(struct stall *stall, enum varve_stall_cause cause)
     stall_report(stall, "waiting", cause);
 }
 
-void stall_continue(struct stall *stall)
+static void stall_continue(struct stall *stall)
 {
     mutex_lock(&stall->mu.lock);
     if (--stall->mu.stopped == 0)
@@ -191,6 +195,51 @@ void stall_continue(struct stall *stall)
     mutex_unlock(&stall->mu.lock);
     if (atomic_load(&stall->debt_percent) == 0)
         stall_pause(stall);
+}
+
+/* Counts a stall once, although it may consist of many waits. */
+static void stall_count_locked(struct stall *stall, enum varve_stall_cause cause)
+{
+    if (stall->causes == 0)
+        COUNT(stall->core->counters.stalls, 1);
+    if (cause == VARVE_STALL_BY_MEMORY && (stall->causes & 1u << cause) == 0)
+        COUNT(stall->core->counters.memory_stalls, 1);
+    stall->causes |= 1u << cause;
+}
+
+enum varve_status stall_wait_for_progress_locked(struct stall *stall, enum varve_stall_cause cause)
+{
+    struct core *core = stall->core;
+    enum varve_status status = core_check_interrupted(core);
+    if (status != VARVE_OK)
+        return status;
+
+    uint64_t began_us = env_mono_us(core->env), seen = stall->progress_seen;
+    stall_count_locked(stall, cause);
+    stall_stop(stall, cause);
+
+    mutex_unlock(stall->wal_lock);
+    bool progress = background_wait(stall->background, &seen, STALL_CHECK_MS);
+    /* The commit thread normally retries failed jobs, but it may be the thread waiting here. */
+    (void)background_retry_due(stall->background);
+    mutex_lock(stall->wal_lock);
+
+    if (stall->progress_seen < seen)
+        stall->progress_seen = seen;
+    stall_continue(stall);
+    COUNT(core->counters.stall_us, env_mono_us(core->env) - began_us);
+    return progress ? VARVE_OK : status_raise(VARVE_BUSY);
+}
+
+enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause cause)
+{
+    enum varve_status status = stall_failure(stall, cause);
+    atomic_store(&stall->must_rotate, cause == VARVE_STALL_BY_MEMTABLES);
+    if (status != VARVE_OK)
+        return status_raise(status == VARVE_NO_SPACE ? status : VARVE_BUSY);
+
+    background_assert_progress(stall->background);
+    return stall_wait_for_progress_locked(stall, cause);
 }
 
 bool stall_check_end(struct stall *stall)

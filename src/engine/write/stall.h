@@ -1,6 +1,6 @@
 /*
- * engine/write/stall.h: tracks why writers are slowed down or stopped. Logs when a write stall
- * begins and ends. The waiting itself is in write/room.h.
+ * engine/write/stall.h: lets writers wait for background jobs, tracks why they are slowed down or
+ * stopped, and logs when a write stall begins and ends. write/room.c decides when they wait.
  */
 #ifndef ENGINE_WRITE_STALL_H
 #define ENGINE_WRITE_STALL_H
@@ -19,6 +19,9 @@ struct core;
 struct stall {
     struct core *core;
     struct background *background;
+    struct mutex *wal_lock; /* guards the next two fields */
+    unsigned causes; /* a bit for each enum varve_stall_cause that the group has waited for */
+    uint64_t progress_seen; /* see background_wait */
     /* The atomic fields are read without the lock. */
     _Atomic unsigned debt_percent;
     _Atomic int debt_cause;         /* enum varve_stall_cause */
@@ -30,14 +33,15 @@ struct stall {
     _Atomic uint64_t refused_us;      /* time of the last refusal */
     struct {
         struct mutex lock;
-        unsigned stopped;     /* threads between stall_stop and stall_continue */
+        unsigned stopped;     /* threads that wait now */
         bool reported;        /* the beginning of the stall was logged */
         uint64_t reported_us; /* when it was logged */
         uint64_t quiet_us;    /* since when writes have run freely; 0: still stalled */
         uint64_t stalled_us;  /* the total stall and slowdown time at `reported_us` */
     } mu;
 };
-void stall_init(struct stall *stall, struct core *core, struct background *background);
+void stall_init(struct stall *stall, struct core *core, struct background *background,
+                struct mutex *wal_lock);
 void stall_deinit(struct stall *stall);
 
 /* Sets the compaction debt of a new version. This function and the following may be called on any
@@ -62,10 +66,14 @@ void stall_account_group(struct stall *stall, enum varve_status status);
 enum varve_status stall_writes_failure(struct stall *stall);
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
-/* A thread calls stall_stop when it begins to wait in a write stall, and stall_continue
- * afterwards. */
-void stall_stop(struct stall *stall, enum varve_stall_cause cause);
-void stall_continue(struct stall *stall);
+/* Waits once until a background job ends, for at most 100 ms. The caller holds wal.lock, which is
+ * released meanwhile. VARVE_CLOSED: the store is about to close, see varve_interrupt. VARVE_BUSY: a
+ * stepped store has no job to run. */
+MUST_CHECK enum varve_status stall_wait_for_progress_locked(struct stall *stall,
+                                                            enum varve_stall_cause cause);
+/* The same, for the flush or compaction that `cause` needs. If that job has failed, returns
+ * VARVE_NO_SPACE or VARVE_BUSY at once. */
+MUST_CHECK enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause cause);
 
 /* Logs the end of a stall after writes have run freely for a while. Call it regularly. Returns true
  * if writes run freely again, but not yet for long enough to log that. */

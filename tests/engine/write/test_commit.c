@@ -171,7 +171,7 @@ static void world_open(struct world *world, bool stepped)
     (void)read_state_slot_replace(&world->read_state, read_state);
     atomic_store(&world->read_state.visible, BASE);
     mutex_init(&world->lock);
-    stall_init(&world->stall, &world->core, NULL);
+    stall_init(&world->stall, &world->core, NULL, NULL);
     world->lookups = (struct lookup_env){.core = &world->core, .read_state = &world->read_state};
     must_ok(block_cache_new(1 << 20, 0, &world->core.memory, &world->lookups.blocks));
     world->env = (struct commit_env){.core = &world->core,

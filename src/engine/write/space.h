@@ -1,0 +1,59 @@
+/*
+ * engine/write/space.h: finds disk space for a commit group, and decides which writes a full disk
+ * still takes. Puts are refused first, so that deletes, which lead to free space, remain possible.
+ * See "Disk space" in wal/README.md.
+ *
+ * All functions need wal.lock. Those that wait for background jobs release it meanwhile.
+ */
+#ifndef ENGINE_WRITE_SPACE_H
+#define ENGINE_WRITE_SPACE_H
+
+#include <stdbool.h>
+
+#include "base/status.h"
+
+struct background;
+struct core;
+struct read_state_slot;
+struct reserve;
+struct stall;
+struct wal_set;
+struct write_size;
+
+struct write_space {
+    struct core *core;
+    struct wal_set *wal;
+    struct read_state_slot *read_state;
+    struct background *background;
+    struct stall *stall;
+    struct reserve *reserve;
+};
+
+/* Refuses puts with VARVE_NO_SPACE while the reserve is in use or a memtable cannot be flushed. */
+MUST_CHECK enum varve_status write_space_admit_puts_locked(struct write_space *space);
+
+/* For a group without puts. Keeps deletes from using up the reserve before what they hide has been
+ * freed. May wait. VARVE_NO_SPACE, and the errors of stall_wait_for_progress_locked. */
+MUST_CHECK enum varve_status write_space_admit_deletes_locked(struct write_space *space,
+                                                              const struct write_size *size);
+
+/* True if the memtable must be rotated before this group of deletes. While the reserve is released,
+ * deletes must be flushed before their WAL consumes the freed space. */
+bool write_space_deletes_are_due(const struct write_space *space, const struct write_size *size);
+
+/* Allocates disk blocks for the group's frame. VARVE_NO_SPACE, VARVE_READ_ONLY. Sets
+ * wal.must_rotate if a new segment may have room although this one has none. */
+MUST_CHECK enum varve_status write_space_extend_segment_locked(struct write_space *space,
+                                                               const struct write_size *size);
+
+/* Call it after VARVE_NO_SPACE, before the group has written anything. Frees space, or waits for a
+ * job that may. `*waits` counts the group's waits, from 0. True if another attempt is worthwhile.
+ */
+bool write_space_free_locked(struct write_space *space, const struct write_size *size,
+                             unsigned *waits);
+
+/* Rotates the memtable if the disk is full, because only a flush frees its log, unless the log is
+ * too short to be worth it. For use when no writes arrive. */
+void write_space_rotate_if_full_locked(struct write_space *space);
+
+#endif
