@@ -290,19 +290,15 @@ varve_client_discard_damaged(struct varve_client *client, bool accept_data_loss,
 
 struct varve_client_backup {
     uint64_t revision, files, bytes;
-    uint64_t tables_damaged; /* 0, except after varve_client_backup_salvage */
+    uint64_t tables_damaged; /* 0, unless the backup salvages */
 };
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
  * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get or rm. VARVE_EXISTS: the name is
- * taken. */
-VARVE_API VARVE_MUST_CHECK enum varve_status
-varve_client_backup(struct varve_client *client, const char *name,
-                    struct varve_client_backup *ret_backup);
-/* Like varve_client_backup, for a store with damaged tables: see VARVE_BACKUP_SALVAGE in
+ * taken. `salvages` is for a store with damaged tables: see VARVE_BACKUP_SALVAGE in
  * varve/backup.h. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
-varve_client_backup_salvage(struct varve_client *client, const char *name,
-                            struct varve_client_backup *ret_backup);
+varve_client_backup(struct varve_client *client, const char *name, bool salvages,
+                    struct varve_client_backup *ret_backup);
 
 #ifdef __cplusplus
 }

@@ -105,12 +105,15 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
                                                  .retry = client->retry};
     struct varve_client *copy = NULL;
     if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
+        buf_assign(&copy->named.urls, buf_slice(&client->named.urls)) != VARVE_OK ||
         (client->authorization.size > 0 &&
          buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
              VARVE_OK)) {
         varve_client_close(copy);
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     }
+    copy->named.count = client->named.count;
+    copy->named.at = client->named.at;
     *ret_copy = copy;
     return VARVE_OK;
 }
@@ -309,8 +312,8 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
     return status == VARVE_OK ? VARVE_OK : request_fail(client, status, "out of memory");
 }
 
-static enum varve_status make_backup(struct varve_client *client, const char *name, bool salvages,
-                                     struct varve_client_backup *ret_backup)
+enum varve_status varve_client_backup(struct varve_client *client, const char *name, bool salvages,
+                                      struct varve_client_backup *ret_backup)
 {
     struct json_writer writer;
     json_int_t revision = 0, files = 0, bytes = 0, damaged = 0;
@@ -341,16 +344,4 @@ static enum varve_status make_backup(struct varve_client *client, const char *na
                                                .bytes = (uint64_t)bytes,
                                                .tables_damaged = (uint64_t)damaged};
     return VARVE_OK;
-}
-
-enum varve_status varve_client_backup(struct varve_client *client, const char *name,
-                                      struct varve_client_backup *ret_backup)
-{
-    return make_backup(client, name, false, ret_backup);
-}
-
-enum varve_status varve_client_backup_salvage(struct varve_client *client, const char *name,
-                                              struct varve_client_backup *ret_backup)
-{
-    return make_backup(client, name, true, ret_backup);
 }

@@ -261,6 +261,8 @@ class Client(harness.Case):
         self.assertEqual(self.varve("health"), b"ok\n")
         self.assertEqual(json.loads(self.varve("health", "--json")), {"status": "ok"})
         self.assertIn("revision", self.varve("stats").decode())
+        stats = json.loads(self.varve("stats", "--json"))  # a directory has the server's names
+        self.assertEqual((stats["store"]["state"], stats["disk"]["tables_damaged"]), ("ok", 0))
 
 
 class Directory(Client):

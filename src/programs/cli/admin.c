@@ -38,7 +38,7 @@ static enum cli_exit health(struct cli *cli, int count, char **operands)
 {
     struct varve_slice text = {0};
     const char *state = "", *reason = NULL;
-    enum varve_status status = cli->store->ops->read(cli->store, VARVE_CLIENT_HEALTH, &text);
+    enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
     if (status != VARVE_OK && status != VARVE_BUSY)
         return cli_fail_store(cli, status, NULL);
     enum cli_exit result = status == VARVE_OK ? CLI_OK : CLI_REFUSED;
@@ -97,7 +97,7 @@ static enum varve_status print_flat(const char *name, json_t *value)
 static enum cli_exit stats(struct cli *cli, int count, char **operands)
 {
     struct varve_slice text = {0};
-    enum varve_status status = cli->store->ops->read(cli->store, VARVE_CLIENT_STATS, &text);
+    enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_STATS, &text);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (GIVEN(cli, json))
@@ -118,7 +118,7 @@ const struct command command_stats = {
 
 static enum cli_exit flush(struct cli *cli, int count, char **operands)
 {
-    enum varve_status status = cli->store->ops->flush(cli->store);
+    enum varve_status status = STORE_CALL(cli->store, flush);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
@@ -136,7 +136,7 @@ static enum cli_exit compact(struct cli *cli, int count, char **operands)
     enum cli_exit result = cli_read_range(cli, 0, operands, &range);
     if (result != CLI_OK)
         return result;
-    enum varve_status status = cli->store->ops->compact(cli->store, range.start, range.end);
+    enum varve_status status = STORE_CALL(cli->store, compact, range.start, range.end);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
@@ -178,7 +178,7 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE,
                         "discard-damaged prints no JSON; POST /admin/discard-damaged does");
     enum varve_status status =
-        cli->store->ops->discard_damaged(cli->store, accepts, loss_print, &losses);
+        STORE_CALL(cli->store, discard_damaged, accepts, loss_print, &losses);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (losses.status != VARVE_OK)
@@ -298,14 +298,14 @@ static void print_sample(const char *state, const char *reason, const struct sam
 static enum cli_exit draw(struct cli *cli, struct sample *before)
 {
     struct varve_slice text = {0};
-    enum varve_status status = cli->store->ops->read(cli->store, VARVE_CLIENT_HEALTH, &text);
+    enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
     if (status != VARVE_OK && status != VARVE_BUSY)
         return cli_fail_store(cli, status, NULL);
     json_t *health = json_loadb((const char *)text.data, text.size, 0, NULL);
     const char *state = json_string_value(json_object_get(health, "status"));
     const char *reason = json_string_value(json_object_get(health, "reason"));
     enum cli_exit result = CLI_OK;
-    status = cli->store->ops->read(cli->store, VARVE_CLIENT_STATS, &text);
+    status = STORE_CALL(cli->store, read, VARVE_CLIENT_STATS, &text);
     if (status != VARVE_OK) {
         result = cli_fail_store(cli, status, NULL);
     } else if (GIVEN(cli, json)) {

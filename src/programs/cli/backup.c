@@ -12,6 +12,7 @@
 #include "os/thread_pool.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/common/print_line.h"
 #include "json/json_writer.h"
 
 #define ROUTE "/admin/backups"
@@ -68,7 +69,7 @@ static void run_backup(struct thread_job *job)
 {
     struct backup *backup = (struct backup *)(void *)job;
     backup->status =
-        backup->store->ops->backup(backup->store, backup->name, backup->salvages, &backup->info);
+        STORE_CALL(backup->store, backup, backup->name, backup->salvages, &backup->info);
     atomic_store(&backup->is_done, true);
 }
 
@@ -81,7 +82,7 @@ static void watch_backup(struct backup *backup, struct store *store)
     while (!atomic_load(&backup->is_done)) {
         struct varve_slice text = {0};
         sleep_us(WATCH_US);
-        if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+        if (STORE_CALL(store, read, VARVE_CLIENT_STATS, &text) != VARVE_OK)
             continue; /* the backup itself will report the error */
         json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
         double bytes = cli_stats_number(stats, "disk.backup_bytes");
@@ -101,13 +102,13 @@ static enum varve_status make_backup(struct backup *backup)
         run_backup(&backup->job);
         return backup->status;
     }
-    enum varve_status status = backup->store->ops->share(backup->store, &watched);
+    enum varve_status status = store_share(backup->store, &watched);
     thread_pool_submit(pool, &backup->job);
     if (status == VARVE_OK)
         watch_backup(backup, watched);
     thread_pool_free(pool); /* waits for the backup */
     if (watched != NULL)
-        (void)watched->ops->close(watched); /* closes only this connection; the store stays open */
+        (void)store_close(watched); /* closes only this connection; the store stays open */
     return backup->status;
 }
 
@@ -115,7 +116,7 @@ static enum varve_status make_backup(struct backup *backup)
 static double count_damaged(struct store *store)
 {
     struct varve_slice text = {0};
-    if (store->ops->read(store, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+    if (STORE_CALL(store, read, VARVE_CLIENT_STATS, &text) != VARVE_OK)
         return -1;
     json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
     double count = cli_stats_number(stats, "disk.tables_damaged");
@@ -140,7 +141,7 @@ static bool wait_for_quarantine(struct store *store, double before)
 static enum varve_status salvage(struct backup *backup)
 {
     struct store *watched = NULL;
-    enum varve_status status = backup->store->ops->share(backup->store, &watched);
+    enum varve_status status = store_share(backup->store, &watched);
     if (status != VARVE_OK)
         return status;
     double before = 0;
@@ -149,7 +150,7 @@ static enum varve_status salvage(struct backup *backup)
         atomic_store(&backup->is_done, false);
         status = make_backup(backup);
     } while (status == VARVE_CORRUPT && wait_for_quarantine(watched, before));
-    (void)watched->ops->close(watched); /* closes only this connection */
+    (void)store_close(watched); /* closes only this connection */
     return status;
 }
 
@@ -161,7 +162,7 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
     if (!GIVEN(cli, json)) {
         status = output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes, %s",
                                info->revision, info->files, info->bytes,
-                               store_client(cli->store) != NULL ? "on the server in " : "in ");
+                               cli->store->client != NULL ? "on the server in " : "in ");
         if (status == VARVE_OK)
             status = output_key(varve_slice_str(path));
     } else {
@@ -185,7 +186,7 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
 
 static enum cli_exit make(struct cli *cli, const char *name)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     char now[TIME_BYTES];
     struct backup made = {.job = {.run = run_backup},
                           .store = cli->store,
@@ -201,6 +202,10 @@ static enum cli_exit make(struct cli *cli, const char *name)
     }
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
+
+    const char *group = client != NULL ? request_header(client, "X-Varve-Group") : NULL;
+    if (group != NULL)
+        print_line(stderr, "warning: this backup holds only group %s of a sharded store", group);
     if (made.info.tables_damaged > 0)
         (void)cli_fail(CLI_OK, "damaged tables in the backup: %" PRIu64, made.info.tables_damaged);
     /* The backup is made, even if the server does not say where. */
@@ -419,7 +424,7 @@ static enum varve_status get(const struct cli *cli, struct varve_client *client,
 
 static enum cli_exit backup(struct cli *cli, int count, char **operands)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     const char *first = count > 0 ? operands[0] : "";
     const int needed = strcmp(first, "ls") == 0    ? 1
                        : strcmp(first, "rm") == 0  ? 2

@@ -102,7 +102,7 @@ static enum varve_status add_slots(json_t *view, const struct group *group,
 /* Prints the group, or with --json adds it to `views`. Only a group itself knows its slots. */
 static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *views)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     struct slot_set slots;
     json_t *view = NULL;
     if (cluster_read_view(client, &group->nodes, &view) != VARVE_OK) {
@@ -211,7 +211,7 @@ static enum cli_exit fail_usage(size_t which)
 
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     unsigned first = 0, last = 0;
     uint64_t given = 0;
     size_t which = 0;

@@ -616,7 +616,7 @@ static void find_source(struct mover *mover, bool aborts)
 
 enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     struct mover mover = {.client = client, .first = first, .last = last};
     /* An unfinished move may have left slots without an owner, and other groups may be down. */
     const enum varve_status surveyed = groups_survey(client, true);
@@ -710,7 +710,7 @@ static void choose_slots(const uint8_t *owners, unsigned owner, unsigned count, 
 
 enum varve_status cluster_rebalance(struct cli *cli)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     int surplus[SLOT_GROUPS_MAX] = {0};
     uint8_t owners[SLOT_COUNT];
     enum varve_status status = clear_moves(cli, client);

@@ -109,7 +109,7 @@ enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const c
 enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                              const struct varve_slice *key)
 {
-    const struct varve_client_failure *failure = cli->store->ops->failure(cli->store);
+    const struct varve_client_failure *failure = store_failure(cli->store);
     if (status == VARVE_IO && output_has_failed()) /* output_end reports the cause */
         return CLI_OTHER;
     enum cli_exit result = exit_of(status, failure->http_status);
@@ -160,7 +160,7 @@ enum cli_exit cli_close(struct cli *cli)
 {
     if (cli->store == NULL)
         return CLI_OK;
-    enum varve_status status = cli->store->ops->close(cli->store);
+    enum varve_status status = store_close(cli->store);
     cli->store = NULL;
     return status == VARVE_OK
                ? CLI_OK
@@ -262,8 +262,8 @@ long cli_first_key_size(struct cli *cli, struct varve_slice prefix)
     const struct varve_client_range first = {
         .prefix = prefix, .limit = 1, .keys_only = true, .paged = true};
     long size = 0;
-    return cli->store->ops->range(cli->store, &first, take_key_size, &size, NULL) == VARVE_OK ? size
-                                                                                              : -1;
+    return STORE_CALL(cli->store, range, &first, take_key_size, &size, NULL) == VARVE_OK ? size
+                                                                                         : -1;
 }
 
 void cli_warn_of_pattern(struct cli *cli, struct varve_slice prefix)
@@ -308,7 +308,7 @@ static enum varve_status write_alone(struct cli *cli, const struct varve_client_
         .if_absent = GIVEN(cli, if_absent),
         .sync = cli_sync(cli),
     };
-    return cli->store->ops->put(cli->store, op->key, op->value, &how, NULL);
+    return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
@@ -322,10 +322,10 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             bytes += op_bytes(&ops[part - 1]);
         } while (part < count && (bulk->max_bytes == 0 ||
                                   bytes + op_bytes(&ops[part + step - 1]) <= bulk->max_bytes));
-        struct varve_client *client = store_client(cli->store);
+        struct varve_client *client = cli->store->client;
         enum varve_status status =
             client != NULL ? varve_client_batch_some(client, ops, part, cli_sync(cli), &part)
-                           : cli->store->ops->batch(cli->store, ops, part, cli_sync(cli), NULL);
+                           : STORE_CALL(cli->store, batch, ops, part, cli_sync(cli), NULL);
         if (status == VARVE_TOO_LARGE && part > step) {
             bulk->max_bytes = bytes / 2;
             continue;

@@ -131,7 +131,7 @@ static enum varve_status list_folders(struct cli *cli, struct listing *listing,
         range.prefix = (struct varve_slice){0};
     }
     while (status == VARVE_END) {
-        status = cli->store->ops->range(cli->store, &range, print_folder, listing, NULL);
+        status = STORE_CALL(cli->store, range, &range, print_folder, listing, NULL);
         if (status != VARVE_END)
             break;
         key_bound_after_prefix(&start, key_bound_slice(&listing->folder));
@@ -161,7 +161,7 @@ static enum cli_exit ls(struct cli *cli, int count, char **operands)
     cli_warn_of_pattern(cli, range.prefix);
     enum varve_status status =
         GIVEN(cli, dirs) ? list_folders(cli, &listing, range)
-                         : cli->store->ops->range(cli->store, &range, print_item, &listing, NULL);
+                         : STORE_CALL(cli->store, range, &range, print_item, &listing, NULL);
     buf_deinit(&listing.line);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
@@ -185,7 +185,7 @@ static enum cli_exit count_keys(struct cli *cli, int count, char **operands)
     if (result != CLI_OK)
         return result;
     cli_warn_of_pattern(cli, range.prefix);
-    enum varve_status status = cli->store->ops->count(cli->store, &range, &keys);
+    enum varve_status status = STORE_CALL(cli->store, count, &range, &keys);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     return output_format("%" PRIu64 "\n", keys) == VARVE_OK ? CLI_OK : CLI_OTHER;

@@ -166,12 +166,12 @@ static void match_keys(struct matches *matches, struct store *store, struct varv
 {
     struct varve_client_range range = {
         .prefix = word, .limit = COMPLETE_KEYS, .keys_only = true, .paged = true};
-    enum varve_status status = store->ops->range(store, &range, add_match, matches, NULL);
+    enum varve_status status = STORE_CALL(store, range, &range, add_match, matches, NULL);
     if (status == VARVE_OK && matches->count == COMPLETE_KEYS) {
         size_t listed = matches->list.size;
         range.reverse = true;
         range.limit = 1;
-        status = store->ops->range(store, &range, add_match, matches, NULL);
+        status = STORE_CALL(store, range, &range, add_match, matches, NULL);
         matches->list.size = listed;
     }
     if (status != VARVE_OK)

@@ -44,15 +44,15 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
     struct key_bound start, end;
     for (uint64_t before = 0, first_revision = 0;; before = export->count) {
         enum varve_status status =
-            store->ops->range(store, &range, export_item, export, ret_revision);
+            STORE_CALL(store, range, &range, export_item, export, ret_revision);
         if (status == VARVE_OK)
             export->is_mixed = before > 0 && *ret_revision != first_revision;
         /* The amount of skipped damage stands only in a stream's last line. */
         if (status != VARVE_CLOSED || export->count == before || export->next.size == 0 ||
-            range.ret_damaged != NULL || store->ops->failure(store)->revision == 0)
+            range.ret_damaged != NULL || store_failure(store)->revision == 0)
             return status;
         if (before == 0)
-            first_revision = store->ops->failure(store)->revision;
+            first_revision = store_failure(store)->revision;
         if (range.prefix.size > 0) {
             key_bound_after_prefix(&end, range.prefix);
             range = (struct varve_client_range){.end = key_bound_slice(&end)};
@@ -84,7 +84,7 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
     if (GIVEN(cli, skip_damaged))
         range.ret_damaged = &end.damaged; /* no total: counting would fail at the damage */
     else if (result == CLI_OK && progress_is_wanted(true))
-        status = cli->store->ops->count(cli->store, &range, &total);
+        status = STORE_CALL(cli->store, count, &range, &total);
     if (result != CLI_OK || status != VARVE_OK)
         return result != CLI_OK ? result : cli_fail_store(cli, status, NULL);
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
@@ -234,7 +234,7 @@ static enum cli_exit write_batch(struct cli *cli, struct batch_ops *batch)
     uint64_t revision = 0;
     enum cli_exit result = CLI_OK;
     enum varve_status status =
-        cli->store->ops->batch(cli->store, batch->ops, batch->count, cli_sync(cli), &revision);
+        STORE_CALL(cli->store, batch, batch->ops, batch->count, cli_sync(cli), &revision);
     if (status == VARVE_CONFLICT)
         result = fail_checks(batch, expected);
     else if (status != VARVE_OK)
@@ -292,7 +292,7 @@ static enum cli_exit incr(struct cli *cli, int count, char **operands)
     enum cli_exit result = cli_read_key(cli, operands[0], &op.key);
     if (result != CLI_OK)
         return result;
-    enum varve_status status = cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), &revision);
+    enum varve_status status = STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), &revision);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &op.key);
     int64_t sum = 0;

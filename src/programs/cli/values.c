@@ -28,7 +28,7 @@ static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
     key_bound_after(&end, key);
     const struct varve_client_range range = {
         .start = key, .end = key_bound_slice(&end), .limit = 1, .paged = true};
-    enum varve_status status = cli->store->ops->range(cli->store, &range, take_first, &line, NULL);
+    enum varve_status status = STORE_CALL(cli->store, range, &range, take_first, &line, NULL);
     enum cli_exit result = status != VARVE_OK ? cli_fail_store(cli, status, &key)
                            : line.size == 0   ? cli_fail(CLI_ABSENT, "there is no such key")
                                               : CLI_OK;
@@ -44,7 +44,7 @@ static enum cli_exit get(struct cli *cli, int count, char **operands)
     enum cli_exit result = cli_read_key(cli, operands[0], &key);
     if (result != CLI_OK || GIVEN(cli, json))
         return result != CLI_OK ? result : get_json(cli, key);
-    enum varve_status status = cli->store->ops->get(cli->store, key, &value, NULL);
+    enum varve_status status = STORE_CALL(cli->store, get, key, &value, NULL);
     if (status == VARVE_NOT_FOUND && cli->says_nil)
         return output_text("(nil)\n") == VARVE_OK ? CLI_ABSENT : CLI_OTHER;
     if (status != VARVE_OK)
@@ -115,7 +115,7 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
         result = read_value(TEXT_OF(cli, file), &bytes);
     if (result == CLI_OK) {
         struct varve_slice value = count == 2 ? varve_slice_str(operands[1]) : buf_slice(&bytes);
-        enum varve_status status = cli->store->ops->put(cli->store, key, value, &how, &revision);
+        enum varve_status status = STORE_CALL(cli->store, put, key, value, &how, &revision);
         if (status != VARVE_OK)
             result = cli_fail_store(cli, status, &key);
         else if (GIVEN(cli, json))
@@ -155,7 +155,7 @@ static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t co
         .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
     char answer[16] = "", text[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
-    enum varve_status status = cli->store->ops->range(cli->store, &first, show_key, NULL, NULL);
+    enum varve_status status = STORE_CALL(cli->store, range, &first, show_key, NULL, NULL);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (count > SHOWN_KEYS)
@@ -173,13 +173,13 @@ static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t co
 /* Unlike a batch, this reaches all groups of a sharded store. */
 static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
 {
-    struct varve_client *client = store_client(cli->store);
+    struct varve_client *client = cli->store->client;
     const struct varve_client_range range =
         op.kind == VARVE_CLIENT_DELETE_PREFIX
             ? (struct varve_client_range){.prefix = op.key}
             : (struct varve_client_range){.start = op.key, .end = op.end};
     return client != NULL ? varve_client_delete_range(client, &range, cli_sync(cli), NULL)
-                          : cli->store->ops->batch(cli->store, &op, 1, cli_sync(cli), NULL);
+                          : STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), NULL);
 }
 
 /* No bound may be open, so all keys are those from the least to the greatest, and the greatest. */
@@ -192,13 +192,14 @@ static enum varve_status delete_all(struct cli *cli)
         {.kind = VARVE_CLIENT_DELETE_RANGE, .key = varve_slice_of("", 1), .end = greatest},
         {.kind = VARVE_CLIENT_DELETE, .key = greatest},
     };
-    const struct store_ops *store = cli->store->ops;
-    enum varve_status status = store->batch(cli->store, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
-    const char *code = store->failure(cli->store)->code;
+    enum varve_status status =
+        STORE_CALL(cli->store, batch, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+    const char *code = store_failure(cli->store)->code;
     if (status == VARVE_OK || (strcmp(code, "needs_group") != 0 && strcmp(code, "cross_slot") != 0))
         return status;
     status = delete_range(cli, ops[0]);
-    return status == VARVE_OK ? store->batch(cli->store, &ops[1], 1, cli_sync(cli), NULL) : status;
+    return status == VARVE_OK ? STORE_CALL(cli->store, batch, &ops[1], 1, cli_sync(cli), NULL)
+                              : status;
 }
 
 static enum cli_exit delete_prefix(struct cli *cli)
@@ -213,8 +214,8 @@ static enum cli_exit delete_prefix(struct cli *cli)
         cli_warn_of_pattern(cli, op.key);
     if (result == CLI_OK && !GIVEN(cli, yes)) {
         uint64_t count = 0;
-        status = cli->store->ops->count(cli->store, &(struct varve_client_range){.prefix = op.key},
-                                        &count);
+        status =
+            STORE_CALL(cli->store, count, &(struct varve_client_range){.prefix = op.key}, &count);
         if (status != VARVE_OK)
             return cli_fail_store(cli, status, NULL);
         if (count == 0)
@@ -257,7 +258,7 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
         if (result != CLI_OK)
             break;
         warn_of_folder(cli, key);
-        enum varve_status status = cli->store->ops->remove(cli->store, key, &how, NULL);
+        enum varve_status status = STORE_CALL(cli->store, delete, key, &how, NULL);
         if (status != VARVE_OK)
             result = cli_fail_store(cli, status, &key);
     }

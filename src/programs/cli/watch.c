@@ -96,7 +96,7 @@ static enum varve_status take_change(void *context, const struct varve_client_ch
         return VARVE_END;
     }
     if (is_retrying && !watch->is_retrying)
-        (void)cli_fail(CLI_OK, "%s; trying again", store->ops->failure(store)->text);
+        (void)cli_fail(CLI_OK, "%s; trying again", store_failure(store)->text);
     watch->is_retrying = is_retrying;
     if (!is_retrying && change->kind != VARVE_CLIENT_CHANGE_PROGRESS)
         status = GIVEN(watch->cli, exec) ? collect(watch, change) : print(watch, change);
@@ -122,10 +122,9 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
         .initial = GIVEN(cli, initial),
         .heartbeat_s = cli->in_shell ? 1 : 0, /* the shell's Ctrl-C is noticed at the next line */
     };
-    enum varve_status status = cli->store->ops->follow(cli->store, &follow, take_change, &watch);
+    enum varve_status status = STORE_CALL(cli->store, follow, &follow, take_change, &watch);
     drop_input(&watch);
-    if (status != VARVE_OK &&
-        strcmp(cli->store->ops->failure(cli->store)->code, "needs_group") == 0)
+    if (status != VARVE_OK && strcmp(store_failure(cli->store)->code, "needs_group") == 0)
         return cli_fail(CLI_REFUSED, "each group has changes of its own; choose one with --group, "
                                      "or give a prefix with a whole tag, such as {user1}/");
     result = watch.result != CLI_OK ? watch.result : cli_fail_store(cli, status, NULL);

@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "client/request.h"
 #include "format/filename.h"
 #include "os/loopback.h"
 #include "programs/common/print_line.h"
@@ -179,14 +180,15 @@ static enum varve_status find_token(struct varve_client_options *options,
     return line[0] == '\0' ? read_token_line(options->token_file, line, ret_error) : VARVE_OK;
 }
 
-static enum varve_status open_server(struct varve_client_options options, struct store **ret_store,
+static enum varve_status open_server(struct varve_client_options options,
+                                     struct varve_client **ret_client,
                                      struct varve_error *ret_error)
 {
     enum varve_status status = find_token(&options, ret_error);
     if (status == VARVE_OK)
         status = store_read_variable("VARVE_CACERT", &options.ca_file, ret_error);
     if (status == VARVE_OK)
-        status = store_open_server(&options, ret_store, ret_error);
+        status = varve_client_open(&options, ret_client, ret_error);
     if (status != VARVE_OK || options.token == NULL)
         return status;
     for (const char *url = options.url; (url = strstr(url, "http://")) != NULL; url++) {
@@ -204,14 +206,11 @@ static bool is_store(const char *directory)
     return filename_path(path, directory, FILE_CURRENT, 0) == VARVE_OK && access(path, F_OK) == 0;
 }
 
-enum varve_status store_open(const struct varve_client_options *options,
-                             struct varve_options engine, struct store **ret_store,
-                             struct varve_error *ret_error)
+static enum varve_status open_directory(const char *name, struct varve_options engine,
+                                        struct directory **ret_directory,
+                                        struct varve_error *ret_error)
 {
-    const char *name = options->url;
     char hint[HINT_BYTES] = "";
-    if (strstr(name, "://") != NULL)
-        return open_server(*options, ret_store, ret_error);
     const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
     if (!is_store(name) && may_be_host && strpbrk(name, "@?") != NULL) /* may hold a password */
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
@@ -222,12 +221,56 @@ enum varve_status store_open(const struct varve_client_options *options,
                          ", and the path of a new store needs a slash: ./%.200s",
                          name);
     engine.create_if_missing &= !may_be_host;
-    enum varve_status status = store_open_directory(name, &engine, ret_store, ret_error);
+    enum varve_status status = directory_open(name, &engine, ret_directory, ret_error);
     if (status == VARVE_LOCKED)
         holder_describe(name, hint, sizeof hint);
     else if (status == VARVE_NOT_FOUND && may_be_host)
         snprintf(hint, sizeof hint, " (" SERVER_HINT ")");
     const size_t used = strlen(ret_error->text);
     snprintf(ret_error->text + used, sizeof ret_error->text - used, "%s", hint);
+    return status;
+}
+
+enum varve_status store_open(const struct varve_client_options *options,
+                             struct varve_options engine, struct store **ret_store,
+                             struct varve_error *ret_error)
+{
+    struct store *store = calloc(1, sizeof *store);
+    if (store == NULL)
+        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+
+    enum varve_status status =
+        strstr(options->url, "://") != NULL
+            ? open_server(*options, &store->client, ret_error)
+            : open_directory(options->url, engine, &store->directory, ret_error);
+    if (status == VARVE_OK)
+        *ret_store = store;
+    else
+        free(store);
+    return status;
+}
+
+enum varve_status store_share(struct store *store, struct store **ret_store)
+{
+    struct store *other = calloc(1, sizeof *other);
+    if (other == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    enum varve_status status = store->client != NULL
+                                   ? client_copy(store->client, &other->client)
+                                   : directory_share(store->directory, &other->directory);
+    if (status == VARVE_OK)
+        *ret_store = other;
+    else
+        free(other);
+    return status;
+}
+
+enum varve_status store_close(struct store *store)
+{
+    enum varve_status status =
+        store->directory != NULL ? directory_close(store->directory) : VARVE_OK;
+    varve_client_close(store->client);
+    free(store);
     return status;
 }

@@ -77,8 +77,7 @@ static uint32_t draw_slot(struct worker *worker)
 
 static void fail_store(struct worker *worker, const char *what)
 {
-    stress_fail(worker->stress->model, "%s: %s", what,
-                worker->store->ops->failure(worker->store)->text);
+    stress_fail(worker->stress->model, "%s: %s", what, store_failure(worker->store)->text);
 }
 
 /* Draws a slot and adds a put or delete of it to the batch and to the model's pending write. Does
@@ -117,7 +116,7 @@ static void run_write(struct worker *worker)
         add_op(worker, ops, keys, &count);
     enum varve_client_sync sync =
         draw(worker, 8) == 0 ? VARVE_CLIENT_SYNC_ON : VARVE_CLIENT_SYNC_OFF;
-    enum varve_status status = worker->store->ops->batch(worker->store, ops, count, sync, NULL);
+    enum varve_status status = STORE_CALL(worker->store, batch, ops, count, sync, NULL);
     if (status != VARVE_OK) {
         fail_store(worker, "a write failed");
         return;
@@ -136,7 +135,7 @@ static void run_get(struct worker *worker)
     char key[STRESS_KEY_BYTES];
     uint32_t slot = draw_slot(worker), version = model->slots[slot].current;
     enum varve_status status =
-        worker->store->ops->get(worker->store, stress_key(model, slot, key), &value, NULL);
+        STORE_CALL(worker->store, get, stress_key(model, slot, key), &value, NULL);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND) {
         fail_store(worker, "a get failed");
         return;
@@ -162,9 +161,8 @@ static void run_increment(struct worker *worker)
     uint8_t value[sizeof(uint64_t)];
     fixed64_encode(value, stress_check_counter(model, worker->store, &how.if_revision) + 1);
     how.if_absent = how.if_revision == 0;
-    enum varve_status status =
-        worker->store->ops->put(worker->store, stress_key(model, model->keys, key),
-                                varve_slice_of(value, sizeof value), &how, NULL);
+    enum varve_status status = STORE_CALL(worker->store, put, stress_key(model, model->keys, key),
+                                          varve_slice_of(value, sizeof value), &how, NULL);
     if (status == VARVE_OK)
         atomic_fetch_add(&model->increments, 1);
     else if (status != VARVE_CONFLICT)
@@ -177,7 +175,7 @@ static void overwrite_and_flush(void *context)
     struct worker *worker = context;
     for (unsigned i = 0; i < SCAN_WRITES; i++)
         run_write(worker);
-    if (worker->store->ops->flush(worker->store) != VARVE_OK)
+    if (STORE_CALL(worker->store, flush) != VARVE_OK)
         fail_store(worker, "a flush failed");
 }
 
@@ -256,8 +254,8 @@ static void run_workers(const struct stress *stress, struct store *store)
             .index = i,
             .random = hash_mix(stress->seed + hash_mix(begun + i)),
         };
-        if (store->ops->share(store, &workers[i].store) == VARVE_OK &&
-            store->ops->share(store, &workers[i].scanner) == VARVE_OK)
+        if (store_share(store, &workers[i].store) == VARVE_OK &&
+            store_share(store, &workers[i].scanner) == VARVE_OK)
             thread_pool_submit(pool, &workers[i].job);
         else
             stress_fail(stress->model, "out of memory");
@@ -265,9 +263,9 @@ static void run_workers(const struct stress *stress, struct store *store)
     thread_pool_free(pool); /* waits for the workers */
     for (uint32_t i = 0; i < stress->workers; i++) {
         if (workers[i].store != NULL)
-            (void)workers[i].store->ops->close(workers[i].store); /* `store` stays open */
+            (void)store_close(workers[i].store); /* `store` stays open */
         if (workers[i].scanner != NULL)
-            (void)workers[i].scanner->ops->close(workers[i].scanner);
+            (void)store_close(workers[i].scanner);
         for (size_t v = 0; v < STRESS_BATCH_MAX; v++)
             buf_deinit(&workers[i].values[v]);
     }
@@ -294,7 +292,7 @@ static void run_process(const struct stress *stress)
     all.reverse = true;
     if (!atomic_load(&model->has_failed))
         stress_check_range(model, store, &all);
-    enum varve_status status = store->ops->close(store);
+    enum varve_status status = store_close(store);
     if (status != VARVE_OK)
         stress_fail(model, "closing the store failed: %s", varve_status_text(status));
 }

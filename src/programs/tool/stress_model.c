@@ -165,11 +165,11 @@ void stress_check_range(struct stress_model *model, struct store *store,
     for (uint32_t slot = from; slot < to; slot++)
         if (is_checked(&check, slot))
             check.versions[slot - from] = model->slots[slot].current;
-    enum varve_status status = store->ops->range(store, &range, check_item, &check, NULL);
+    enum varve_status status = STORE_CALL(store, range, &range, check_item, &check, NULL);
     if (status == VARVE_OK)
         check_gap(&check, check.end);
     else
-        stress_fail(model, "a range failed: %s", store->ops->failure(store)->text);
+        stress_fail(model, "a range failed: %s", store_failure(store)->text);
     buf_deinit(&check.scratch);
     free(check.versions);
 }
@@ -182,12 +182,12 @@ uint64_t stress_check_counter(struct stress_model *model, struct store *store,
     uint64_t least = atomic_load(&model->increments);
     *ret_revision = 0;
     enum varve_status status =
-        store->ops->get(store, stress_key(model, model->keys, key), &value, ret_revision);
+        STORE_CALL(store, get, stress_key(model, model->keys, key), &value, ret_revision);
     /* Each worker may have one increment that is visible but not acknowledged yet. */
     uint64_t most = atomic_load(&model->increments) + model->workers;
     uint64_t count = value.size == sizeof count ? fixed64_decode(value.data) : 0;
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        stress_fail(model, "a get failed: %s", store->ops->failure(store)->text);
+        stress_fail(model, "a get failed: %s", store_failure(store)->text);
     else if (count < least || count > most)
         stress_fail(model, "the counter is %" PRIu64 " after %" PRIu64 " increments", count, least);
     atomic_fetch_add(&model->checks, 1);
@@ -204,7 +204,7 @@ static int find_outcome(struct stress_model *model, struct store *store, uint32_
     const struct stress_slot *at = &model->slots[slot];
     char text[STRESS_KEY_BYTES];
     struct varve_slice value = {0};
-    enum varve_status status = store->ops->get(store, stress_key(model, slot, text), &value, NULL);
+    enum varve_status status = STORE_CALL(store, get, stress_key(model, slot, text), &value, NULL);
     if (status == VARVE_NOT_FOUND)
         return at->next == 0 ? 1 : at->current == 0 ? 0 : -1;
     if (status != VARVE_OK)

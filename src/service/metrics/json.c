@@ -160,12 +160,7 @@ static void write_history(struct json_writer *w, uint64_t history)
 
 static void write_store(struct json_writer *w, const struct metrics *metrics)
 {
-    static const char *const states[] = {
-        [VARVE_STATE_OK] = "ok",
-        [VARVE_STATE_NO_SPACE] = "no_space",
-        [VARVE_STATE_READ_ONLY] = "read_only",
-    };
-    json_member_text(w, "state", states[metrics->stats.state]);
+    json_member_text(w, "state", metrics_state_name(metrics->stats.state));
     write_history(w, metrics->stats.history);
     json_member_double(w, "clock_lead_seconds", (double)metrics->stats.clock_lead_ms / 1e3);
 }
@@ -231,8 +226,10 @@ enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *
     json_writer_init(&w, out);
     json_write_object_begin(&w);
     write_groups(&w, metrics);
-    write_config(&w, &metrics->settings->config);
-    write_ops(&w, &metrics->meter);
+    if (metrics->service != NULL) {
+        write_config(&w, &metrics->settings->config);
+        write_ops(&w, &metrics->meter);
+    }
     if (metrics->has_store)
         write_levels(&w, &metrics->stats);
     json_write_object_end(&w);

@@ -18,7 +18,7 @@
 
 /* The data for both formats. It is large, so allocate it on the heap. */
 struct metrics {
-    struct service *service;   /* borrowed */
+    struct service *service;   /* borrowed; NULL: only the figures of the store are valid */
     struct settings *settings; /* holds a reference */
     struct meter meter;        /* sum over all event loops */
     struct process_info process;
@@ -49,7 +49,7 @@ struct metrics_figure {
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;
 /* Returns the figure's uint64_t or double, or NULL for a figure of a store that is not open, or
- * of a cluster that there is not. */
+ * of a service or cluster that there is not. */
 const void *metrics_figure_value(const struct metrics_figure *figure,
                                  const struct metrics *metrics);
 
@@ -57,7 +57,12 @@ const void *metrics_figure_value(const struct metrics_figure *figure,
 MUST_CHECK enum varve_status metrics_collect(struct service *service, struct metrics **ret);
 void metrics_free(struct metrics *metrics); /* accepts NULL */
 
-/* Names of write stalls and their causes. */
+/* Reads only the figures of the store. That is enough for metrics_write_json, so that varve shows
+ * the same names for a directory as for a server. */
+void metrics_read_store(struct metrics *metrics, struct varve_db *db);
+
+/* Names of the store's states, and of write stalls and their causes. */
+const char *metrics_state_name(enum varve_state state);
 const char *metrics_stall_name(enum varve_stall stall);
 const char *metrics_stall_cause_name(enum varve_stall_cause cause);
 

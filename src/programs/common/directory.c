@@ -1,4 +1,6 @@
 /* A store that the engine opens in this process. It executes requests as the server does. */
+#include "programs/common/directory.h"
+
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,8 +13,8 @@
 #include "base/buf.h"
 #include "client/item.h"
 #include "programs/common/key_range.h"
-#include "programs/common/store.h"
 #include "service/core/operations.h"
+#include "service/metrics/metrics.h"
 #include "json/json_writer.h"
 
 struct shared {
@@ -21,7 +23,6 @@ struct shared {
 };
 
 struct directory {
-    struct store store;
     struct shared *shared;
     struct varve_db *db; /* same as shared->db */
     struct work work;
@@ -32,11 +33,6 @@ struct directory {
     struct buf document;
     struct varve_client_failure failure;
 };
-
-static struct directory *of(const struct store *store)
-{
-    return (struct directory *)(uintptr_t)store;
-}
 
 static enum varve_status fail(struct directory *dir, enum varve_status status, const char *text)
 {
@@ -75,10 +71,9 @@ static enum varve_status begin(struct directory *dir, size_t count)
     return count == 0 || dir->pinned != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
 }
 
-static enum varve_status directory_get(struct store *store, struct varve_slice key,
-                                       struct varve_slice *ret_value, uint64_t *ret_revision)
+enum varve_status directory_get(struct directory *dir, struct varve_slice key,
+                                struct varve_slice *ret_value, uint64_t *ret_revision)
 {
-    struct directory *dir = of(store);
     enum varve_status status = begin(dir, 1);
     struct varve_value *value = dir->pinned;
     if (status == VARVE_OK)
@@ -152,11 +147,9 @@ static enum varve_status fail_batch(struct directory *dir, enum varve_status sta
     return status;
 }
 
-static enum varve_status directory_batch(struct store *store, struct varve_client_op *ops,
-                                         size_t count, enum varve_client_sync sync,
-                                         uint64_t *ret_revision)
+enum varve_status directory_batch(struct directory *dir, struct varve_client_op *ops, size_t count,
+                                  enum varve_client_sync sync, uint64_t *ret_revision)
 {
-    struct directory *dir = of(store);
     uint64_t revision = 0;
     enum varve_status status = VARVE_OK;
     do {
@@ -176,7 +169,7 @@ static enum varve_status directory_batch(struct store *store, struct varve_clien
 }
 
 /* Writes a batch with one operation and its condition. */
-static enum varve_status write_one(struct store *store, struct varve_client_op op,
+static enum varve_status write_one(struct directory *dir, struct varve_client_op op,
                                    const struct varve_client_write *how, uint64_t *ret_revision)
 {
     struct varve_client_op ops[2] = {{.kind = VARVE_CLIENT_CHECK, .key = op.key}, op};
@@ -184,33 +177,29 @@ static enum varve_status write_one(struct store *store, struct varve_client_op o
     ops[0].revision = has_check ? how->if_revision : 0;
     ops[1].ttl_s = how != NULL ? how->ttl_s : 0;
     ops[1].ttl_ms = how != NULL ? how->ttl_ms : 0;
-    return directory_batch(store, has_check ? ops : ops + 1, has_check ? 2 : 1,
+    return directory_batch(dir, has_check ? ops : ops + 1, has_check ? 2 : 1,
                            how != NULL ? how->sync : VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
 }
 
-static enum varve_status directory_put(struct store *store, struct varve_slice key,
-                                       struct varve_slice value,
-                                       const struct varve_client_write *how, uint64_t *ret_revision)
+enum varve_status directory_put(struct directory *dir, struct varve_slice key,
+                                struct varve_slice value, const struct varve_client_write *how,
+                                uint64_t *ret_revision)
 {
-    return write_one(store,
+    return write_one(dir,
                      (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value},
                      how, ret_revision);
 }
 
-static enum varve_status directory_remove(struct store *store, struct varve_slice key,
-                                          const struct varve_client_write *how,
-                                          uint64_t *ret_revision)
+enum varve_status directory_delete(struct directory *dir, struct varve_slice key,
+                                   const struct varve_client_write *how, uint64_t *ret_revision)
 {
-    return write_one(store, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
+    return write_one(dir, (struct varve_client_op){.kind = VARVE_CLIENT_DELETE, .key = key}, how,
                      ret_revision);
 }
 
-static enum varve_status directory_range(struct store *store,
-                                         const struct varve_client_range *range,
-                                         varve_client_item_fn each, void *context,
-                                         uint64_t *ret_revision)
+enum varve_status directory_range(struct directory *dir, const struct varve_client_range *range,
+                                  varve_client_item_fn each, void *context, uint64_t *ret_revision)
 {
-    struct directory *dir = of(store);
     struct key_bound end;
     struct varve_iterator_options options = {
         .start = range->start, .end = range->end, .skip_damaged = range->ret_damaged != NULL};
@@ -257,110 +246,87 @@ static enum varve_status count_item(void *context, const struct varve_client_ite
     return VARVE_OK;
 }
 
-static enum varve_status
-directory_count(struct store *store, const struct varve_client_range *range, uint64_t *ret_count)
+enum varve_status directory_count(struct directory *dir, const struct varve_client_range *range,
+                                  uint64_t *ret_count)
 {
     struct varve_client_range all = {
         .prefix = range->prefix, .start = range->start, .end = range->end, .keys_only = true};
     *ret_count = 0;
-    return directory_range(store, &all, count_item, ret_count, NULL);
+    return directory_range(dir, &all, count_item, ret_count, NULL);
 }
 
-static enum varve_status directory_follow(struct store *store,
-                                          const struct varve_client_follow *follow,
-                                          varve_client_change_fn each, void *context)
+enum varve_status directory_follow(struct directory *dir, const struct varve_client_follow *follow,
+                                   varve_client_change_fn each, void *context)
 {
     (void)follow, (void)each, (void)context;
-    return fail(of(store), VARVE_INVALID,
+    return fail(dir, VARVE_INVALID,
                 "only a server can be watched: nobody else can write to an open directory");
 }
 
-static void write_stats(struct json_writer *writer, struct varve_db *db)
+static enum varve_status write_health(struct buf *out, const struct varve_stats *stats)
 {
-    struct varve_stats stats;
-    varve_stats_read(db, &stats);
-    const struct {
-        const char *name;
-        uint64_t value;
-    } figures[] = {
-        {"revision", stats.revision},
-        {"tables", stats.tables},
-        {"table_bytes", stats.table_bytes},
-        {"tables_damaged", stats.tables_damaged},
-        {"live_bytes_estimate", stats.live_bytes_estimate},
-        {"memtable_entries", stats.memtable_entries},
-        {"memtable_bytes", stats.memtable_bytes},
-        {"wal_live_bytes", stats.wal_live_bytes},
-        {"wal_spare_bytes", stats.wal_spare_bytes},
-        {"recovery_us", stats.recovery_us},
-    };
-    for (size_t i = 0; i < ARRAY_COUNT(figures); i++)
-        json_member_uint(writer, figures[i].name, figures[i].value);
-    json_write_name(writer, "disk"); /* the same name as in a server's statistics */
-    json_write_object_begin(writer);
-    json_member_uint(writer, "tables_damaged", stats.tables_damaged);
-    json_member_uint(writer, "backup_bytes", stats.copied_bytes);
-    json_write_object_end(writer);
-}
-
-static enum varve_status directory_read(struct store *store, enum varve_client_document which,
-                                        struct varve_slice *ret_json)
-{
-    struct directory *dir = of(store);
-    struct varve_stats stats;
+    const char *state = stats->tables_damaged > 0 ? "damaged" : "ok";
     struct json_writer writer;
-    varve_stats_read(dir->db, &stats);
-    bool is_ready = stats.state == VARVE_STATE_OK;
-    buf_clear(&dir->document);
-    json_writer_init(&writer, &dir->document);
+    json_writer_init(&writer, out);
     json_write_object_begin(&writer);
-    if (which == VARVE_CLIENT_STATS) {
-        write_stats(&writer, dir->db);
-    } else if (which == VARVE_CLIENT_VERSION) {
-        json_member_text(&writer, "version", varve_version());
-        json_member_uint(&writer, "format_version", varve_format_version());
+    if (stats->state == VARVE_STATE_OK) {
+        json_member_text(&writer, "status", state);
     } else {
-        json_member_text(&writer, "status",
-                         stats.state == VARVE_STATE_READ_ONLY  ? "read_only"
-                         : stats.state == VARVE_STATE_NO_SPACE ? "no_space"
-                         : stats.tables_damaged > 0            ? "damaged"
-                                                               : "ok");
-        if (!is_ready)
-            json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats.state_reason));
+        json_member_text(&writer, "status", metrics_state_name(stats->state));
+        json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats->state_reason));
     }
     json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
-    if (status != VARVE_OK)
-        return fail(dir, status, NULL);
+    return json_writer_status(&writer);
+}
+
+enum varve_status directory_read(struct directory *dir, enum varve_client_document which,
+                                 struct varve_slice *ret_json)
+{
+    struct metrics *metrics = calloc(1, sizeof *metrics);
+    if (metrics == NULL)
+        return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
+    metrics_read_store(metrics, dir->db);
+
+    enum varve_status status = VARVE_OK;
+    buf_clear(&dir->document);
+    if (which == VARVE_CLIENT_STATS)
+        status = metrics_write_json(metrics, &dir->document);
+    else if (which == VARVE_CLIENT_HEALTH)
+        status = write_health(&dir->document, &metrics->stats);
+    else
+        status = buf_append_format(&dir->document, "{\"version\":\"%s\",\"format_version\":%u}",
+                                   varve_version(), varve_format_version());
     *ret_json = buf_slice(&dir->document);
-    return which != VARVE_CLIENT_HEALTH || is_ready ? VARVE_OK
-                                                    : fail(dir, VARVE_BUSY, stats.state_reason);
+
+    if (status != VARVE_OK)
+        (void)fail(dir, status, NULL);
+    else if (which == VARVE_CLIENT_HEALTH && metrics->stats.state != VARVE_STATE_OK)
+        status = fail(dir, VARVE_BUSY, metrics->stats.state_reason);
+    free(metrics);
+    return status;
 }
 
-static enum varve_status directory_flush(struct store *store)
+enum varve_status directory_flush(struct directory *dir)
 {
-    return check(of(store), varve_flush(of(store)->db, true));
+    return check(dir, varve_flush(dir->db, true));
 }
 
-static enum varve_status directory_compact(struct store *store, struct varve_slice start,
-                                           struct varve_slice end)
+enum varve_status directory_compact(struct directory *dir, struct varve_slice start,
+                                    struct varve_slice end)
 {
-    struct directory *dir = of(store);
     return check(dir, start.size + end.size == 0 ? varve_compact(dir->db, true)
                                                  : varve_compact_range(dir->db, start, end, true));
 }
 
-static enum varve_status directory_discard_damaged(struct store *store, bool accept_data_loss,
-                                                   varve_loss_fn each, void *context)
+enum varve_status directory_discard_damaged(struct directory *dir, bool accept_data_loss,
+                                            varve_loss_fn each, void *context)
 {
-    struct directory *dir = of(store);
     return check(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
 }
 
-static enum varve_status directory_backup(struct store *store, const char *name, bool salvages,
-                                          struct varve_client_backup *ret_backup)
+enum varve_status directory_backup(struct directory *dir, const char *name, bool salvages,
+                                   struct varve_client_backup *ret_backup)
 {
-    struct directory *dir = of(store);
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status =
@@ -374,15 +340,13 @@ static enum varve_status directory_backup(struct store *store, const char *name,
     return VARVE_OK;
 }
 
-static const struct varve_client_failure *directory_failure(const struct store *store)
+const struct varve_client_failure *directory_failure(const struct directory *dir)
 {
-    return &of(store)->failure;
+    return &dir->failure;
 }
 
-/* Frees this handle, and closes the store if no other handle shares it. */
-static enum varve_status directory_close(struct store *store)
+enum varve_status directory_close(struct directory *dir)
 {
-    struct directory *dir = of(store);
     enum varve_status status = VARVE_OK;
     (void)begin(dir, 0);
     transaction_deinit(&dir->transaction);
@@ -395,52 +359,31 @@ static enum varve_status directory_close(struct store *store)
     return status;
 }
 
-static enum varve_status directory_share(struct store *store, struct store **ret_store);
-
-static const struct store_ops directory_ops = {
-    .share = directory_share,
-    .get = directory_get,
-    .put = directory_put,
-    .remove = directory_remove,
-    .batch = directory_batch,
-    .range = directory_range,
-    .count = directory_count,
-    .follow = directory_follow,
-    .read = directory_read,
-    .flush = directory_flush,
-    .compact = directory_compact,
-    .discard_damaged = directory_discard_damaged,
-    .backup = directory_backup,
-    .failure = directory_failure,
-    .close = directory_close,
-};
-
 static struct directory *make(void)
 {
     struct directory *dir = calloc(1, sizeof *dir);
     if (dir == NULL)
         return NULL;
-    dir->store.ops = &directory_ops;
     dir->work.place = WORK_UNBOUNDED;
     dir->transaction.work = &dir->work;
     dir->transaction.max_value_bytes = VARVE_VALUE_BYTES_MAX; /* the store has its own limit */
     return dir;
 }
 
-static enum varve_status directory_share(struct store *store, struct store **ret_store)
+enum varve_status directory_share(struct directory *dir, struct directory **ret_dir)
 {
-    struct directory *dir = make();
-    if (dir == NULL)
-        return fail(of(store), status_raise(VARVE_NO_MEMORY), NULL);
-    dir->shared = of(store)->shared;
-    dir->db = dir->transaction.db = dir->shared->db;
+    struct directory *other = make();
+    if (other == NULL)
+        return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
+    other->shared = dir->shared;
+    other->db = other->transaction.db = dir->db;
     atomic_fetch_add(&dir->shared->users, 1);
-    *ret_store = &dir->store;
+    *ret_dir = other;
     return VARVE_OK;
 }
 
-enum varve_status store_open_directory(const char *path, const struct varve_options *options,
-                                       struct store **ret_store, struct varve_error *ret_error)
+enum varve_status directory_open(const char *path, const struct varve_options *options,
+                                 struct directory **ret_dir, struct varve_error *ret_error)
 {
     struct directory *dir = make();
     struct shared *shared = calloc(1, sizeof *shared);
@@ -451,12 +394,12 @@ enum varve_status store_open_directory(const char *path, const struct varve_opti
     if (status != VARVE_OK) {
         free(shared);
         if (dir != NULL)
-            (void)directory_close(&dir->store); /* frees `dir`, which has no store yet */
+            (void)directory_close(dir); /* frees `dir`, which has no store yet */
         return status;
     }
     dir->shared = shared;
     dir->db = dir->transaction.db = shared->db;
     atomic_init(&shared->users, 1);
-    *ret_store = &dir->store;
+    *ret_dir = dir;
     return VARVE_OK;
 }
