@@ -14,6 +14,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "engine/compaction/merge.h"
+#include "engine/compaction/others.h"
 #include "engine/core/lost.h"
 #include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
@@ -282,42 +283,31 @@ struct tombstones {
 };
 
 /* Merges the runs that are older than the table, or else the memtables and the newer runs. */
-static enum varve_status others_open(struct discard *discard, bool older,
-                                     struct entry_iterator **ret_iterator)
+static bool child_skip_damage(void *context, const struct run *run, struct entry_iterator *child)
 {
-    const struct read_state *read_state = discard->read_state;
-    const struct manifest_table *meta = &discard->table->meta;
-    size_t count = 0, most = 1 + read_state->waiting_count;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        most += read_state->version->levels[l].run_count;
-    struct entry_iterator **children = calloc(most, sizeof(struct entry_iterator *));
-    if (children == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; !older && status == VARVE_OK && i <= read_state->waiting_count; i++) {
-        status = memtable_iterator_new(i == 0 ? read_state->active : read_state->waiting[i - 1],
-                                       &children[count]);
-        count += status == VARVE_OK;
-    }
-    for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; status == VARVE_OK && r < read_state->version->levels[l].run_count;
-             r++) {
-            const struct run *run = &read_state->version->levels[l].runs[r];
-            if ((l == meta->level && run->id == meta->run_id) ||
-                run_is_older(l, run->id, discard->table) != older)
-                continue;
-            status = run_iterator_new(discard->all->tables, run, false, &children[count]);
-            /* Newer entries only make the report more exact. */
-            if (status == VARVE_OK && (!older || discard->is_preview))
-                run_iterator_skip_damage(children[count], &discard->skipped);
-            count += status == VARVE_OK;
-        }
-    if (status == VARVE_OK)
-        status = merge_iterator_new(children, count, ret_iterator);
-    else
-        while (count > 0)
-            entry_iterator_free(children[--count]);
-    free(children);
+    struct discard *discard = context;
+    if (run != NULL)
+        run_iterator_skip_damage(child, &discard->skipped);
+    return true;
+}
+
+/* Merges the runs that are older than the table, or else the memtables and the newer runs. */
+static enum varve_status neighbors_open(struct discard *discard, bool older,
+                                        struct entry_iterator **ret_iterator)
+{
+    /* Newer entries only make the report more exact, so damage among them can be skipped. An older
+     * entry that is overlooked would come back. */
+    const bool skips_damage = !older || discard->is_preview;
+    const struct others others = {.tables = discard->all->tables,
+                                  .read_state = discard->read_state,
+                                  .table = discard->table,
+                                  .older = older,
+                                  .with_memtables = !older,
+                                  .prepare = skips_damage ? child_skip_damage : NULL,
+                                  .context = discard};
+    enum varve_status status = others_open(&others, ret_iterator);
+    if (status == VARVE_OK && *ret_iterator == NULL)
+        return merge_iterator_new(NULL, 0, ret_iterator);
     return status;
 }
 
@@ -418,9 +408,9 @@ static void tombstones_next(struct entry_iterator *base)
 static void tombstones_seek_first(struct entry_iterator *base)
 {
     struct tombstones *it = container_of(base, struct tombstones, base);
-    base->status = others_open(it->discard, true, &it->older);
+    base->status = neighbors_open(it->discard, true, &it->older);
     if (base->status == VARVE_OK)
-        base->status = others_open(it->discard, false, &it->newer);
+        base->status = neighbors_open(it->discard, false, &it->newer);
     if (base->status == VARVE_OK && gap_count(it->discard) > 0)
         base->status =
             tombstones_seek(it, it->older, buf_slice(&gap_at(it->discard, 0)->first_key));

@@ -15,9 +15,9 @@
 #include "base/buf.h"
 #include "base/minmax.h"
 #include "engine/compaction/merge.h"
+#include "engine/compaction/others.h"
 #include "engine/compaction/running.h"
 #include "engine/plan/units.h"
-#include "engine/table/merge_iterator.h"
 
 /*
  * The iterators `table` and `newer` move forward together. `newer` catches up entry by entry, or
@@ -173,6 +173,7 @@ struct sweep_job {
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
+    struct buf range_begin; /* the internal key at which its range starts; see overlapping_open */
     struct key_probe older; /* its iterator is NULL if no older run has keys in the table's range */
 };
 
@@ -202,65 +203,39 @@ static void plan_fill(struct sweep_job *job)
     };
 }
 
-/* Adds `it` to the children if it has keys in the table's range, and frees it otherwise. `begin` is
- * the internal key at which that range starts. */
-static void child_add(struct sweep_job *job, struct varve_slice begin, struct entry_iterator *it,
-                      struct entry_iterator **children, size_t *count)
+/* True if `child` has keys in the table's range, or cannot tell. */
+static bool child_overlaps(void *context, const struct run *run, struct entry_iterator *child)
 {
-    it->ops->seek(it, begin);
-    bool apart =
-        it->status == VARVE_OK &&
-        (!it->valid || varve_slice_compare(entry_user_key(it->key), job->plan.range.largest) > 0);
-    if (apart)
-        entry_iterator_free(it);
-    else
-        children[(*count)++] = it;
+    const struct sweep_job *job = context;
+    const struct key_range *range = &job->plan.range;
+    if (run != NULL && key_range_tables(range, run).count == 0)
+        return false; /* known without reading the disk */
+
+    child->ops->seek(child, buf_slice(&job->range_begin));
+    if (child->status != VARVE_OK)
+        return true; /* the merge reports the failure */
+    return child->valid && varve_slice_compare(entry_user_key(child->key), range->largest) <= 0;
 }
 
-/* Creates an iterator over the first `memtables` memtables and over the runs that are `older` than
- * the table, or else newer. It is NULL if none of them has keys in the table's range. */
-static enum varve_status others_open(struct sweep_job *job, size_t memtables, bool older,
-                                     struct entry_iterator **ret_others)
+/* Creates an iterator over the runs that are `older` than the table, or else newer, and perhaps the
+ * memtables. It is NULL if none of them has keys in the table's range. */
+static enum varve_status overlapping_open(struct sweep_job *job, bool older, bool with_memtables,
+                                          struct entry_iterator **ret_iterator)
 {
-    const struct read_state *read_state = job->read_state;
-    size_t most = memtables, count = 0;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        most += read_state->version->levels[l].run_count;
-    struct entry_iterator **children = calloc(most, sizeof(struct entry_iterator *));
-    struct entry_iterator *it = NULL;
-    struct buf begin = {0};
-    if (children == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = buf_assign(&begin, job->plan.range.smallest);
+    const struct others others = {.tables = job->sweep->compactions->tables,
+                                  .read_state = job->read_state,
+                                  .table = job->table,
+                                  .older = older,
+                                  .with_memtables = with_memtables,
+                                  .prepare = child_overlaps,
+                                  .context = job};
+    enum varve_status status = buf_assign(&job->range_begin, job->plan.range.smallest);
     if (status == VARVE_OK)
-        status = buf_append_fixed64(&begin, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
-    for (size_t i = 0; status == VARVE_OK && i < memtables; i++) {
         status =
-            memtable_iterator_new(i == 0 ? read_state->active : read_state->waiting[i - 1], &it);
-        if (status == VARVE_OK)
-            child_add(job, buf_slice(&begin), it, children, &count);
-    }
-    for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
-        const struct level *level = &read_state->version->levels[l];
-        for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
-            const struct run *run = &level->runs[r];
-            if ((l == job->source.level && run->id == job->source.run.id) ||
-                run_is_older(l, run->id, job->table) != older ||
-                key_range_tables(&job->plan.range, run).count == 0)
-                continue;
-            status = run_iterator_new(job->sweep->compactions->tables, run, false, &it);
-            if (status == VARVE_OK)
-                child_add(job, buf_slice(&begin), it, children, &count);
-        }
-    }
-    if (status == VARVE_OK && count > 0) {
-        status = merge_iterator_new(children, count, ret_others);
-        count = 0;
-    }
-    while (count > 0)
-        entry_iterator_free(children[--count]);
-    free(children);
-    buf_deinit(&begin);
+            buf_append_fixed64(&job->range_begin, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
+    if (status == VARVE_OK)
+        status = others_open(&others, ret_iterator);
+    buf_deinit(&job->range_begin);
     return status;
 }
 
@@ -291,13 +266,12 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
     job->logged_range = durable ? read_state_logged_range(job->read_state, job->keep.sequence) : 0;
     job->ranges = durable ? read_state_ranges(job->read_state, job->keep.sequence)
                           : range_view_of(&job->read_state->version->ranges, job->keep.sequence);
-    enum varve_status status =
-        others_open(job, durable ? 1 + job->read_state->waiting_count : 0, false, &newer);
+    enum varve_status status = overlapping_open(job, false, durable, &newer);
     if (status != VARVE_OK ||
         (newer == NULL && !has_dead && meta->superseded_count == 0 && !needs_ranges(job)))
         return status;
     if (has_dead)
-        status = others_open(job, 0, true, &job->older.iterator);
+        status = overlapping_open(job, true, false, &job->older.iterator);
     if (status == VARVE_OK)
         status = run_iterator_new(job->sweep->compactions->tables, &job->source.run, false, &table);
     if (status == VARVE_OK && newer != NULL)

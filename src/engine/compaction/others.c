@@ -1,0 +1,80 @@
+/* Level and run id tell the age of a run. Memtables are newer than all runs. */
+#include "engine/compaction/others.h"
+
+#include <stdlib.h>
+
+#include "engine/plan/units.h"
+#include "engine/table/merge_iterator.h"
+
+struct children {
+    struct entry_iterator **at;
+    size_t count;
+};
+
+/* Takes ownership of `child`. */
+static void child_add(const struct others *others, const struct run *run,
+                      struct entry_iterator *child, struct children *children)
+{
+    if (others->prepare == NULL || others->prepare(others->context, run, child))
+        children->at[children->count++] = child;
+    else
+        entry_iterator_free(child);
+}
+
+static enum varve_status memtables_add(const struct others *others, struct children *children)
+{
+    const struct read_state *read_state = others->read_state;
+    for (size_t i = 0; i <= read_state->waiting_count; i++) {
+        struct memtable *memtable = i == 0 ? read_state->active : read_state->waiting[i - 1];
+        struct entry_iterator *child = NULL;
+        enum varve_status status = memtable_iterator_new(memtable, &child);
+        if (status != VARVE_OK)
+            return status;
+        child_add(others, NULL, child, children);
+    }
+    return VARVE_OK;
+}
+
+static enum varve_status runs_add(const struct others *others, struct children *children)
+{
+    const struct manifest_table *meta = &others->table->meta;
+    for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
+        const struct level *level = &others->read_state->version->levels[l];
+        for (size_t r = 0; r < level->run_count; r++) {
+            const struct run *run = &level->runs[r];
+            const bool is_own = l == meta->level && run->id == meta->run_id;
+            if (is_own || run_is_older(l, run->id, others->table) != others->older)
+                continue;
+
+            struct entry_iterator *child = NULL;
+            enum varve_status status = run_iterator_new(others->tables, run, false, &child);
+            if (status != VARVE_OK)
+                return status;
+            child_add(others, run, child, children);
+        }
+    }
+    return VARVE_OK;
+}
+
+enum varve_status others_open(const struct others *others, struct entry_iterator **ret_iterator)
+{
+    size_t most = 1 + others->read_state->waiting_count;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        most += others->read_state->version->levels[l].run_count;
+    struct children children = {.at = calloc(most, sizeof(struct entry_iterator *))};
+    if (children.at == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    enum varve_status status = others->with_memtables ? memtables_add(others, &children) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = runs_add(others, &children);
+
+    *ret_iterator = NULL;
+    if (status == VARVE_OK && children.count > 0)
+        status = merge_iterator_new(children.at, children.count, ret_iterator);
+    else
+        while (children.count > 0)
+            entry_iterator_free(children.at[--children.count]);
+    free(children.at);
+    return status;
+}

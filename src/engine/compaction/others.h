@@ -1,0 +1,29 @@
+/*
+ * engine/compaction/others.h: iterates over the data that is older than a given table, or over the
+ * data that is newer. Sweeps and the discarding of damage rewrite one table by itself, and use this
+ * to see which of its entries hide others, or are hidden.
+ */
+#ifndef ENGINE_COMPACTION_OTHERS_H
+#define ENGINE_COMPACTION_OTHERS_H
+
+#include "engine/manifest/read_state.h"
+#include "engine/table/cache.h"
+
+/* Everything is borrowed until the iterator is freed. */
+struct others {
+    struct table_cache *tables;
+    const struct read_state *read_state;
+    const struct table *table; /* its own run is always left out */
+    bool older;                /* the runs that are older than the table; else the newer ones */
+    bool with_memtables;
+    /* Called with the iterator of each memtable (`run` is NULL) and each run, before it is merged.
+     * Returns false to leave it out. May be NULL. */
+    bool (*prepare)(void *context, const struct run *run, struct entry_iterator *child);
+    void *context;
+};
+
+/* Creates the merged iterator. It is NULL if there is nothing to merge. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status others_open(const struct others *others,
+                                         struct entry_iterator **ret_iterator);
+
+#endif
