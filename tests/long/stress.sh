@@ -5,7 +5,7 @@
 #   tests/long/stress.sh [SECONDS [RATE]]
 #
 # Runs for an hour by default, at 1,000 operations per second and store, which leaves most of the
-# machine to other work. stress_bugs.sh shows what this load finds.
+# machine to other work.
 title="stress with kills"
 . "$(dirname "$0")/../lib/script.sh"
 
