@@ -1,14 +1,14 @@
 #!/bin/sh
-# No acknowledged write is lost by kill -9 under 8 writers in 50 cycles, or by a power cut after
-# every operation. Set VARVE_SEED to repeat a run.
+# No acknowledged write is lost by 60 kills under concurrent clients, some of them during
+# recovery, or by a power cut after every operation. Set VARVE_SEED to repeat a run.
 title="kills and power cuts"
 . "$(dirname "$0")/../lib/script.sh"
 
 prepare
 TMPDIR=$work
 export TMPDIR
-"$build/tests/crash/kill/kill_writers" --varved "$VARVED" --cycles 50 --set memtable_entries=2000 \
-    >"$work/kill.log" 2>&1 || {
+FAULTS_KINDS=kill,kill_recovery FAULTS_LIVES=1 "$root/tests/long/linearizable.sh" 0 \
+    ${VARVE_SEED:+"$VARVE_SEED"} >"$work/kill.log" 2>&1 || {
     cat "$work/kill.log"
     work= # keep the files for debugging
     fail "kill -9 under writers"

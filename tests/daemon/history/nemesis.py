@@ -25,10 +25,12 @@ SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fail
             "clock_jumps", "clock_set")
 ALWAYS = 1000000
 SPARE_FILES = 4  # free descriptors during a shortage
+# About how long a recovery takes if all its syncs are slow. A kill then falls between any two.
+SLOW_RECOVERY_S = 0.8
 # Relative frequency of each kind.
 KINDS = {"kill": 3, "terminate": 1, "pause": 2, "flush": 3, "compact": 4, "failing_reads": 3,
          "damaged_reads": 3, "failing_write": 1, "failing_sync": 1, "slow_syncs": 1, "full_disk": 2,
-         "few_files": 2}
+         "few_files": 2, "kill_recovery": 2}
 
 
 class Switches:
@@ -80,6 +82,19 @@ class Nemesis:
 
     def kill(self):
         self.run.restart(self.daemon.kill)
+
+    def kill_recovery(self):
+        """Kills the daemon, and then once more while it recovers."""
+        self.run.restart(self._kill_twice)
+
+    def _kill_twice(self):
+        self.daemon.kill()
+        self.switches.set("sync_slow", ALWAYS)
+        self.daemon.start(wait=False)
+        time.sleep(self.random.uniform(0, SLOW_RECOVERY_S))
+        if not self.daemon.alive():
+            raise AssertionError("varved has exited during its recovery")
+        self.daemon.kill()
 
     def terminate(self):
         """The exit status may report a fault that happened before."""
