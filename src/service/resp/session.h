@@ -3,9 +3,10 @@
  * replies. It implements no commands. A session is used by its loop's thread, or by the worker that
  * executes its command.
  *
- * A client's write commands that arrive together form a run: they are committed together, and their
- * replies wait for the commit. If the commit fails, the run is reset to its beginning and executed
- * again. If a retry would fail in the same way, the run's writes are refused instead.
+ * A client's write commands that arrive together form a pipeline: they are committed together, and
+ * their replies wait for the commit. If the commit fails, the pipeline is reset to its beginning
+ * and executed again. If a retry would fail in the same way, the pipeline's writes are refused
+ * instead.
  */
 #ifndef SERVICE_RESP_SESSION_H
 #define SERVICE_RESP_SESSION_H
@@ -106,11 +107,12 @@ struct session {
     bool closes;            /* close the connection after its replies have been sent */
     size_t served;          /* served commands not yet added to the metrics */
 
-    /* the current run */
-    bool is_joined;                /* a run is open; its writes are in a transaction */
-    bool ends_queue;               /* the run is an EXEC */
-    size_t run_in, run_out;        /* offsets in `in` and `reply.out` where the run begins */
-    size_t run_served, run_errors; /* `served` and `reply.errors` when the run began */
+    /* the current pipeline */
+    bool is_joined;  /* a pipeline is open; its writes are in a transaction */
+    bool ends_queue; /* the pipeline is an EXEC */
+    /* Where it begins: offsets in `in` and `reply.out`, and `served` and `reply.errors` then. */
+    size_t pipeline_in, pipeline_out;
+    size_t pipeline_served, pipeline_errors;
     /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
     enum varve_status refusal;
     size_t refused_in;
@@ -134,7 +136,7 @@ struct session {
 
     struct session *next_ready, *next_waiting; /* links for the loop's lists */
     bool is_ready;
-    bool is_waiting; /* waits for a pending commit before it begins a run */
+    bool is_waiting; /* waits for a pending commit before it begins a pipeline */
 };
 
 /* A linked list of sessions. A session can be in one ready list and one waiting list at once. */
@@ -176,7 +178,7 @@ static inline struct varve_slice session_unread(const struct session *session)
 MUST_CHECK enum varve_status session_receive(struct session *session);
 /* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
  * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
- * not be called while a run is open. */
+ * not be called while a pipeline is open. */
 bool session_receive_ahead(struct session *session);
 
 /* Sends the replies that do not wait for a commit, as far as one turn allows. Returns false if some
@@ -188,14 +190,15 @@ bool session_reserve_reply(struct session *session, size_t size);
  * them from the response budget. */
 bool session_has_reply_room(struct session *session);
 
-/* session_join begins a run, unless one is open. session_go_back abandons the run: it drops the
- * replies and rewinds the input, so that the commands are executed again. session_finish_run ends
- * the run after its writes were committed. */
+/* session_join begins a pipeline, unless one is open. session_go_back abandons the pipeline: it
+ * drops the replies and rewinds the input, so that the commands are executed again.
+ * session_finish_pipeline ends the pipeline after its writes were committed. */
 void session_join(struct session *session);
 void session_go_back(struct session *session);
-void session_finish_run(struct session *session);
-/* Like session_go_back, but the run's write commands fail with `status` when executed again. */
-void session_refuse_run(struct session *session, enum varve_status status);
+void session_finish_pipeline(struct session *session);
+/* Like session_go_back, but the pipeline's write commands fail with `status` when executed again.
+ */
+void session_refuse_pipeline(struct session *session, enum varve_status status);
 
 /* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and
  * session_queue_clear forgets the commands and the watched keys. */

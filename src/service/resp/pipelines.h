@@ -1,12 +1,12 @@
 /*
- * service/resp/runs.h: runs and commits the commands of all sessions of an event loop. A run is a
- * session's sequence of commands since its first uncommitted write. The runs are executed one after
- * the other in one transaction and committed together. So clients that change the same key do not
- * conflict with each other. A command that needs the disk or reads many keys is handed to another
- * thread, which also commits its writes. For the loop's thread only.
+ * service/resp/pipelines.h: runs and commits the commands of all sessions of an event loop. A
+ * pipeline is the commands of one session since its first uncommitted write. The pipelines are
+ * executed one after the other in one transaction and committed together. So clients that change
+ * the same key do not conflict with each other. A command that needs the disk or reads many keys is
+ * handed to another thread, which also commits its writes. For the loop's thread only.
  */
-#ifndef SERVICE_RESP_RUNS_H
-#define SERVICE_RESP_RUNS_H
+#ifndef SERVICE_RESP_PIPELINES_H
+#define SERVICE_RESP_PIPELINES_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -20,7 +20,7 @@
 
 #define COMMAND_PARTS_MAX 32u
 
-/* Consecutive runs that are committed as one batch. */
+/* Consecutive pipelines that are committed as one batch. */
 struct command_part {
     struct varve_write_request write; /* owns its batch, which may be NULL */
     struct transaction_mark begin, end;
@@ -30,12 +30,12 @@ struct command_part {
     struct thread_job job;
 };
 
-struct command_runs {
+struct pipelines {
     struct event_loop *loop;        /* borrowed */
     struct mailbox *mailbox;        /* borrowed */
     struct session_list *ready;     /* borrowed: receives sessions that can continue */
-    struct transaction transaction; /* shared by all runs */
-    struct session_list members;    /* sessions whose runs are in `transaction` */
+    struct transaction transaction; /* shared by all pipelines */
+    struct session_list members;    /* sessions whose pipelines are in `transaction` */
     struct session_list waiting;    /* sessions that cannot join `transaction` yet */
     struct command_part parts[COMMAND_PARTS_MAX];
     size_t part_count;
@@ -43,27 +43,27 @@ struct command_runs {
     size_t alone;   /* number of upcoming transactions that are limited to one session each */
 };
 
-void command_runs_init(struct command_runs *runs, struct event_loop *loop, struct mailbox *mailbox,
-                       struct session_list *ready);
-void command_runs_deinit(struct command_runs *runs);
+void pipelines_init(struct pipelines *pipelines, struct event_loop *loop, struct mailbox *mailbox,
+                    struct session_list *ready);
+void pipelines_deinit(struct pipelines *pipelines);
 
 /* Returns the transaction that a session can join now, or NULL if it has to wait. */
-struct transaction *command_runs_open(struct command_runs *runs);
-/* Adds a session that has begun a run in the transaction. */
-void command_runs_add(struct command_runs *runs, struct session *session);
+struct transaction *pipelines_open(struct pipelines *pipelines);
+/* Adds a session that has begun a pipeline in the transaction. */
+void pipelines_add(struct pipelines *pipelines, struct session *session);
 /* Puts the session on the wait list until it can join a transaction. */
-void command_runs_wait(struct command_runs *runs, struct session *session);
+void pipelines_wait(struct pipelines *pipelines, struct session *session);
 
 /*
- * Starts to commit the transaction, unless it has no runs or a commit is in flight. Call this and
- * mailbox_submit at the end of each event loop iteration. Returns the number of sessions whose
+ * Starts to commit the transaction, unless it has no pipelines or a commit is in flight. Call this
+ * and mailbox_submit at the end of each event loop iteration. Returns the number of sessions whose
  * commit it has started.
  */
-size_t command_runs_commit(struct command_runs *runs);
+size_t pipelines_commit(struct pipelines *pipelines);
 /* Call it for each request that arrives in the mailbox. Returns the session that has come back from
  * another thread with it, or NULL if it is the result of a part's write. */
-struct session *command_runs_on_delivered(struct command_runs *runs,
-                                          struct varve_write_request *write);
+struct session *pipelines_on_delivered(struct pipelines *pipelines,
+                                       struct varve_write_request *write);
 
 /*
  * Hands the session to a scanner if `walks`, otherwise to a worker. When the command has been

@@ -4,12 +4,12 @@
  * transactions.
  *
  * A batch with hundreds of conditions would nearly always conflict with another loop's batch. So a
- * transaction with many reads is committed in parts, which succeed or fail independently. If a run
- * has read another run's uncommitted write, both go into the same part, as do all runs between
- * them. Every other read becomes a commit condition of the reader's part. So the parts are
- * serializable in any order.
+ * transaction with many reads is committed in parts, which succeed or fail independently. If a
+ * pipeline has read another pipeline's uncommitted write, both go into the same part, as do all
+ * pipelines between them. Every other read becomes a commit condition of the reader's part. So the
+ * parts are serializable in any order.
  */
-#include "service/resp/runs.h"
+#include "service/resp/pipelines.h"
 
 #include <stddef.h>
 
@@ -22,30 +22,30 @@
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
-void command_runs_init(struct command_runs *runs, struct event_loop *loop, struct mailbox *mailbox,
-                       struct session_list *ready)
+void pipelines_init(struct pipelines *pipelines, struct event_loop *loop, struct mailbox *mailbox,
+                    struct session_list *ready)
 {
-    *runs = (struct command_runs){.loop = loop, .mailbox = mailbox, .ready = ready};
-    runs->transaction.max_value_bytes = loop->service->config->engine.max_value_bytes;
-    session_list_init(&runs->members);
-    session_list_init(&runs->waiting);
+    *pipelines = (struct pipelines){.loop = loop, .mailbox = mailbox, .ready = ready};
+    pipelines->transaction.max_value_bytes = loop->service->config->engine.max_value_bytes;
+    session_list_init(&pipelines->members);
+    session_list_init(&pipelines->waiting);
 }
 
-void command_runs_deinit(struct command_runs *runs)
+void pipelines_deinit(struct pipelines *pipelines)
 {
-    transaction_deinit(&runs->transaction);
+    transaction_deinit(&pipelines->transaction);
     for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
-        varve_batch_free(runs->parts[i].write.batch);
+        varve_batch_free(pipelines->parts[i].write.batch);
 }
 
-struct transaction *command_runs_open(struct command_runs *runs)
+struct transaction *pipelines_open(struct pipelines *pipelines)
 {
-    struct transaction *transaction = &runs->transaction;
-    if (runs->pending > 0 || transaction_is_full(transaction) ||
+    struct transaction *transaction = &pipelines->transaction;
+    if (pipelines->pending > 0 || transaction_is_full(transaction) ||
         transaction_write_count(transaction) > LIMIT_BATCH_OPS ||
-        (runs->alone > 0 && runs->members.first != NULL))
+        (pipelines->alone > 0 && pipelines->members.first != NULL))
         return NULL;
-    transaction->db = service_db(runs->loop->service);
+    transaction->db = service_db(pipelines->loop->service);
     transaction->depends_on = SIZE_MAX;
     return transaction;
 }
@@ -54,41 +54,42 @@ struct transaction *command_runs_open(struct command_runs *runs)
  * Returns whether `part` can be committed separately from `before`. Both must contain writes,
  * because the store does not commit a batch that has none.
  */
-static bool can_split(const struct command_runs *runs, const struct command_part *before,
+static bool can_split(const struct pipelines *pipelines, const struct command_part *before,
                       const struct command_part *part)
 {
     return before->end.conditions - before->begin.conditions >= PART_CONDITIONS &&
            before->end.writes > before->begin.writes && part->end.writes > part->begin.writes &&
-           runs->transaction.depends_on >= part->begin.writes &&
-           runs->part_count < COMMAND_PARTS_MAX;
+           pipelines->transaction.depends_on >= part->begin.writes &&
+           pipelines->part_count < COMMAND_PARTS_MAX;
 }
 
-void command_runs_add(struct command_runs *runs, struct session *session)
+void pipelines_add(struct pipelines *pipelines, struct session *session)
 {
-    session_list_add_waiting(&runs->members, session);
-    struct command_part *part = &runs->parts[runs->part_count++];
-    part->begin = part > runs->parts ? part[-1].end : (struct transaction_mark){0};
-    part->end = transaction_mark(&runs->transaction);
+    session_list_add_waiting(&pipelines->members, session);
+    struct command_part *part = &pipelines->parts[pipelines->part_count++];
+    part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
+    part->end = transaction_mark(&pipelines->transaction);
     part->member_count = 1;
     part->conflicts = session->conflicts;
-    for (; part > runs->parts && !can_split(runs, part - 1, part); part--, runs->part_count--) {
+    for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
+         part--, pipelines->part_count--) {
         part[-1].end = part->end;
         part[-1].member_count += part->member_count;
         part[-1].conflicts = (unsigned)max_u64(part[-1].conflicts, part->conflicts);
     }
 }
 
-void command_runs_wait(struct command_runs *runs, struct session *session)
+void pipelines_wait(struct pipelines *pipelines, struct session *session)
 {
     session->is_waiting = true;
-    session_list_add_waiting(&runs->waiting, session);
+    session_list_add_waiting(&pipelines->waiting, session);
 }
 
-static void clear(struct command_runs *runs)
+static void clear(struct pipelines *pipelines)
 {
-    transaction_clear(&runs->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
-    for (size_t i = 0; i < runs->part_count; i++) {
-        struct varve_batch **batch = &runs->parts[i].write.batch;
+    transaction_clear(&pipelines->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
+    for (size_t i = 0; i < pipelines->part_count; i++) {
+        struct varve_batch **batch = &pipelines->parts[i].write.batch;
         size_t kept_bytes =
             i == 0 ? COMMANDS_TRANSACTION_BYTES : COMMANDS_TRANSACTION_BYTES / COMMAND_PARTS_MAX;
         if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
@@ -96,54 +97,57 @@ static void clear(struct command_runs *runs)
             *batch = NULL;
         }
     }
-    runs->part_count = 0;
-    for (struct session *s = session_list_take(&runs->waiting), *next = NULL; s != NULL; s = next) {
+    pipelines->part_count = 0;
+    for (struct session *s = session_list_take(&pipelines->waiting), *next = NULL; s != NULL;
+         s = next) {
         next = s->next_waiting;
         s->is_waiting = false;
-        session_list_add_ready(runs->ready, s);
+        session_list_add_ready(pipelines->ready, s);
     }
 }
 
-/* Handles one client's run after the commit of its part has failed. */
-static void fail_run(struct command_runs *runs, struct session *session, enum varve_status status,
-                     bool is_alone)
+/* Handles one client's pipeline after the commit of its part has failed. */
+static void fail_pipeline(struct pipelines *pipelines, struct session *session,
+                          enum varve_status status, bool is_alone)
 {
-    uint64_t now_ms = runs->loop->now_ms;
+    uint64_t now_ms = pipelines->loop->now_ms;
     session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
     if (status == VARVE_CONFLICT) {
-        runs->alone += ++session->conflicts % CONFLICTS_MAX == 0 && !is_alone;
+        pipelines->alone += ++session->conflicts % CONFLICTS_MAX == 0 && !is_alone;
         if (session->conflicts_since_ms == 0)
             session->conflicts_since_ms = now_ms;
-        if (now_ms - session->conflicts_since_ms <= runs->loop->settings->config.request_timeout_ms)
+        if (now_ms - session->conflicts_since_ms <=
+            pipelines->loop->settings->config.request_timeout_ms)
             session_go_back(session);
         else
-            session_refuse_run(session, VARVE_BUSY);
+            session_refuse_pipeline(session, VARVE_BUSY);
     } else if (status == VARVE_MOVED) {
         session_go_back(session);
     } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN || status == VARVE_NO_QUORUM) {
-        session_refuse_run(session, status);
+        session_refuse_pipeline(session, status);
     } else {
-        runs->alone++;
+        pipelines->alone++;
         session_go_back(session);
     }
 }
 
-static void finish(struct command_runs *runs)
+static void finish(struct pipelines *pipelines)
 {
-    struct session *session = session_list_take(&runs->members);
-    runs->alone -= runs->alone > 0;
-    for (struct command_part *part = runs->parts; part < runs->parts + runs->part_count; part++) {
+    struct session *session = session_list_take(&pipelines->members);
+    pipelines->alone -= pipelines->alone > 0;
+    for (struct command_part *part = pipelines->parts;
+         part < pipelines->parts + pipelines->part_count; part++) {
         if (part->write.status == VARVE_CONFLICT)
-            meter_add(&runs->loop->meter.command_conflicts, 1);
+            meter_add(&pipelines->loop->meter.command_conflicts, 1);
         for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting) {
             if (part->write.status == VARVE_OK)
-                session_finish_run(session);
+                session_finish_pipeline(session);
             else
-                fail_run(runs, session, part->write.status, part->member_count == 1);
-            session_list_add_ready(runs->ready, session);
+                fail_pipeline(pipelines, session, part->write.status, part->member_count == 1);
+            session_list_add_ready(pipelines->ready, session);
         }
     }
-    clear(runs);
+    clear(pipelines);
 }
 
 /* Runs on a worker and resubmits a part whose conditions cannot be checked without blocking. */
@@ -153,8 +157,8 @@ static void run_commit(struct thread_job *job)
     service_submit(part->service, &part->write, WORK_ON_WORKER);
 }
 
-/* Checks that the reads of runs that have written nothing saw one state of the store. This repeats
- * reads that the runs have been charged for, and that have passed their barriers. */
+/* Checks that the reads of pipelines that have written nothing saw one state of the store. This
+ * repeats reads that the pipelines have been charged for, and that have passed their barriers. */
 static enum varve_status validate(struct transaction *transaction)
 {
     enum varve_status status = VARVE_OK;
@@ -174,41 +178,43 @@ static enum varve_status validate(struct transaction *transaction)
  * Queues the part's batch for submission. If that fails or there is nothing to write, sets the
  * part's final status instead.
  */
-static void gather(struct command_runs *runs, struct command_part *part)
+static void gather(struct pipelines *pipelines, struct command_part *part)
 {
     struct varve_write_request *write = &part->write;
-    *write = (struct varve_write_request){
-        .batch = write->batch, .receiver = &runs->mailbox->receiver, .sync = VARVE_SYNC_DEFAULT};
-    if (transaction_write_count(&runs->transaction) == 0) {
-        write->status = validate(&runs->transaction);
+    *write = (struct varve_write_request){.batch = write->batch,
+                                          .receiver = &pipelines->mailbox->receiver,
+                                          .sync = VARVE_SYNC_DEFAULT};
+    if (transaction_write_count(&pipelines->transaction) == 0) {
+        write->status = validate(&pipelines->transaction);
         return;
     }
-    write->status = transaction_fill(&runs->transaction, part->begin, part->end, &write->batch);
+    write->status =
+        transaction_fill(&pipelines->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
     write->tries = part->end.conditions > part->begin.conditions ? part->conflicts + 1 : 0;
-    runs->pending++;
-    mailbox_gather(runs->mailbox, write);
+    pipelines->pending++;
+    mailbox_gather(pipelines->mailbox, write);
 }
 
-size_t command_runs_commit(struct command_runs *runs)
+size_t pipelines_commit(struct pipelines *pipelines)
 {
     size_t sessions = 0;
-    if (runs->pending > 0 || runs->members.first == NULL)
+    if (pipelines->pending > 0 || pipelines->members.first == NULL)
         return 0;
-    for (size_t i = 0; i < runs->part_count; i++) {
-        gather(runs, &runs->parts[i]);
-        sessions += runs->parts[i].member_count;
+    for (size_t i = 0; i < pipelines->part_count; i++) {
+        gather(pipelines, &pipelines->parts[i]);
+        sessions += pipelines->parts[i].member_count;
     }
-    if (runs->pending > 0)
+    if (pipelines->pending > 0)
         return sessions;
-    finish(runs);
+    finish(pipelines);
     return 0;
 }
 
-/* Ends the run that a session has had on a worker, if its command has written, or its wait
+/* Ends the pipeline that a session has had on a worker, if its command has written, or its wait
  * for a barrier. */
-static struct session *take_back(struct command_runs *runs, struct session *session)
+static struct session *take_back(struct pipelines *pipelines, struct session *session)
 {
     enum varve_status status = session->delivery.status;
     if (session->outcome == COMMANDS_NEED_BARRIER)
@@ -216,25 +222,25 @@ static struct session *take_back(struct command_runs *runs, struct session *sess
     varve_batch_free(session->delivery.batch);
     session->delivery = (struct varve_write_request){0};
     if (session->is_joined && status == VARVE_OK)
-        session_finish_run(session);
+        session_finish_pipeline(session);
     else if (session->is_joined)
-        fail_run(runs, session, status, true);
+        fail_pipeline(pipelines, session, status, true);
     return session;
 }
 
-struct session *command_runs_on_delivered(struct command_runs *runs,
-                                          struct varve_write_request *write)
+struct session *pipelines_on_delivered(struct pipelines *pipelines,
+                                       struct varve_write_request *write)
 {
-    if ((uintptr_t)write - (uintptr_t)runs->parts >= sizeof runs->parts)
-        return take_back(runs, container_of(write, struct session, delivery));
+    if ((uintptr_t)write - (uintptr_t)pipelines->parts >= sizeof pipelines->parts)
+        return take_back(pipelines, container_of(write, struct session, delivery));
     struct command_part *part = container_of(write, struct command_part, write);
     if (write->status == VARVE_WOULD_BLOCK) {
-        part->service = runs->loop->service;
+        part->service = pipelines->loop->service;
         part->job.run = run_commit;
         part->job.priority = THREAD_JOB_HIGH;
-        thread_pool_submit(runs->loop->service->workers, &part->job);
-    } else if (--runs->pending == 0) {
-        finish(runs);
+        thread_pool_submit(pipelines->loop->service->workers, &part->job);
+    } else if (--pipelines->pending == 0) {
+        finish(pipelines);
     }
     return NULL;
 }

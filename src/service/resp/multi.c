@@ -1,0 +1,247 @@
+/*
+ * MULTI queues the commands that follow. EXEC calls their handlers one after the other: in one
+ * transaction if any of them writes, otherwise on one snapshot. WATCH notes the revisions of keys,
+ * and EXEC runs nothing if one of them has changed.
+ */
+#include "service/resp/handlers.h"
+
+#include <string.h>
+
+static enum varve_status append_size(struct buf *out, size_t size)
+{
+    return buf_append(out, &size, sizeof size);
+}
+
+static enum varve_status queue_arguments(struct session_queue *queue, const struct call *call)
+{
+    enum varve_status status = append_size(&queue->bytes, call->count);
+    for (size_t i = 0; status == VARVE_OK && i < call->count; i++) {
+        status = append_size(&queue->bytes, call->arguments[i].size);
+        if (status == VARVE_OK)
+            status = buf_append_slice(&queue->bytes, call->arguments[i]);
+    }
+    return status;
+}
+
+void multi_queue(struct call *call, const struct command *command)
+{
+    struct session_queue *queue = &call->session->queue;
+    size_t before = queue->bytes.size;
+    bool fits = session_queue_reserve(call->session, call->session->input.at + call->count * 8);
+    if ((command->flags & (COMMAND_WALKS | COMMAND_NO_MULTI)) != 0 || !fits) {
+        queue->has_errors = true;
+        reply_error(call->reply,
+                    fits ? "ERR '%s' is not supported in transactions"
+                         : "ERR the transaction is too large to queue '%s'",
+                    command->name);
+        return;
+    }
+    if (queue_arguments(queue, call) != VARVE_OK) {
+        queue->bytes.size = before;
+        queue->has_errors = true;
+        reply_status(call->reply, VARVE_NO_MEMORY);
+        return;
+    }
+    work_charge(&call->session->work, queue->bytes.size - before);
+    queue->count++;
+    queue->writes |= (command->flags & COMMAND_WRITES) != 0;
+    reply_simple(call->reply, "QUEUED");
+}
+
+enum varve_status multi_begin(struct call *call)
+{
+    if (call->session->queue.is_open)
+        return call_refuse(call, "ERR MULTI calls can not be nested");
+    call->session->queue.is_open = true;
+    call->session->queue.has_errors |=
+        buf_assign(&call->session->queue.name, buf_slice(&call->session->name)) != VARVE_OK;
+    reply_ok(call->reply);
+    return VARVE_OK;
+}
+
+enum varve_status multi_discard(struct call *call)
+{
+    if (!call->session->queue.is_open)
+        return call_refuse(call, "ERR DISCARD without MULTI");
+    session_queue_clear(call->session);
+    reply_ok(call->reply);
+    return VARVE_OK;
+}
+
+enum varve_status multi_unwatch(struct call *call)
+{
+    struct session_queue *queue = &call->session->queue;
+    reply_ok(call->reply);
+    if (queue->is_open)
+        return VARVE_OK; /* keep the watches for a retry of EXEC, which clears them at its end */
+    queue->has_errors = false;
+    buf_clear(&queue->watched);
+    buf_clear(&queue->watched_keys);
+    return VARVE_OK;
+}
+
+static enum varve_status read_revision(struct call *call, struct varve_slice key,
+                                       uint64_t *ret_revision)
+{
+    struct varve_value value = {0};
+    enum varve_status status = transaction_read(call->transaction, key, &value);
+    *ret_revision = value.revision;
+    varve_value_release(&value);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static enum varve_status watch_key(struct call *call, size_t at)
+{
+    struct session_queue *queue = &call->session->queue;
+    struct varve_slice key = call_argument(call, at);
+    struct session_watch watch = {.at = queue->watched_keys.size, .size = key.size};
+    enum varve_status status = read_revision(call, key, &watch.revision);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&queue->watched_keys, key);
+    if (status == VARVE_OK)
+        status = buf_append(&queue->watched, &watch, sizeof watch);
+    call->session->progress.count += status == VARVE_OK;
+    return status;
+}
+
+/* Removes the watches that the command has added if it fails, or has to begin again on a worker. */
+enum varve_status multi_watch(struct call *call)
+{
+    struct session *session = call->session;
+    struct session_queue *queue = &session->queue;
+    const size_t watch_bytes = sizeof(struct session_watch);
+    if (queue->is_open)
+        return call_refuse(call, "ERR WATCH inside MULTI is not allowed");
+    if (session->work.place == WORK_ON_LOOP &&
+        !session_queue_reserve(session, session->input.at + call->count * watch_bytes))
+        return call_refuse(call, "ERR too many keys are watched");
+    enum varve_status status = call_each_key(call, 1, watch_key);
+    if (status == VARVE_OK) {
+        reply_ok(call->reply);
+    } else if (session->progress.count > 0 &&
+               (status != VARVE_WOULD_BLOCK || session->work.place == WORK_ON_LOOP)) {
+        queue->watched.size -= session->progress.count * watch_bytes;
+        const struct session_watch *first =
+            (const void *)(queue->watched.data + queue->watched.size);
+        queue->watched_keys.size = first->at;
+    }
+    return status;
+}
+
+/* VARVE_CONFLICT: another client has changed a watched key. */
+static enum varve_status check_watched(struct call *call)
+{
+    const struct session_queue *queue = &call->session->queue;
+    const struct session_watch *watches = (const void *)queue->watched.data;
+    size_t *done = &call->session->progress.exec.watched;
+    for (; *done < queue->watched.size / sizeof *watches; ++*done) {
+        const struct session_watch *watch = &watches[*done];
+        struct varve_slice key = varve_slice_of(queue->watched_keys.data + watch->at, watch->size);
+        uint64_t revision = 0;
+        enum varve_status status = work_go_on(&call->session->work);
+        if (status == VARVE_OK)
+            status = read_revision(call, key, &revision);
+        if (status != VARVE_OK || revision != watch->revision)
+            return status != VARVE_OK ? status : VARVE_CONFLICT;
+    }
+    return VARVE_OK;
+}
+
+static size_t take_size(const uint8_t **at)
+{
+    size_t size = 0;
+    memcpy(&size, *at, sizeof size);
+    *at += sizeof size;
+    return size;
+}
+
+/* Makes the next command of the queue the current one. */
+static enum varve_status take_queued(struct call *call)
+{
+    struct session *session = call->session;
+    struct session_progress *progress = &session->progress;
+    const uint8_t *at = session->queue.bytes.data + progress->exec.queue_at;
+    size_t count = take_size(&at);
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+        size_t size = take_size(&at);
+        struct varve_slice argument = varve_slice_of(at, size);
+        at += size;
+        status = buf_append(&progress->exec.arguments, &argument, sizeof argument);
+    }
+    progress->count = 0;
+    progress->exec.queue_at = (size_t)(at - session->queue.bytes.data);
+    progress->exec.reply_at = call->reply->out.size;
+    progress->exec.mark = transaction_mark(call->transaction);
+    return status;
+}
+
+/* Runs the current command of the queue. A storage error or a lack of memory aborts the whole EXEC.
+ * An error reply to this command does not. */
+static enum varve_status run_queued(struct call *call, const struct command_table *table)
+{
+    struct session_progress *progress = &call->session->progress;
+    struct call queued = *call;
+    queued.arguments = (const void *)progress->exec.arguments.data;
+    queued.count = progress->exec.arguments.size / sizeof *queued.arguments;
+    enum varve_status status = command_find(table, queued.arguments[0], false)->run(&queued);
+    if (status == VARVE_WOULD_BLOCK)
+        return status;
+    buf_clear(&progress->exec.arguments);
+    work_charge(&call->session->work,
+                command_work(queued.count) + call->reply->out.size - progress->exec.reply_at);
+    if (status != VARVE_TOO_LARGE)
+        return status;
+    call->reply->out.size = progress->exec.reply_at;
+    transaction_go_back(call->transaction, progress->exec.mark);
+    reply_status(call->reply, status);
+    return VARVE_OK;
+}
+
+static enum varve_status run_queue(struct call *call, const struct command_table *table)
+{
+    struct session *session = call->session;
+    struct session_progress *progress = &session->progress;
+    if (!progress->exec.has_begun)
+        reply_array(call->reply, session->queue.count);
+    progress->exec.has_begun = true;
+    enum varve_status status =
+        progress->exec.arguments.size > 0 ? run_queued(call, table) : VARVE_OK;
+    while (status == VARVE_OK && progress->exec.queue_at < session->queue.bytes.size) {
+        status = work_go_on(&session->work);
+        if (status == VARVE_OK)
+            status = take_queued(call);
+        if (status == VARVE_OK)
+            status = run_queued(call, table);
+    }
+    if (status != VARVE_OK && (status != VARVE_WOULD_BLOCK || session->work.place == WORK_ON_LOOP))
+        session_restore_name(session);
+    return status;
+}
+
+enum varve_status multi_exec(struct call *call, const struct command_table *table)
+{
+    struct session_queue *queue = &call->session->queue;
+    if (!queue->is_open)
+        return call_refuse(call, "ERR EXEC without MULTI");
+    if (queue->has_errors) {
+        session_queue_clear(call->session);
+        return call_refuse(call, "EXECABORT Transaction discarded because of previous errors.");
+    }
+    enum varve_status status = VARVE_OK;
+    if (!queue->writes)
+        status = transaction_snapshot(call->transaction);
+    if (status == VARVE_OK)
+        status = check_watched(call);
+    if (status == VARVE_OK)
+        status = run_queue(call, table);
+    else if (status == VARVE_CONFLICT)
+        reply_null_array(call->reply);
+    if (status == VARVE_WOULD_BLOCK || status == VARVE_MOVED)
+        return status;
+    if (queue->writes)
+        call->session->ends_queue = true; /* keep the queue until the commit, for a retry */
+    else
+        session_queue_clear(call->session);
+    return status == VARVE_CONFLICT ? VARVE_OK : status;
+}

@@ -1,0 +1,126 @@
+/*
+ * The setting simple_paths enables a minimal interface for clients of simple key-value servers:
+ * POST /set with {"key":…,"value":…}, and GET /get?key=…, which returns {"value":…}. Keys and
+ * values are text. Conditional requests are not supported, because the key of /set is in the body.
+ */
+#include "service/routes/routes.h"
+
+#include <varve/db.h>
+
+#include "base/slice.h"
+#include "base/utf8.h"
+#include "service/body/json_body.h"
+#include "service/config/limits.h"
+#include "service/http/exchange.h"
+#include "service/message/headers.h"
+#include "json/json_writer.h"
+
+static enum exchange_step respond_set(struct exchange *exchange, enum varve_status status)
+{
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (buf_append_slice(&exchange->response.body, varve_slice_str("{\"status\":\"ok\"}")) !=
+        VARVE_OK)
+        return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+}
+
+static enum varve_status set(struct exchange *exchange)
+{
+    struct varve_slice key = {0}, value = {0};
+    enum varve_status status = json_body_parse_pair(buf_slice(&exchange->body), &exchange->value,
+                                                    &key, &value, &exchange->problem);
+    if (status != VARVE_OK)
+        return status;
+    status = transaction_put(&exchange->transaction, key, value, 0);
+    if (status == VARVE_OK)
+        status = transaction_seal(&exchange->transaction);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
+static enum exchange_step commit_set(struct exchange *exchange, enum varve_status made)
+{
+    return made == VARVE_OK ? exchange_commit(exchange, respond_set) : exchange_refuse(exchange);
+}
+
+static enum exchange_step handle_set(struct exchange *exchange)
+{
+    exchange->needs_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;
+    return exchange_execute(exchange, set, commit_set);
+}
+
+static enum varve_status write_text(struct exchange *exchange, struct varve_slice value)
+{
+    struct json_writer writer;
+    if (!utf8_is_text(value))
+        return problem_set(&exchange->problem, PROBLEM_NOT_ACCEPTABLE,
+                           "the value is not text; /kv?key= returns its bytes");
+    json_writer_init(&writer, &exchange->response.body);
+    json_write_object_begin(&writer);
+    json_write_name(&writer, "value");
+    json_write_string(&writer, value);
+    json_write_object_end(&writer);
+    enum varve_status status = json_writer_status(&writer);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
+static enum varve_status get_text(struct exchange *exchange)
+{
+    struct varve_value value = {0};
+    const struct query_param *key = query_find(&exchange->target.query, "key");
+    enum varve_status status = transaction_read(&exchange->transaction, key->value, &value);
+    if (status != VARVE_OK)
+        (void)exchange_fail(exchange, status);
+    else if (exchange_reserve_response(exchange, value.data.size) != VARVE_OK ||
+             write_text(exchange, value.data) != VARVE_OK)
+        (void)exchange_refuse(exchange);
+    else
+        (void)exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    varve_value_release(&value);
+    return status;
+}
+
+static enum varve_status prepare_simple_get(struct exchange *exchange)
+{
+    const struct query_param *key = query_find(&exchange->target.query, "key");
+    return key != NULL && key->value.size > 0
+               ? VARVE_OK
+               : problem_set(&exchange->problem, PROBLEM_INVALID_KEY, "\"key\" is missing");
+}
+
+static enum exchange_step handle_simple_get(struct exchange *exchange)
+{
+    exchange->needs_worker = true;
+    return exchange_execute(exchange, get_text, exchange_is_answered);
+}
+
+static const char *const no_params[] = {NULL};
+static const struct route set_route = {
+    .meter = METER_KEY,
+    .scopes = TOKEN_WRITE,
+    .needs_store = true,
+    .takes_body = true,
+    .needs_body = true,
+    .params = no_params,
+    .handle = handle_set,
+};
+
+static const char *const simple_get_params[] = {"key", NULL};
+static const struct route get_route = {
+    .meter = METER_KEY,
+    .scopes = TOKEN_READ,
+    .needs_store = true,
+    .needs_barrier = true,
+    .params = simple_get_params,
+    .prepare = prepare_simple_get,
+    .handle = handle_simple_get,
+};
+
+const struct route *simple_find_route(const struct target *target, enum request_method method)
+{
+    if (target->kind != TARGET_OTHER)
+        return NULL;
+    if (method == METHOD_POST && slice_is(target->path, "/set"))
+        return &set_route;
+    return method == METHOD_GET && slice_is(target->path, "/get") ? &get_route : NULL;
+}
