@@ -20,7 +20,7 @@ extern "C" {
  * Writers wait only while the log rotates to a new segment. Open the copy with varve_open; it then
  * has its own history and revisions. VARVE_EXISTS, VARVE_LOCKED, VARVE_NOT_FOUND (no parent),
  * VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_OUTCOME_UNKNOWN (the rotation failed),
- * VARVE_CLOSED (see varve_interrupt), VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
+ * VARVE_CANCELLED (see varve_interrupt), VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_checkpoint(struct varve_db *db, const char *path,
                                                               uint64_t *ret_revision);
 

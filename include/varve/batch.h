@@ -88,10 +88,11 @@ VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t in
                                       uint64_t *ret_revision);
 
 /* Lets the caller cancel a write whose conditions need many reads. The callback runs before each
- * read and receives the number of bytes read so far. If it returns false, the write fails with
- * VARVE_CLOSED. It may run on any thread, must be quick and must not call the store. To remove the
- * callback, pass NULL or call varve_batch_clear. */
-typedef bool (*varve_check_fn)(void *context, size_t bytes);
+ * read and receives the number of bytes read so far. It returns VARVE_OK, or the failure
+ * with which the write ends, such as VARVE_CANCELLED or VARVE_READS_TOO_LARGE. It may run on any
+ * thread, must be quick and must not call the store. To remove the callback, pass NULL or call
+ * varve_batch_clear. */
+typedef enum varve_status (*varve_check_fn)(void *context, size_t bytes);
 VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on,
                                         void *context);
 

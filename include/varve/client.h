@@ -21,7 +21,7 @@
  * of theirs. The calls for status and administration concern only the node in use, and its group.
  *
  * Every call that talks to the server may also return:
- * VARVE_CLOSED: there is no server, or it did not respond in time. No write was sent.
+ * VARVE_UNREACHABLE: there is no server, or it did not respond in time. No write was sent.
  * VARVE_OUTCOME_UNKNOWN: a write was sent, and the response is missing or is inconclusive, such as
  * a 5xx status from a proxy.
  * VARVE_BUSY, VARVE_READ_ONLY, VARVE_NO_SPACE: the server refuses for now; nothing was written.
@@ -193,8 +193,8 @@ struct varve_client_range {
  * client. Any status but VARVE_OK ends the scan, and varve_client_range returns that status. */
 typedef enum varve_status (*varve_client_item_fn)(void *context,
                                                   const struct varve_client_item *item);
-/* VARVE_OK: `each` received the whole range, up to its limit. VARVE_CLOSED: the response was cut
- * off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read.
+/* VARVE_OK: `each` received the whole range, up to its limit. VARVE_UNREACHABLE: the response was
+ * cut off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read.
  * The groups of a sharded store are read by a thread each, and merged; `each` runs on the caller's
  * thread. VARVE_BUSY: slots have moved in the middle of a paged range. */
 VARVE_API VARVE_MUST_CHECK enum varve_status

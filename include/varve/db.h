@@ -64,7 +64,7 @@ enum varve_sync { VARVE_SYNC_DEFAULT, VARVE_SYNC_ON, VARVE_SYNC_OFF };
  * VARVE_IO, VARVE_CORRUPT: the key in a condition cannot be read. VARVE_BUSY: the write queue or
  * the list of range tombstones is full, or a flush that writes wait for has failed. VARVE_INVALID,
  * VARVE_TOO_LARGE, VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_CLOSED, VARVE_NO_MEMORY, VARVE_NO_FILES.
- */
+ * VARVE_CANCELLED: see varve_interrupt. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_put(struct varve_db *db, struct varve_slice key,
                                                        struct varve_slice value,
                                                        enum varve_sync sync,
@@ -120,9 +120,9 @@ VARVE_API uint64_t varve_snapshot_revision(const struct varve_snapshot *snapshot
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_flush(struct varve_db *db, bool wait);
 
 /* Compacts the whole store into the last level; with `wait`, returns when that is done.
- * VARVE_CLOSED: another thread is closing the store; completed work is kept. VARVE_BUSY: too many
- * manual compactions are queued. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES,
- * VARVE_IO, VARVE_CORRUPT. */
+ * VARVE_CANCELLED: another thread is closing the store; completed work is kept. VARVE_BUSY: too
+ * many manual compactions are queued. VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_NO_MEMORY,
+ * VARVE_NO_FILES, VARVE_IO, VARVE_CORRUPT. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact(struct varve_db *db, bool wait);
 /* Like varve_compact, but only for the tables that overlap the keys from `start` (inclusive) to
  * `end` (exclusive). An empty slice means no bound. VARVE_INVALID: `start` is not below `end`, or a
@@ -147,7 +147,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_
                                                                    void *context);
 
 /* Interrupts long calls before the store is closed. Calls that wait for a flush or compaction,
- * calls that copy the store, and stalled writes return VARVE_CLOSED soon. This applies to both
+ * calls that copy the store, and stalled writes return VARVE_CANCELLED soon. This applies to both
  * running and future calls. Background work continues, and all other calls work as before. */
 VARVE_API void varve_interrupt(struct varve_db *db);
 

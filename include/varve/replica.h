@@ -135,7 +135,7 @@ struct varve_applied {
  * or 0 if that has none. On success `position` is the store's new position.
  *
  * After a failure nothing is applied. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
- * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CLOSED: see varve_interrupt.
+ * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CANCELLED: see varve_interrupt.
  * After any other failure the replica cannot follow; VARVE_INVALID: the version is not the next
  * one, or a batch is not at the beginning or end of the entry as its proposal says.
  */

@@ -43,7 +43,10 @@ extern "C" {
     X(NO_THREADS, -15, "cannot start a thread")                                                    \
     X(DENIED, -16, "the token does not allow this")                                                \
     X(NO_QUORUM, -17, "the cluster cannot be reached")                                             \
-    X(MOVED, -18, "the keys are not here, or are being moved")
+    X(MOVED, -18, "the keys are not here, or are being moved")                                     \
+    X(CANCELLED, -19, "the operation was cancelled")                                               \
+    X(UNREACHABLE, -20, "the server cannot be reached")                                            \
+    X(READS_TOO_LARGE, -21, "the request reads too much data")
 
 enum varve_status {
 #define VARVE_STATUS_ENUM(name, number, text) VARVE_##name = (number),

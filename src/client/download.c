@@ -214,7 +214,7 @@ static enum varve_status file_compare(const struct download *download,
     for (size_t size = 1; status == VARVE_OK && size > 0 && offset <= file->bytes; offset += size) {
         size = 0;
         status = download->stops != NULL && atomic_load(download->stops)
-                     ? VARVE_CLOSED
+                     ? VARVE_CANCELLED
                      : env_file_read(here, offset, piece, sizeof piece, &size);
         crc = crc32c_extend(crc, piece, size);
         if (download->progress != NULL)
@@ -232,7 +232,7 @@ enum varve_status download_file(const struct download *download, const struct do
     enum varve_status status = file_compare(download, file, path);
     if (status == VARVE_OK)
         return status;
-    if (status != VARVE_CLOSED)
+    if (status != VARVE_CANCELLED)
         status = env_remove(env_posix(), path);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         return file_fetch(download, list, file, path);

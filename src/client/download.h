@@ -37,7 +37,7 @@ struct download {
     struct varve_client *client;
     const char *route;        /* a file is at ROUTE/ID/NAME */
     const char *dir;          /* the directory that receives the files */
-    const atomic_bool *stops; /* ends a call within a second, with VARVE_CLOSED; may be NULL */
+    const atomic_bool *stops; /* ends a call within a second, with VARVE_CANCELLED; may be NULL */
     _Atomic uint64_t *bytes;  /* counts what has been received; may be NULL */
     /* Called as a file is received or compared, with its bytes so far; may be NULL. */
     void (*progress)(void *context, uint64_t bytes);

@@ -122,8 +122,8 @@ static enum varve_status take_line(void *context, struct varve_slice line)
     return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
 }
 
-/* The server has ended the stream. VARVE_CLOSED: a new request either resumes, or is refused with
- * the full reason. */
+/* The server has ended the stream. VARVE_UNREACHABLE: a new request either resumes, or is refused
+ * with the full reason. */
 static enum varve_status explain_end(struct follower *follower)
 {
     static const char *const codes[] = {
@@ -133,7 +133,7 @@ static enum varve_status explain_end(struct follower *follower)
         strcmp(follower->end_code, "corruption") == 0 ? VARVE_CORRUPT : VARVE_IO;
     for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
         if (strcmp(codes[i], follower->end_code) == 0)
-            status = VARVE_CLOSED;
+            status = VARVE_UNREACHABLE;
     snprintf(client->failure.code, sizeof client->failure.code, "%s", follower->end_code);
     return request_fail(client, status, "the server has ended the feed (%s)",
                         follower->end_code[0] != '\0' ? follower->end_code : "no reason given");
@@ -177,7 +177,7 @@ static enum varve_status read_feed(struct follower *follower,
 
 static bool may_pass(const struct varve_client_failure *failure)
 {
-    return failure->status == VARVE_CLOSED || failure->status == VARVE_BUSY ||
+    return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_BUSY ||
            failure->http_status == 502 || failure->http_status == 504;
 }
 

@@ -301,7 +301,8 @@ enum varve_status groups_perform(struct varve_client *client, struct request *re
             client->nodes = &client->groups->at[owner].nodes;
         enum varve_status status = request_perform(client, request);
         client->nodes = &client->named;
-        if (status == VARVE_CLOSED && owner != GROUP_UNKNOWN && hops == 0 && !request->has_part) {
+        if (status == VARVE_UNREACHABLE && owner != GROUP_UNKNOWN && hops == 0 &&
+            !request->has_part) {
             forget(client->groups, owner);
             continue;
         }
@@ -330,8 +331,8 @@ enum varve_status groups_run(struct varve_client *client, groups_work_fn work, v
         if (status == VARVE_OK)
             status = work(client, context, &is_final);
         groups_enter(client, NULL, NULL);
-        if (status == VARVE_OK ||
-            !(request_failed_with(client, "wrong_group") || (status == VARVE_CLOSED && is_cached)))
+        if (status == VARVE_OK || !(request_failed_with(client, "wrong_group") ||
+                                    (status == VARVE_UNREACHABLE && is_cached)))
             return status;
         if (client->groups != NULL)
             client->groups->is_surveyed = false;

@@ -92,7 +92,7 @@ static enum varve_status read_stream(struct scan *scan, const struct varve_clien
         status = groups_perform(client, &request, range->prefix);
     if (status == VARVE_OK &&
         (!scan->has_end || scan->lines.rest.size > 0 || scan->count != scan->end.count))
-        status = request_fail(client, VARVE_CLOSED,
+        status = request_fail(client, VARVE_UNREACHABLE,
                               "the response ended early, after %" PRIu64 " keys", scan->count);
     return status;
 }

@@ -278,17 +278,19 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
                             nodes_url(client->nodes), reason);
+    if (request->stops != NULL && atomic_load(request->stops))
+        return request_fail(client, VARVE_CANCELLED, "%s: %s", nodes_url(client->nodes), reason);
     const char *revision = request_header(client, "X-Varve-Revision");
     client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
         return request_fail(
-            client, VARVE_CLOSED,
+            client, VARVE_UNREACHABLE,
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its health and its log",
             nodes_url(client->nodes));
     const bool is_plain = strncmp(nodes_url(client->nodes), "http://", 7) == 0;
     return request_fail(
-        client, VARVE_CLOSED, "%s: %s%s", nodes_url(client->nodes), reason,
+        client, VARVE_UNREACHABLE, "%s: %s%s", nodes_url(client->nodes), reason,
         result == CURLE_GOT_NOTHING && is_plain          ? " (is this an https:// or Redis port?)"
         : result == CURLE_SSL_CONNECT_ERROR && !is_plain ? " (is this an http:// port?)"
                                                          : "");
@@ -393,7 +395,7 @@ static bool is_of_node(const struct varve_client_failure *failure)
     for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
         if (strcmp(failure->code, codes[i]) == 0)
             return true;
-    return failure->status == VARVE_CLOSED || failure->status == VARVE_OUTCOME_UNKNOWN;
+    return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_OUTCOME_UNKNOWN;
 }
 
 /* Tries each node at most once. If all fail, a node's refusal says more than another's absence. */

@@ -280,7 +280,7 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
         node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
                   entry->version, status_reason(status));
         if (!node_sleep(applier->cluster, RETRY_MS))
-            return VARVE_CLOSED;
+            return VARVE_CANCELLED;
     }
 }
 
@@ -301,7 +301,7 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
                         "), and etcd has another entry %" PRIu64 " (revision %" PRIu64 ")",
                         at->version, at->log_revision, entry->version, entry->revision);
     if (node_stops(applier->cluster))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     if (entry->version <= at->version)
         return VARVE_OK;
     Record__Entry *record = record__entry__unpack(NULL, entry->bytes.size, entry->bytes.data);

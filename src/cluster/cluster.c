@@ -238,7 +238,7 @@ static enum varve_status fetch_and_open(struct cluster *cluster,
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
     if (node_stops(cluster) || !node_fetch(cluster, true))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     return open_store(cluster, options, false, ret_db, ret_error);
 }
 
@@ -278,7 +278,7 @@ static enum varve_status prepare(struct cluster *cluster, struct varve_write_req
 {
     struct varve_proposal proposal = {0};
     if (node_stops(cluster))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     if (cluster_state(cluster) != CLUSTER_READY)
         return status_raise(VARVE_NO_QUORUM);
     if (request->batch == NULL)
@@ -303,7 +303,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         list = list->next;
         if (request->status != VARVE_OK || node_stops(cluster)) {
             requests_finish(&finished, request,
-                            node_stops(cluster) ? VARVE_CLOSED : request->status);
+                            node_stops(cluster) ? VARVE_CANCELLED : request->status);
             continue;
         }
         cluster->mu.stats.barriers += request->batch == NULL;

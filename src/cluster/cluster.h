@@ -65,15 +65,15 @@ MUST_CHECK enum varve_status cluster_new(const struct cluster_options *options,
 /*
  * Opens the node's store and starts its threads. A replica opens at once, also without etcd. A node
  * without a store waits for the cluster, and fetches a peer's store. Call it once. Fails like
- * varve_open, like cluster_end, and with VARVE_CLOSED after cluster_stop. The caller closes
+ * varve_open, like cluster_end, and with VARVE_CANCELLED after cluster_stop. The caller closes
  * `*ret_db` after cluster_join.
  */
 MUST_CHECK enum varve_status cluster_open(struct cluster *cluster,
                                           const struct varve_options *options,
                                           struct varve_db **ret_db, struct varve_error *ret_error);
 
-/* Ends all waiting requests, refuses new ones with VARVE_CLOSED, interrupts cluster_open, and tells
- * the threads to end. Does not wait. */
+/* Ends all waiting requests, refuses new ones with VARVE_CANCELLED, interrupts cluster_open, and
+ * tells the threads to end. Does not wait. */
 void cluster_stop(struct cluster *cluster);
 /* Interrupts the store (varve_interrupt), and waits for the threads. Call it after cluster_stop,
  * when cluster_open has returned. */
@@ -99,7 +99,7 @@ MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_e
  *
  * VARVE_NO_QUORUM: the node is not ready, or the time is up; nothing is written.
  * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, and
- * etcd or this node's disk is nearly full. VARVE_CLOSED, and the failures of varve_batch_encode.
+ * etcd or this node's disk is nearly full. VARVE_CANCELLED, and the failures of varve_batch_encode.
  */
 void cluster_submit(struct cluster *cluster, struct varve_write_request *list);
 

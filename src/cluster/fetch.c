@@ -44,7 +44,7 @@ static enum varve_status disk_failed(struct varve_error *ret_error, enum varve_s
 static enum varve_status peer_failed(struct job *job, enum varve_status status, const char *text)
 {
     if (atomic_load(job->fetch->stops))
-        status = VARVE_CLOSED;
+        status = VARVE_CANCELLED;
     else if (status == VARVE_INVALID || status == VARVE_LOCKED)
         status = VARVE_IO;
     return error_set(job->error, status, NULL, STATUS_NO_OFFSET, "%s", text);

@@ -14,7 +14,7 @@ struct fetch {
     const char *ca_file, *token_file; /* "": none; read at each call */
     const char *data_dir;
     uint64_t history;         /* the cluster's; a store with another one is refused */
-    const atomic_bool *stops; /* ends a call soon, with VARVE_CLOSED */
+    const atomic_bool *stops; /* ends a call soon, with VARVE_CANCELLED */
     _Atomic uint64_t *bytes;  /* counts what has been downloaded */
     uint32_t wait_ms;         /* 0 at first; grows if peers are slow to make a checkpoint */
 };

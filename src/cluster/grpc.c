@@ -153,7 +153,7 @@ static enum varve_status wait_for_socket(struct grpc_channel *channel, short eve
     struct pollfd polled = {.fd = channel->fd, .events = events};
     for (;;) {
         if (channel->is_interrupted != NULL && channel->is_interrupted(channel->context))
-            return grpc_fail(channel, VARVE_CLOSED, "interrupted");
+            return grpc_fail(channel, VARVE_CANCELLED, "interrupted");
         uint64_t left_ms = left_of(until_ms, grpc_now_ms());
         if (left_ms == 0)
             return grpc_fail(channel, VARVE_BUSY, "no response in time");
@@ -468,7 +468,7 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
     return VARVE_OK;
 }
 
-/* Takes the next message from the received bytes. VARVE_WOULD_BLOCK: it is not complete yet. */
+/* Takes the next message from the received bytes. VARVE_NOT_FOUND: it is not complete yet. */
 static enum varve_status take_message(struct grpc_channel *channel, struct grpc_call *call,
                                       const ProtobufCMessageDescriptor *type,
                                       ProtobufCMessage **ret_message)
@@ -476,13 +476,13 @@ static enum varve_status take_message(struct grpc_channel *channel, struct grpc_
     struct buf *response = &call->response;
     size_t left = response->size - call->response_taken;
     if (left < PREFIX_BYTES)
-        return VARVE_WOULD_BLOCK;
+        return VARVE_NOT_FOUND;
     const uint8_t *prefix = response->data + call->response_taken;
     size_t size = ntohl(fixed32_decode(prefix + 1));
     if (prefix[0] != 0 || size > GRPC_STREAM_BYTES_MAX)
         return grpc_fail(channel, VARVE_IO, "a message is compressed or too large");
     if (left - PREFIX_BYTES < size)
-        return VARVE_WOULD_BLOCK;
+        return VARVE_NOT_FOUND;
     if (nghttp2_session_consume_stream(channel->session, call->stream, PREFIX_BYTES + size) != 0)
         return out_of_memory(channel);
     *ret_message = protobuf_c_message_unpack(type, NULL, size, prefix + PREFIX_BYTES);
@@ -507,8 +507,8 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
         if (call->is_streaming || (call->has_ended && call->code == 0))
             status = take_message(channel, call, type, ret_message);
         else
-            status = VARVE_WOULD_BLOCK;
-        if (status != VARVE_WOULD_BLOCK)
+            status = VARVE_NOT_FOUND;
+        if (status != VARVE_NOT_FOUND)
             return status;
         if (call->has_ended)
             return grpc_fail(channel, VARVE_IO, "%s",

@@ -3,7 +3,7 @@
  * several calls can be under way. It knows nothing of etcd. The peer is not trusted: memory is
  * bounded by the limits of the calls, and time by deadlines. For one thread at a time.
  *
- * Functions that wait fail with VARVE_BUSY at the deadline, with VARVE_CLOSED if they are
+ * Functions that wait fail with VARVE_BUSY at the deadline, with VARVE_CANCELLED if they are
  * interrupted, and with VARVE_IO if the connection or the call has failed; or with VARVE_NO_MEMORY.
  * `error` of the channel then says why.
  */

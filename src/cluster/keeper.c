@@ -187,7 +187,7 @@ void *keeper_main(void *context)
             cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&keeper);
         if (status != VARVE_OK)
             grpc_close(&keeper.link.channel);
-        if (status != VARVE_OK && status != VARVE_CLOSED)
+        if (status != VARVE_OK && status != VARVE_CANCELLED)
             node_warn(cluster, "cannot read or trim etcd: %s", keeper.link.channel.error);
         check_room(&keeper);
         checkpoints_tend(&cluster->checkpoints, env_mono_us(env_posix()) / 1000);

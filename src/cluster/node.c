@@ -60,7 +60,7 @@ static void stop(struct cluster *cluster, const struct varve_error *reason)
     if (!node_stops(cluster) && reason != NULL)
         cluster->mu.end = *reason;
     atomic_store(&cluster->stops, true);
-    queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CLOSED, &finished);
+    queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
     announce_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
@@ -80,7 +80,7 @@ enum varve_status node_end(struct cluster *cluster, enum varve_status status, co
     vsnprintf(reason.text, sizeof reason.text, format, arguments);
     va_end(arguments);
     stop(cluster, &reason);
-    return VARVE_CLOSED;
+    return VARVE_CANCELLED;
 }
 
 enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error)
@@ -173,7 +173,7 @@ void link_failed(struct link *link, enum varve_status status)
     if (status == VARVE_CORRUPT)
         node_end(cluster, status, "etcd at %s: %s", member_of(link)->authority,
                  link->channel.error);
-    if (status == VARVE_CORRUPT || status == VARVE_CLOSED)
+    if (status == VARVE_CORRUPT || status == VARVE_CANCELLED)
         return;
     node_warn(cluster, "etcd at %s: %s", member_of(link)->authority, link->channel.error);
     /* If several threads fail at the same member, the node moves only once. */
@@ -202,7 +202,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
         if (status != VARVE_OK)
             link_failed(link, status);
         if (status != VARVE_OK && node_stops(cluster))
-            return VARVE_CLOSED;
+            return VARVE_CANCELLED;
     }
     enum varve_status status = VARVE_OK;
     if (origin->format != LOG_FORMAT || origin->history == 0)

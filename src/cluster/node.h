@@ -78,7 +78,7 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
 /* Sleeps. Returns false, possibly early, if the node stops. */
 bool node_sleep(struct cluster *cluster, uint64_t ms);
 
-/* Stops the node for this reason, unless it has stopped already. Returns VARVE_CLOSED. */
+/* Stops the node for this reason, unless it has stopped already. Returns VARVE_CANCELLED. */
 enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
                            ...) PRINTF_LIKE(3, 4);
 
@@ -104,8 +104,8 @@ MUST_CHECK enum varve_status link_connect_to(struct link *link, size_t member, u
 void link_failed(struct link *link, enum varve_status status);
 
 /* Reads the origin, and retries until a member responds. With `history`, first creates it if there
- * is none. VARVE_NOT_FOUND: there is none. VARVE_CLOSED: the node stops, perhaps because the origin
- * is another cluster's. */
+ * is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the node stops, perhaps because the
+ * origin is another cluster's. */
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
 

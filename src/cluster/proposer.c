@@ -54,7 +54,7 @@ static enum varve_status check_origin(struct proposer *proposer)
                             "cluster from it, first run `varve-tool cluster leave`");
         node_warn(cluster, "etcd holds no cluster yet; one node must start with cluster_create");
         if (!node_sleep(cluster, ORIGIN_POLL_MS))
-            return VARVE_CLOSED;
+            return VARVE_CANCELLED;
     }
     if (status != VARVE_OK)
         return status;
@@ -87,7 +87,7 @@ static enum varve_status find_fence(struct proposer *proposer)
         if (status != VARVE_OK)
             link_failed(&proposer->link, status);
         if (node_stops(cluster))
-            return VARVE_CLOSED;
+            return VARVE_CANCELLED;
     }
     for (size_t i = 0; i < nodes->count; i++) {
         if (strcmp(nodes->at[i].listed.name, cluster->options.node_name) == 0)

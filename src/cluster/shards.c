@@ -274,7 +274,7 @@ static void end_move(struct scout *scout, bool takes)
         log_write(&shards->options.log, VARVE_LOG_WARNING,
                   "ended the move of the slots %u-%u, which were frozen for %u s", move->first,
                   move->last, SHARDS_THAW_MS / 1000);
-    else if (status != VARVE_MOVED && status != VARVE_NO_QUORUM && status != VARVE_CLOSED)
+    else if (status != VARVE_MOVED && status != VARVE_NO_QUORUM && status != VARVE_CANCELLED)
         log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot end the move yet: %s",
                   status_reason(status));
 }
@@ -315,7 +315,7 @@ static enum varve_status read_map(struct scout *scout)
         log_write(&scout->shards->options.log, VARVE_LOG_WARNING,
                   "cannot get the map of group %s: %s", scout->group.name, scout->failure.text);
     scout->has_warned = true;
-    return VARVE_CLOSED;
+    return VARVE_UNREACHABLE;
 }
 
 /* `ask` is the number of this request, or 0 if the group is not the source of a move. */

@@ -306,7 +306,7 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
         const struct run *run = &plan->sources[s].run;
         for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
             if (core_is_closing(core))
-                status = VARVE_CLOSED;
+                status = VARVE_CANCELLED;
             else if (table_is_damaged(compactions, run->tables[t]))
                 status = compaction_damage_edit(&edit, run->tables[t]);
         }
@@ -347,7 +347,7 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
     enum varve_status status = VARVE_OK;
     for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++) {
         const struct table *table = plan->sources[s].run.tables[0];
-        status = core_is_closing(core) ? VARVE_CLOSED : table_reverify(compactions, table, NULL);
+        status = core_is_closing(core) ? VARVE_CANCELLED : table_reverify(compactions, table, NULL);
         if (status == VARVE_OK)
             status = edit_restore(compactions->tables, &edit, table);
         if (status_is_damage(status))

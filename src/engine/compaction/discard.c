@@ -380,7 +380,7 @@ static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
                    ? tombstones_seek(it, older, buf_slice(&gap[1].first_key))
                    : VARVE_OK;
     const struct varve_slice key = entry_user_key(older->key);
-    enum varve_status status = discard_is_cancelled(it->discard) ? VARVE_CLOSED : VARVE_OK;
+    enum varve_status status = discard_is_cancelled(it->discard) ? VARVE_CANCELLED : VARVE_OK;
     if (status == VARVE_OK &&
         (it->key.size == 0 || varve_slice_compare(entry_user_key(buf_slice(&it->key)), key) < 0)) {
         const uint64_t sequence = entry_tag_sequence(entry_key_tag(older->key));

@@ -69,7 +69,7 @@ static enum varve_status manual_queue_locked(struct background *background,
     struct manual_compaction **link = &background->mu.manual;
     size_t count = 0;
     if (background->mu.closing)
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     for (; *link != NULL; link = &(*link)->next, count++)
         if (!(*link)->begun && !(*link)->discards && !request->discards &&
             varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
@@ -124,7 +124,7 @@ static enum varve_status flush_is_done(const struct manual *manual, uint64_t seg
     enum varve_status status = manual->background->mu.flush_failure;
     bool trying = manual->background->mu.flush.queued;
     if (!trying && status == VARVE_OK && manual->background->mu.closing)
-        status = VARVE_CLOSED;
+        status = VARVE_CANCELLED;
     mutex_unlock(&manual->background->mu.lock);
     return trying ? VARVE_OK : status;
 }
@@ -247,7 +247,7 @@ enum varve_status manual_compact(const struct manual *manual, struct varve_slice
     background->mu.waiters += !closing;
     mutex_unlock(&background->mu.lock);
     if (closing)
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     enum varve_status status = manual_request(manual, start, end, wait);
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;

@@ -31,14 +31,14 @@ MUST_CHECK enum varve_status manual_flush_begin(const struct manual *manual,
 MUST_CHECK enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segment_id);
 
 /* Flushes, and then compacts all keys from `start` (inclusive) to `end` (exclusive). An empty bound
- * is unlimited. With `wait`, returns when the compaction is done. Returns VARVE_CLOSED if the store
- * is closing, VARVE_BUSY if the queue is full, or another error of varve_compact_range. */
+ * is unlimited. With `wait`, returns when the compaction is done. Returns VARVE_CANCELLED if the
+ * store is closing, VARVE_BUSY if the queue is full, or another error of varve_compact_range. */
 MUST_CHECK enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
                                             struct varve_slice end, bool wait);
 
 /* Requests a compaction of the user keys in [start, end), where reads have found much garbage. It
  * starts once the log segments up to `segment_id` are flushed. VARVE_NO_MEMORY, VARVE_BUSY,
- * VARVE_CLOSED. */
+ * VARVE_CANCELLED. */
 MUST_CHECK enum varve_status manual_compact_for_reads(const struct manual *manual,
                                                       struct varve_slice start,
                                                       struct varve_slice end, uint64_t segment_id);

@@ -276,7 +276,7 @@ static enum varve_status merge_all(struct merge_output *output)
     while (status == VARVE_OK && job->input->valid) {
         status = merge_step(output, &state);
         if (status == VARVE_OK && merge_is_cancelled(job, &passed, &passed_bytes))
-            status = VARVE_CLOSED;
+            status = VARVE_CANCELLED;
         if (status == VARVE_OK)
             job->input->ops->next(job->input);
     }

@@ -51,7 +51,7 @@ static inline bool merge_boundary_is_shared(struct varve_slice boundary, uint64_
 
 /* Writes the output tables and adds them to `edit`. Files and names are durable on return. All
  * entries of a key are in one table. On failure all outputs are removed, and `edit` must not be
- * used. VARVE_CLOSED if cancelled. */
+ * used. VARVE_CANCELLED if cancelled. */
 MUST_CHECK enum varve_status merge_run(const struct merge_job *job, struct manifest_edit *edit);
 
 struct merge_size {

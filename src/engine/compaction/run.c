@@ -385,7 +385,7 @@ static void failure_report(struct core *core, enum varve_status status, bool was
 {
     if (status == VARVE_IO && !was_read)
         core_read_only(core, status, "compacting tables");
-    else if (status != VARVE_CLOSED && status != VARVE_NO_SPACE)
+    else if (status != VARVE_CANCELLED && status != VARVE_NO_SPACE)
         log_write(&core->log, VARVE_LOG_WARNING, "compacting tables: %s; the inputs are kept",
                   status_reason(status));
 }

@@ -33,8 +33,8 @@ bool compaction_takes_level0(const struct compaction *compaction);
 bool compaction_fits(const struct compaction *compaction);
 
 /* Executes the plan. On failure the inputs remain and the outputs are removed. VARVE_NO_SPACE: it
- * can be executed again. VARVE_CLOSED: cancelled because the store closes. VARVE_IO, VARVE_CORRUPT:
- * an input cannot be read, or writing failed. */
+ * can be executed again. VARVE_CANCELLED: cancelled because the store closes. VARVE_IO,
+ * VARVE_CORRUPT: an input cannot be read, or writing failed. */
 MUST_CHECK enum varve_status compaction_execute(struct compaction *compaction);
 
 /* Ends the compaction after compaction_execute returned `status`: puts damaged inputs in

@@ -406,7 +406,7 @@ static void table_sweep(struct sweep *sweep, uint64_t file_id)
         enum varve_status status = input_open(&job, &input);
         if (status == VARVE_OK && input != NULL)
             status = table_rewrite(&job, input);
-        if (status != VARVE_OK && status != VARVE_CLOSED)
+        if (status != VARVE_OK && status != VARVE_CANCELLED)
             log_write(&sweep->core->log, VARVE_LOG_WARNING,
                       "cannot remove garbage from table %" PRIu64 ": %s", file_id,
                       status_reason(status));

@@ -139,7 +139,8 @@ bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id)
 
 enum varve_status core_check_interrupted(struct core *core)
 {
-    return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CLOSED : VARVE_OK;
+    return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CANCELLED
+                                                                          : VARVE_OK;
 }
 
 void core_replica_start(struct core *core, const struct varve_position *position)

@@ -243,10 +243,9 @@ static enum varve_status may_read_on(const struct varve_batch *batch, size_t byt
 {
     if (must_not_wait && bytes > NON_BLOCKING_BYTES_MAX)
         return VARVE_WOULD_BLOCK;
-    if (batch->conditions.may_go_on != NULL &&
-        !batch->conditions.may_go_on(batch->conditions.context, bytes))
-        return VARVE_CLOSED;
-    return VARVE_OK;
+    if (batch->conditions.may_go_on == NULL)
+        return VARVE_OK;
+    return batch->conditions.may_go_on(batch->conditions.context, bytes);
 }
 
 /* Reads the state of each condition's key. If there are several conditions, `seen` caches the

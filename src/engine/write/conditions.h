@@ -64,7 +64,7 @@ MUST_CHECK enum varve_status conditions_encode(const struct varve_batch *batch, 
 MUST_CHECK enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slice *in);
 
 /* Reads the keys of all conditions from one read state. Fails with VARVE_IO, VARVE_CORRUPT,
- * VARVE_NO_MEMORY, VARVE_NO_FILES or VARVE_CLOSED (see varve_batch_set_check_fn). With
+ * VARVE_NO_MEMORY, VARVE_NO_FILES or a failure of its varve_check_fn. With
  * `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the disk or there is too much data to
  * decompress. */
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,

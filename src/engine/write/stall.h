@@ -67,8 +67,8 @@ enum varve_status stall_writes_failure(struct stall *stall);
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
 /* Waits once until a background job ends, for at most 100 ms. The caller holds wal.lock, which is
- * released meanwhile. VARVE_CLOSED: the store is about to close, see varve_interrupt. VARVE_BUSY: a
- * stepped store has no job to run. */
+ * released meanwhile. VARVE_CANCELLED: the store is about to close, see varve_interrupt.
+ * VARVE_BUSY: a stepped store has no job to run. */
 MUST_CHECK enum varve_status stall_wait_for_progress_locked(struct stall *stall,
                                                             enum varve_stall_cause cause);
 /* The same, for the flush or compaction that `cause` needs. If that job has failed, returns

@@ -343,7 +343,7 @@ static enum varve_status copy_file(struct copy *copy, const struct download_file
     snprintf(path, sizeof path, "%s/%s", copy->download.dir,
              file == copy->identity ? UNFINISHED_NAME : file->name);
     enum varve_status status =
-        cli_interrupted ? VARVE_CLOSED : env_sync_dir(env_posix(), copy->download.dir);
+        cli_interrupted ? VARVE_CANCELLED : env_sync_dir(env_posix(), copy->download.dir);
     if (status != VARVE_OK)
         return fail_dir(copy, status);
     status = download_file(&copy->download, &copy->list, file, path);

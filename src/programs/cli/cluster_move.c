@@ -85,7 +85,7 @@ static enum varve_status send_to(const struct mover *mover, struct varve_client 
                                  struct group *group, struct request *request)
 {
     if (cli_interrupted)
-        return request_fail(client, VARVE_CLOSED, "interrupted");
+        return request_fail(client, VARVE_CANCELLED, "interrupted");
     client->nodes = &group->nodes;
     enum varve_status status = target_add_bytes(client, "move", varve_slice_str(mover->id));
     if (status == VARVE_OK)

@@ -78,7 +78,8 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
         return CLI_OK;
     case VARVE_NOT_FOUND:
         return CLI_ABSENT;
-    case VARVE_CLOSED:
+    case VARVE_UNREACHABLE:
+    case VARVE_CANCELLED:
         return CLI_UNREACHABLE;
     case VARVE_CONFLICT:
         return CLI_CONDITION;

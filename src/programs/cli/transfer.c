@@ -48,7 +48,7 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
         if (status == VARVE_OK)
             export->is_mixed = before > 0 && *ret_revision != first_revision;
         /* The amount of skipped damage stands only in a stream's last line. */
-        if (status != VARVE_CLOSED || export->count == before || export->next.size == 0 ||
+        if (status != VARVE_UNREACHABLE || export->count == before || export->next.size == 0 ||
             range.ret_damaged != NULL || store_failure(store)->revision == 0)
             return status;
         if (before == 0)

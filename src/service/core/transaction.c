@@ -216,7 +216,7 @@ enum varve_status transaction_admit(struct work *work, struct varve_slice start,
     work_charge(work, WORK_ENTRY_BYTES + start.size + (end != NULL ? end->size : 0));
     if (work->access != NULL && !access_covers(work->access, start, end))
         return status_raise(VARVE_DENIED);
-    return work_is_cancelled(work) ? VARVE_CLOSED : VARVE_OK;
+    return work_is_cancelled(work) ? VARVE_CANCELLED : VARVE_OK;
 }
 
 /* Like transaction_admit, and checks that the keys are this group's. Commands of many clients may
@@ -261,13 +261,14 @@ enum varve_status transaction_reroute(struct varve_db *db, struct work *work)
     return VARVE_MOVED;
 }
 
-/* Returns whether a request that has looked up `bytes` may read one more key. The store calls it
+/* Decides whether a request that has looked up `bytes` may read one more key. The store calls it
  * too, while it reads the keys of conditions. */
-static bool may_read_on(void *context, size_t bytes)
+static enum varve_status may_read_on(void *context, size_t bytes)
 {
-    struct work *work = context;
-    work->reads_too_much = work->place != WORK_UNBOUNDED && bytes > WORK_READ_BYTES;
-    return !work->reads_too_much && !work_is_cancelled(work);
+    const struct work *work = context;
+    if (work->place != WORK_UNBOUNDED && bytes > WORK_READ_BYTES)
+        return VARVE_READS_TOO_LARGE;
+    return work_is_cancelled(work) ? VARVE_CANCELLED : VARVE_OK;
 }
 
 /* Writing */
@@ -390,12 +391,12 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
 {
     struct work *work = transaction->work;
     *ret_value = (struct varve_value){0};
-    if (!may_read_on(work, work->read_bytes))
-        return VARVE_CLOSED;
-    enum varve_status status =
-        work->place == WORK_ON_LOOP
-            ? varve_get_cached(transaction->db, key, transaction->snapshot, ret_value)
-            : varve_get(transaction->db, key, transaction->snapshot, ret_value);
+    enum varve_status status = may_read_on(work, work->read_bytes);
+    if (status != VARVE_OK)
+        return status;
+    status = work->place == WORK_ON_LOOP
+                 ? varve_get_cached(transaction->db, key, transaction->snapshot, ret_value)
+                 : varve_get(transaction->db, key, transaction->snapshot, ret_value);
     size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
     work->read_bytes += bytes;
     work_charge(work, max_u64(bytes, ret_value->read_bytes));
@@ -620,7 +621,7 @@ enum varve_status transaction_next_change(struct transaction *transaction,
 {
     struct work *work = transaction->work;
     if (work_is_cancelled(work))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     enum varve_status status = work->place == WORK_ON_LOOP
                                    ? varve_changes_next_cached(changes, ret_change)
                                    : varve_changes_next(changes, ret_change);

@@ -5,7 +5,7 @@
  * control): after VARVE_CONFLICT it can be cleared and executed again. For one thread at a time.
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
- * return VARVE_CLOSED if the work has read too much, and in a sharded store VARVE_MOVED, after
+ * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED, after
  * which transaction_reroute says how the request goes on.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
@@ -77,8 +77,8 @@ void transaction_deinit(struct transaction *transaction);
 
 /* Decides whether the request may touch the keys from `start` to `*end`, or only the key `start` if
  * `end` is NULL, and charges its work. Empty bounds are open. Call it yourself to refuse early, and
- * before you follow keys. VARVE_DENIED: some are outside the token's prefix. VARVE_CLOSED: the work
- * has been cancelled. */
+ * before you follow keys. VARVE_DENIED: some are outside the token's prefix. VARVE_CANCELLED: the
+ * work has been cancelled. */
 MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
                                                const struct varve_slice *end);
 
@@ -132,7 +132,7 @@ MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
 /* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
 MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
                                                          struct varve_changes *changes);
-/* Like varve_changes_next, or _next_cached on an event loop. VARVE_CLOSED: the work has been
+/* Like varve_changes_next, or _next_cached on an event loop. VARVE_CANCELLED: the work has been
  * cancelled. */
 MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
                                                      struct varve_changes *changes,

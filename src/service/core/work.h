@@ -33,9 +33,8 @@ enum work_place {
 struct work {
     const struct access *access; /* borrowed: the client's rights; NULL: all */
     enum work_place place;
-    size_t spent;        /* in this turn or slice */
-    size_t read_bytes;   /* counted against WORK_READ_BYTES */
-    bool reads_too_much; /* the request has been refused for that */
+    size_t spent;      /* in this turn or slice */
+    size_t read_bytes; /* counted against WORK_READ_BYTES */
     /* In a cluster; see transaction_check_barrier. */
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */
@@ -82,11 +81,11 @@ static inline void work_charge_entry(struct work *work, const struct varve_itera
                           varve_iterator_value(iterator).size);
 }
 
-/* Call it between two items of a request. VARVE_CLOSED: the request has been cancelled.
+/* Call it between two items of a request. VARVE_CANCELLED: the request has been cancelled.
  * VARVE_WOULD_BLOCK: the budget is spent, and the request continues in a new slice. */
 MUST_CHECK static inline enum varve_status work_go_on(const struct work *work)
 {
-    return work_is_cancelled(work) ? VARVE_CLOSED
+    return work_is_cancelled(work) ? VARVE_CANCELLED
            : work_is_spent(work)   ? VARVE_WOULD_BLOCK
                                    : VARVE_OK;
 }

@@ -158,7 +158,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
  * response says that, whatever the handler makes of it. */
 static enum exchange_step go_on(struct exchange *exchange)
 {
-    const bool is_revoked = exchange->wait.write.status == VARVE_CLOSED &&
+    const bool is_revoked = exchange->wait.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
     const enum exchange_step step = exchange_go_on(exchange);
     if (!is_revoked || step == EXCHANGE_WAITS)

@@ -125,7 +125,10 @@ enum problem_code problem_code_of(enum varve_status status)
         return PROBLEM_NO_QUORUM;
     case VARVE_DENIED:
         return PROBLEM_INSUFFICIENT_SCOPE;
+    case VARVE_READS_TOO_LARGE:
+        return PROBLEM_READS_TOO_LARGE;
     case VARVE_CLOSED:
+    case VARVE_CANCELLED: /* the routes handle the other reasons, such as a client that has left */
         return PROBLEM_DRAINING;
     case VARVE_HISTORY_GONE:
         return PROBLEM_HISTORY_GONE;
@@ -136,6 +139,7 @@ enum problem_code problem_code_of(enum varve_status status)
     case VARVE_OK:
     case VARVE_END:
     case VARVE_UNSUPPORTED:
+    case VARVE_UNREACHABLE:
         break;
     }
     return PROBLEM_INTERNAL;

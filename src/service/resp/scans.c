@@ -108,7 +108,7 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->progress.walk;
     if (work_is_cancelled(call->transaction->work))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     if (walk->iterator != NULL)
         return varve_iterator_resume(walk->iterator);
     uint8_t end[TOKEN_PREFIX_BYTES_MAX];

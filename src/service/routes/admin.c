@@ -233,7 +233,7 @@ static void run_compact(struct thread_job *job)
 
 static enum exchange_step finish_job(struct exchange *exchange, enum varve_status status)
 {
-    if (status == VARVE_CLOSED) {
+    if (status == VARVE_CANCELLED) {
         (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
                           "the server is shutting down and stopped waiting for this operation");
         return exchange_refuse(exchange);

@@ -82,7 +82,7 @@ static enum exchange_step explain(struct exchange *exchange, enum varve_status s
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
                           "the backup could not be written or read; the log says why");
         break;
-    case VARVE_CLOSED:
+    case VARVE_CANCELLED:
         (void)problem_set(problem, PROBLEM_DRAINING,
                           "the server is shutting down; no backup was made");
         break;

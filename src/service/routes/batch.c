@@ -118,7 +118,7 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
 static enum varve_status explain(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
-    if (status == VARVE_CLOSED && exchange->work.reads_too_much) {
+    if (status == VARVE_READS_TOO_LARGE) {
         (void)problem_set(problem, PROBLEM_READS_TOO_LARGE,
                           "the total size of the values read or checked by the batch is too large; "
                           "nothing was applied");

@@ -130,9 +130,9 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
     }
     if (exchange->has_problem)
         return EXCHANGE_DONE;
-    if (status == VARVE_CLOSED && cut != CANCEL_NONE)
+    if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
         meter_add(&exchange->loop->meter.scans_cut[cut], 1);
-    if (status == VARVE_CLOSED && cut == CANCEL_CLIENT_GONE)
+    if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT

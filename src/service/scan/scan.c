@@ -44,7 +44,7 @@ void scan_free(struct scan *scan)
 enum varve_status scan_explain(const struct scan *scan, enum varve_status status,
                                struct problem *ret_problem)
 {
-    if (status == VARVE_CLOSED && cancel_get(&scan->work->cancel) == CANCEL_TIMED_OUT)
+    if (status == VARVE_CANCELLED && cancel_get(&scan->work->cancel) == CANCEL_TIMED_OUT)
         (void)problem_set(ret_problem, PROBLEM_BUSY, "the scan exceeded its time limit");
     else
         (void)problem_set_status(ret_problem, status);
@@ -95,7 +95,7 @@ static enum varve_status begin_step(struct scan *scan, bool is_page)
 {
     work_begin(scan->work, WORK_ON_WORKER);
     if (work_is_cancelled(scan->work))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     if (scan->iterator == NULL)
         return begin(scan, is_page);
     return scan->paused ? note_pause(scan, varve_iterator_resume(scan->iterator)) : VARVE_OK;
@@ -104,7 +104,7 @@ static enum varve_status begin_step(struct scan *scan, bool is_page)
 static enum varve_status move_on(struct scan *scan)
 {
     if (work_is_cancelled(scan->work))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     work_charge_entry(scan->work, scan->iterator);
     return note_pause(scan, scan->range.reverse ? varve_iterator_prev(scan->iterator)
                                                 : varve_iterator_next(scan->iterator));
@@ -265,7 +265,7 @@ static enum varve_status pass_group(struct scan *scan)
     if (status != VARVE_OK || target.size == 0)
         return status != VARVE_OK ? status : VARVE_END;
     if (work_is_cancelled(scan->work))
-        return VARVE_CLOSED;
+        return VARVE_CANCELLED;
     work_charge_entry(scan->work, scan->iterator);
     work_charge(scan->work, SEEK_BYTES);
     return note_pause(scan, scan->range.reverse

@@ -192,7 +192,7 @@ TEST(test_interrupt_within_a_file)
                      VARVE_OK);
     ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
     fault_env_set_rule(f.fault, &no_links);
-    ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_CLOSED);
+    ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_CANCELLED);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.copies, 0);
     ck_assert_uint_gt(stats.copied_bytes, 1 << 20);

@@ -131,7 +131,7 @@ TEST(cancelled_compaction_can_be_repeated)
     must_ok(compaction_begin(&p.compactions, &task, &compaction, &alone));
     ck_assert_ptr_nonnull(compaction);
     atomic_store(&p.core.closing, true);
-    ck_assert_int_eq(compaction_execute(compaction), VARVE_CLOSED);
+    ck_assert_int_eq(compaction_execute(compaction), VARVE_CANCELLED);
     ck_assert_uint_eq(table_files(&p), 2);
     atomic_store(&p.core.closing, false);
     must_ok(compaction_execute(compaction));

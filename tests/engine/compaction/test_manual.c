@@ -313,12 +313,12 @@ static void merge_begin(struct closing_store *store, struct crash_env *crash,
     }
 }
 
-static void expect_closed(pthread_t threads[2])
+static void expect_cancelled(pthread_t threads[2])
 {
     for (size_t i = 0; i < 2; i++) {
         void *status = NULL;
         must(pthread_join(threads[i], &status) == 0);
-        ck_assert_int_eq(*(enum varve_status *)status, VARVE_CLOSED);
+        ck_assert_int_eq(*(enum varve_status *)status, VARVE_CANCELLED);
         free(status);
     }
 }
@@ -333,9 +333,9 @@ TEST(interrupt_ends_the_waits)
     merge_begin(&store, crash, &model, threads);
     struct varve_db *db = atomic_load(&store.db);
     varve_interrupt(db);
-    expect_closed(threads);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_CLOSED);
-    ck_assert_int_eq(varve_backup_create(db, "/backup", 0, NULL, NULL), VARVE_CLOSED);
+    expect_cancelled(threads);
+    ck_assert_int_eq(varve_compact(db, true), VARVE_CANCELLED);
+    ck_assert_int_eq(varve_backup_create(db, "/backup", 0, NULL, NULL), VARVE_CANCELLED);
     ck_assert_int_eq(varve_compact(db, false), VARVE_OK);
     rig_put(db, "later", "v", VARVE_SYNC_ON);
     atomic_store(&store.let_go, true);
@@ -362,7 +362,7 @@ TEST(close_cancels_manual_compactions)
     merge_begin(&store, crash, &model, threads);
     struct varve_db *db = atomic_load(&store.db);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
-    expect_closed(threads);
+    expect_cancelled(threads);
     db = rig_open(crash_env_env(crash), &options);
     rig_expect_model(db, NULL, &model, true);
     ck_assert_int_eq(varve_close(db), VARVE_OK);

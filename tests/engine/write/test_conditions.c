@@ -286,17 +286,17 @@ TEST(increments_by_compare_and_set_are_exact)
 }
 
 /* State of the check callback may_go_on. `asked` counts its calls; the first `given` calls return
- * true. */
+ * VARVE_OK. */
 struct leave {
     unsigned asked, given;
     size_t bytes;
 };
 
-static bool may_go_on(void *context, size_t bytes)
+static enum varve_status may_go_on(void *context, size_t bytes)
 {
     struct leave *leave = context;
     leave->bytes = bytes;
-    return leave->asked++ < leave->given;
+    return leave->asked++ < leave->given ? VARVE_OK : VARVE_READS_TOO_LARGE;
 }
 
 /* A put with fifty conditions on "long" and fifty on "short". */
@@ -322,7 +322,7 @@ TEST(each_key_is_read_once_and_with_permission)
                       VARVE_SYNC_OFF, NULL));
     must_ok(varve_put(db, varve_slice_str("short"), varve_slice_str("v"), VARVE_SYNC_OFF, NULL));
     must_ok(varve_flush(db, true));
-    ck_assert_int_eq(put_under_many(&less), VARVE_CLOSED);
+    ck_assert_int_eq(put_under_many(&less), VARVE_READS_TOO_LARGE);
     ck_assert_int_eq(varve_get(db, varve_slice_str("new"), NULL, &found), VARVE_NOT_FOUND);
     ck_assert_int_eq(put_under_many(&enough), VARVE_OK);
     ck_assert_uint_eq(enough.asked, 2);

@@ -330,7 +330,7 @@ TEST(stalled_writer_blocks_nothing_else)
     ck_assert_int_eq(varve_checkpoint(writer.db, "/copy", NULL), VARVE_OK);
     varve_interrupt(writer.db);
     must(pthread_join(writer.thread, NULL) == 0);
-    ck_assert_int_eq(writer.status, VARVE_CLOSED);
+    ck_assert_int_eq(writer.status, VARVE_CANCELLED);
     hold_release(&hold);
     ck_assert_int_eq(varve_close(writer.db), VARVE_OK);
     hold_deinit(&hold);

@@ -171,7 +171,7 @@ TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
 TEST_LOOP(a_failed_fetch_leaves_no_store_and_is_continued, SHORT_FILE, SILENCE + 1)
 {
     peer.lie = _i;
-    ck_status(fetch_store(&peer.fetch, NULL), _i == SILENCE ? VARVE_CLOSED : VARVE_CORRUPT);
+    ck_status(fetch_store(&peer.fetch, NULL), _i == SILENCE ? VARVE_CANCELLED : VARVE_CORRUPT);
     peer.lie = HONEST;
     peer.stops = false;
     ck_assert(!fetch_and_check());

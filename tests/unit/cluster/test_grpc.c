@@ -70,7 +70,7 @@ TEST(silence_can_be_interrupted)
 {
     int count = 0;
     channel = (struct grpc_channel){is_asked_again, &count};
-    ck_status(ask_head(NEVER), VARVE_CLOSED);
+    ck_status(ask_head(NEVER), VARVE_CANCELLED);
 }
 
 /* Sends another piece of an endless response whenever the client is about to wait. */

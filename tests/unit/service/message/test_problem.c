@@ -88,18 +88,34 @@ TEST(connections_and_retries)
 /* Each status of the store has a detail, and its HTTP status. */
 TEST(statuses_of_the_store)
 {
-    static const int failures[] = {
-        [-VARVE_INVALID] = 400,  [-VARVE_TOO_LARGE] = 413, [-VARVE_NO_MEMORY] = 503,
-        [-VARVE_NO_FILES] = 503, [-VARVE_IO] = 500,        [-VARVE_NO_SPACE] = 507,
-        [-VARVE_CORRUPT] = 500,  [-VARVE_READ_ONLY] = 503, [-VARVE_OUTCOME_UNKNOWN] = 503,
-        [-VARVE_CLOSED] = 503,   [-VARVE_LOCKED] = 503,    [-VARVE_UNSUPPORTED] = 500};
+    static const int failures[] = {[-VARVE_INVALID] = 400,
+                                   [-VARVE_TOO_LARGE] = 413,
+                                   [-VARVE_NO_MEMORY] = 503,
+                                   [-VARVE_NO_FILES] = 503,
+                                   [-VARVE_IO] = 500,
+                                   [-VARVE_NO_SPACE] = 507,
+                                   [-VARVE_CORRUPT] = 500,
+                                   [-VARVE_READ_ONLY] = 503,
+                                   [-VARVE_OUTCOME_UNKNOWN] = 503,
+                                   [-VARVE_CLOSED] = 503,
+                                   [-VARVE_LOCKED] = 503,
+                                   [-VARVE_UNSUPPORTED] = 500,
+                                   [-VARVE_HISTORY_GONE] = 410,
+                                   [-VARVE_HISTORY_CHANGED] = 410,
+                                   [-VARVE_NO_THREADS] = 503,
+                                   [-VARVE_DENIED] = 403,
+                                   [-VARVE_NO_QUORUM] = 503,
+                                   [-VARVE_MOVED] = 503,
+                                   [-VARVE_CANCELLED] = 503,
+                                   [-VARVE_UNREACHABLE] = 500,
+                                   [-VARVE_READS_TOO_LARGE] = 413};
     static const int outcomes[] = {[VARVE_NOT_FOUND] = 404,
                                    [VARVE_BUSY] = 503,
                                    [VARVE_CONFLICT] = 412,
                                    [VARVE_EXISTS] = 409,
                                    [VARVE_WOULD_BLOCK] = 503};
 
-    for (int status = VARVE_UNSUPPORTED; status <= VARVE_WOULD_BLOCK; status++) {
+    for (int status = VARVE_READS_TOO_LARGE; status <= VARVE_WOULD_BLOCK; status++) {
         struct problem problem = {0};
         if (status == VARVE_OK || status == VARVE_END)
             continue;

@@ -123,7 +123,7 @@ TEST(cut)
     ck_ok(scan_count(f.scan));
     cancel_set(&f.work.cancel, CANCEL_DRAINED);
     cancel_set(&f.work.cancel, CANCEL_CLIENT_GONE);
-    ck_status(scan_count(f.scan), VARVE_CLOSED);
+    ck_status(scan_count(f.scan), VARVE_CANCELLED);
     ck_assert_int_eq(cancel_get(&f.work.cancel), CANCEL_DRAINED);
     ck_assert(f.scan->iterator == NULL);
     ck_assert_uint_lt(f.scan->count, STEP_ITEMS + 2);
@@ -293,7 +293,7 @@ TEST(cancelled_stream)
     ck_ok(scan_fill(f.scan, &chunk));
     cancel_set(&f.work.cancel, CANCEL_STUCK);
     buf_clear(&chunk);
-    ck_status(scan_fill(f.scan, &chunk), VARVE_CLOSED);
+    ck_status(scan_fill(f.scan, &chunk), VARVE_CANCELLED);
     ck_assert(f.scan->iterator == NULL);
     begin_scan(&f, "", RANGE_STREAM);
     buf_clear(&chunk);
@@ -428,13 +428,13 @@ TEST(cancelled_among_deleted_keys)
     begin_scan(&f, "start=000001", RANGE_PAGE);
     ck_ok(scan_page(f.scan, &page));
     cancel_set(&f.work.cancel, CANCEL_DRAINED);
-    ck_status(scan_page(f.scan, &page), VARVE_CLOSED);
+    ck_status(scan_page(f.scan, &page), VARVE_CANCELLED);
     ck_assert(f.scan->iterator == NULL);
     begin_scan(&f, "start=000001", RANGE_STREAM);
     buf_clear(&page);
     ck_status(scan_fill(f.scan, &page), VARVE_BUSY);
     cancel_set(&f.work.cancel, CANCEL_TIMED_OUT);
-    ck_status(scan_fill(f.scan, &page), VARVE_CLOSED);
+    ck_status(scan_fill(f.scan, &page), VARVE_CANCELLED);
     ck_assert(f.scan->iterator == NULL);
     buf_deinit(&page);
     fixture_deinit(&f);
