@@ -2491,7 +2491,7 @@ components:
               description: |
                 Random, of a new store and of one that comes out of a backup. While it is the same,
                 revisions are of the same line of commits.
-            clock_lead_seconds:
+            clock_offset_seconds:
               type: number
               description: |
                 How far the time that expiry is judged by is ahead of the wall clock, after that was

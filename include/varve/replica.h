@@ -27,7 +27,7 @@ struct varve_position {
     uint64_t running_hash; /* of all entries so far, and of their results */
     /* Store time minus the wall clock; it converts expiries for clients, and affects no data. It
      * differs between replicas only if their wall clocks do. */
-    int64_t lead_ms;
+    int64_t clock_offset_ms;
 };
 
 /* Turns a store that was opened with the option `replica` into a replica, durably, with its data
@@ -52,8 +52,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
  * and that varve_apply raises to each entry's time. varve_expiry_after uses it too. Also
  * compares it with the wall clock, so call it only while the node knows the time. The new entry
- * carries both the result and `*ret_lead_ms`. */
-VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_lead_ms);
+ * carries both the result and `*ret_clock_offset_ms`. */
+VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
 /* Raises the clock by the wall-clock time that has passed since the log time was stored. Call it
  * only if no other node knows the time. */
 VARVE_API void varve_replica_clock_resume(struct varve_db *db);
@@ -131,8 +131,8 @@ struct varve_applied {
  * as one frame, without a sync. Each gets the next revision. `count` may be 0. For one thread at a
  * time; it may wait for the disk and for write stalls.
  *
- * The caller fills `position` but for `running_hash`; its `time_ms` and `lead_ms` are the entry's,
- * or 0 if that has none. On success `position` is the store's new position.
+ * The caller fills `position` but for `running_hash`; its `time_ms` and `clock_offset_ms` are the
+ * entry's, or 0 if that has none. On success `position` is the store's new position.
  *
  * After a failure nothing is applied. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
  * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CANCELLED: see varve_interrupt.

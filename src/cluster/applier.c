@@ -265,7 +265,7 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
         struct varve_position position = {.version = entry->version,
                                           .log_revision = entry->revision,
                                           .time_ms = record->time_ms,
-                                          .lead_ms = record->lead_ms,
+                                          .clock_offset_ms = record->clock_offset_ms,
                                           .entry_hash = hash_slice(entry->bytes)};
         enum varve_status status =
             varve_apply(applier->db, &position, batches_of(applier, &count), record->n_batches);

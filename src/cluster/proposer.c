@@ -132,7 +132,7 @@ static enum varve_status encode(struct proposer *proposer)
     entry.boot = record.boot = cluster->boot;
     entry.number = record.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
-    entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.lead_ms) : 0;
+    entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.clock_offset_ms) : 0;
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
     if (proposer->cargo.part.size > 0)

@@ -9,10 +9,10 @@ export const session = {name: "", scopes: [], prefix: "", group: undefined};
 export const may = (scope) => session.scopes.includes(scope);
 
 let token = "";
-let clockLead = 0;
+let clockOffset = 0;
 
 // Unix seconds by the server's clock.
-export const now = () => (Date.now() + clockLead) / 1000;
+export const now = () => (Date.now() + clockOffset) / 1000;
 
 // Revisions stay text, because they can exceed what a number holds.
 export const parse = (text) => JSON.parse(text.replace(/"revision":(\d+)/g, '"revision":"$1"'));
@@ -35,8 +35,8 @@ export async function request(path, query = {}, {headers, ...options} = {}) {
     const doubt = options.method ? " The write may or may not have happened." : "";
     throw new Error("The server does not respond." + doubt);
   });
-  const lead = Date.parse(response.headers.get("Date")) - Date.now();
-  clockLead = Math.abs(lead) > 5000 ? lead : 0;
+  const offset = Date.parse(response.headers.get("Date")) - Date.now();
+  clockOffset = Math.abs(offset) > 5000 ? offset : 0;
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({}));
   const message = problem.title ? `${problem.title}: ${problem.detail}` : `HTTP ${response.status}`;

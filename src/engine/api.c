@@ -92,7 +92,7 @@ enum varve_status varve_delete(struct varve_db *db, struct varve_slice key, enum
 uint64_t varve_store_time_ms(struct varve_db *db)
 {
     uint64_t time_ms = core_store_time_ms(&db->core);
-    return time_ms - (uint64_t)store_clock_lead_ms(&db->core.clock);
+    return time_ms - (uint64_t)store_clock_offset_ms(&db->core.clock);
 }
 
 uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds)
@@ -108,10 +108,11 @@ uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 
 static struct expiry expiry_as_read(struct varve_db *db, uint64_t given, bool in_ms)
 {
-    const int64_t lead_ms = core_time_lead_ms(&db->core);
+    const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
     if (given == 0)
         return (struct expiry){0};
-    return expiry_to_unix(expiry_of(expiry_to_store(given, in_ms, lead_ms), in_ms), lead_ms);
+    return expiry_to_unix(expiry_of(expiry_to_store(given, in_ms, clock_offset_ms), in_ms),
+                          clock_offset_ms);
 }
 
 uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at)
@@ -257,12 +258,12 @@ enum varve_status varve_replica_sync(struct varve_db *db)
     return status == VARVE_OK ? replica_sync(&db->replica) : status;
 }
 
-uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_lead_ms)
+uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms)
 {
-    *ret_lead_ms = 0;
+    *ret_clock_offset_ms = 0;
     if (replica_check(db) != VARVE_OK)
         return 0;
-    *ret_lead_ms = replica_clock_measure(&db->core.clock);
+    *ret_clock_offset_ms = replica_clock_measure(&db->core.clock);
     return replica_clock_ms(&db->core.clock);
 }
 

@@ -47,7 +47,7 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, struct read_st
 {
     struct value_pin pin = {.db = db};
     if (lookup->expiry.ms != 0)
-        lookup->expiry = expiry_to_unix(lookup->expiry, store_clock_lead_ms(&db->core.clock));
+        lookup->expiry = expiry_to_unix(lookup->expiry, store_clock_offset_ms(&db->core.clock));
     struct varve_value value = {
         .data = lookup->value,
         .revision = entry_tag_sequence(lookup->tag),

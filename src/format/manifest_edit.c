@@ -287,7 +287,7 @@ static enum varve_status replica_encode(const struct manifest_edit *edit, struct
         status = NUMBERS_ENCODE(out, TAG_REPLICA, edit->replica);
     if (edit->has_position && status == VARVE_OK)
         status = NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
-                                p->entry_hash, p->running_hash, (uint64_t)p->lead_ms);
+                                p->entry_hash, p->running_hash, (uint64_t)p->clock_offset_ms);
     if (edit->label != NULL && status == VARVE_OK)
         status =
             NUMBERS_ENCODE(out, TAG_LABEL, edit->label->shown.revision, edit->label->shown.epoch);

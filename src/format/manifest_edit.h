@@ -22,10 +22,9 @@
  *    21* kept segment:    id, length, revision before it, last revision, store time ms
  *    22 first kept segment
  *    23 needed sequence   24 the store is a replica (1 byte, 0 or 1)
- *    25 position:         version, log revision, log time ms, entry hash, running hash, lead ms
- *    26 label:            revision, epoch, its bytes (varint length, bytes)
- *   Numbers are varints. All fields of an edit take effect together, in one step.
- *   Not thread safe.
+ *    25 position:         version, log revision, log time ms, entry hash, running hash, clock
+ * offset ms 26 label:            revision, epoch, its bytes (varint length, bytes) Numbers are
+ * varints. All fields of an edit take effect together, in one step. Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H
 #define FORMAT_MANIFEST_EDIT_H

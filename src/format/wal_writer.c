@@ -202,7 +202,7 @@ enum varve_status wal_writer_add_position(struct wal_writer *writer,
 {
     const uint64_t numbers[] = {position->version,      position->log_revision,
                                 position->time_ms,      position->entry_hash,
-                                position->running_hash, (uint64_t)position->lead_ms};
+                                position->running_hash, (uint64_t)position->clock_offset_ms};
     struct buf *frame = &writer->frame;
     if (frame->size > UINT32_MAX - WAL_FRAME_ALIGN - WAL_POSITION_BYTES)
         return status_raise(VARVE_TOO_LARGE);

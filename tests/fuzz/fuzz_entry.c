@@ -68,8 +68,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
     Record__Entry entry = RECORD__ENTRY__INIT;
     encoded.encoded =
         (ProtobufCBinaryData){proposal.bytes.size, (uint8_t *)(uintptr_t)proposal.bytes.data};
-    entry.time_ms = varve_replica_clock_ms(node.db, &entry.lead_ms);
-    entry.lead_ms -= 1000;
+    entry.time_ms = varve_replica_clock_ms(node.db, &entry.clock_offset_ms);
+    entry.clock_offset_ms -= 1000;
     entry.batches = batches;
     entry.n_batches = which == 0 ? 2 : 1;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
@@ -83,7 +83,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
 static uint64_t node_run(const Record__Entry *entry, struct varve_applied *batches, bool flushes)
 {
     struct node node = {0};
-    struct varve_position position = {2, .time_ms = entry->time_ms, .lead_ms = entry->lead_ms};
+    struct varve_position position = {2, .time_ms = entry->time_ms,
+                                      .clock_offset_ms = entry->clock_offset_ms};
     struct varve_position recovered = {0};
     struct varve_iterator *it = NULL;
     node_init(&node, flushes);

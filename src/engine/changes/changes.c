@@ -215,7 +215,7 @@ static struct varve_change change_of(const struct varve_changes *changes, const 
         change.value = op->value;
         if (entry_take_expiry(op->kind, &change.value, &expiry))
             change.expires_at_ms =
-                expiry_to_unix(expiry, store_clock_lead_ms(&changes->feed->core->clock)).ms;
+                expiry_to_unix(expiry, store_clock_offset_ms(&changes->feed->core->clock)).ms;
     }
     return change;
 }

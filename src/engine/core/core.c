@@ -145,7 +145,7 @@ enum varve_status core_check_interrupted(struct core *core)
 
 void core_replica_start(struct core *core, const struct varve_position *position)
 {
-    replica_clock_start(&core->clock, position->time_ms, position->lead_ms);
+    replica_clock_start(&core->clock, position->time_ms, position->clock_offset_ms);
     core_position_applied(core, position);
     core_position_synced(core, position);
     atomic_store_explicit(&core->positions.is_replica, true, memory_order_release);
@@ -158,7 +158,7 @@ struct varve_position core_position(struct core *core)
     mutex_lock(&core->positions.mu.lock);
     struct varve_position position = core->positions.mu.applied;
     mutex_unlock(&core->positions.mu.lock);
-    position.lead_ms = store_clock_lead_ms(&core->clock);
+    position.clock_offset_ms = store_clock_offset_ms(&core->clock);
     return position;
 }
 
@@ -219,8 +219,8 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool 
     return VARVE_OK;
 }
 
-int64_t core_time_lead_ms(struct core *core)
+int64_t core_clock_offset_ms(struct core *core)
 {
     (void)core_store_time_ms(core); /* notices a jump of the clock */
-    return store_clock_lead_ms(&core->clock);
+    return store_clock_offset_ms(&core->clock);
 }

@@ -18,7 +18,7 @@
 #define STEP_TOLD_MS_MIN 1000
 /* The year 2020. A clock before that has not been set since the machine started. */
 #define CLOCK_SET_MS ((int64_t)1577836800000)
-/* A replica's lead may be off by this much: entries bring the time with a delay. */
+/* A replica's clock offset may be off by this much: entries bring the time with a delay. */
 #define REPLICA_SKEW_MS 500
 
 #define EXPIRY_MARK ((uint64_t)1 << 63)
@@ -41,7 +41,8 @@ static int64_t read_uptime_us(const struct store_clock *clock)
 
 static int64_t read_store_us(const struct store_clock *clock)
 {
-    return read_uptime_us(clock) + atomic_load_explicit(&clock->offset_us, memory_order_relaxed);
+    return read_uptime_us(clock) +
+           atomic_load_explicit(&clock->uptime_offset_us, memory_order_relaxed);
 }
 
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log)
@@ -49,7 +50,7 @@ void store_clock_init(struct store_clock *clock, struct env *env, const struct l
     *clock = (struct store_clock){.env = env, .log = log};
     mutex_init(&clock->lock);
     int64_t wall_ms = read_wall_ms(clock);
-    atomic_store(&clock->offset_us, wall_ms * 1000 - read_uptime_us(clock));
+    atomic_store(&clock->uptime_offset_us, wall_ms * 1000 - read_uptime_us(clock));
 }
 
 void store_clock_deinit(struct store_clock *clock)
@@ -57,20 +58,20 @@ void store_clock_deinit(struct store_clock *clock)
     mutex_deinit(&clock->lock);
 }
 
-static void offset_raise_locked(struct store_clock *clock, int64_t by_us)
+static void time_advance_locked(struct store_clock *clock, int64_t by_us)
 {
     assert(mutex_is_held(&clock->lock));
-    atomic_fetch_add_explicit(&clock->offset_us, by_us, memory_order_relaxed);
+    atomic_fetch_add_explicit(&clock->uptime_offset_us, by_us, memory_order_relaxed);
 }
 
-static void set_lead_locked(struct store_clock *clock, int64_t lead_ms)
+static void set_offset_locked(struct store_clock *clock, int64_t clock_offset_ms)
 {
     assert(mutex_is_held(&clock->lock));
-    if (llabs(lead_ms) < STEP_MS_MIN)
-        lead_ms = 0;
-    atomic_store_explicit(&clock->lead_ms, lead_ms, memory_order_relaxed);
+    if (llabs(clock_offset_ms) < STEP_MS_MIN)
+        clock_offset_ms = 0;
+    atomic_store_explicit(&clock->clock_offset_ms, clock_offset_ms, memory_order_relaxed);
     /* Once store time has caught up with the wall clock, drop the negative base offset. */
-    if (lead_ms >= 0)
+    if (clock_offset_ms >= 0)
         atomic_store_explicit(&clock->base_ms, 0, memory_order_relaxed);
 }
 
@@ -85,19 +86,19 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     struct clock_step step = {0};
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
     int64_t base_ms = atomic_load_explicit(&clock->base_ms, memory_order_relaxed);
-    int64_t lead_ms = atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+    int64_t clock_offset_ms = atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
     int64_t before_ms = read_wall_ms(clock);
     int64_t now_us = read_store_us(clock);
     int64_t after_ms = read_wall_ms(clock);
 
     if (now_us / 1000 < latest_ms) { /* the uptime went back: a virtual machine was migrated */
-        offset_raise_locked(clock, latest_ms * 1000 - now_us);
+        time_advance_locked(clock, latest_ms * 1000 - now_us);
         now_us = latest_ms * 1000;
     }
     int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
-    bool is_set_now = now_us / 1000 - lead_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
+    bool is_set_now = now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
     if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_set_now) {
-        offset_raise_locked(clock, ahead_us);
+        time_advance_locked(clock, ahead_us);
         now_us += ahead_us;
         step.passed_ms = ahead_us / 1000;
     } else if (ahead_us > 0) {
@@ -105,9 +106,9 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     }
     /* When store time was read, the wall clock was between `before_ms` and `after_ms`. */
     int64_t least_ms = now_us / 1000 - after_ms, most_ms = now_us / 1000 - before_ms;
-    if (lead_ms < least_ms - STEP_MS_MIN || lead_ms > most_ms + STEP_MS_MIN) {
-        step.set_ms = lead_ms - least_ms;
-        set_lead_locked(clock, least_ms);
+    if (clock_offset_ms < least_ms - STEP_MS_MIN || clock_offset_ms > most_ms + STEP_MS_MIN) {
+        step.set_ms = clock_offset_ms - least_ms;
+        set_offset_locked(clock, least_ms);
     }
     return step;
 }
@@ -148,7 +149,7 @@ uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped)
 {
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
     int64_t now_ms =
-        read_wall_ms(clock) + atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+        read_wall_ms(clock) + atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
 
     *ret_stepped = false;
     if (now_ms < latest_ms - STEP_MS_MIN || now_ms > latest_ms + STEP_TOLD_MS_MIN) {
@@ -167,33 +168,34 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
     int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
     clock->was_behind = clock->was_behind || behind_us > STEP_MS_MIN * 1000;
     if (behind_us > 0) {
-        offset_raise_locked(clock, behind_us);
-        set_lead_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
+        time_advance_locked(clock, behind_us);
+        set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
     }
     mutex_unlock(&clock->lock);
-    /* A lead below STEP_MS_MIN is ignored, so the wall clock may still be that far behind. */
+    /* A clock offset below STEP_MS_MIN is ignored, so the wall clock may still be that far behind.
+     */
     (void)time_give(clock, clamp_ms(time_ms));
 }
 
 /* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
- * clock seems to have been set in between. `lead_ms` is how far store time was ahead of the wall
- * clock at `then_ms`. */
-static int64_t passed_since(int64_t then_ms, int64_t lead_ms, int64_t wall_ms)
+ * clock seems to have been set in between. `clock_offset_ms` is how far store time was ahead of the
+ * wall clock at `then_ms`. */
+static int64_t passed_since(int64_t then_ms, int64_t clock_offset_ms, int64_t wall_ms)
 {
     int64_t passed_ms = wall_ms - then_ms;
     if (passed_ms < 0 || (then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS))
         return 0;
     /* If the wall clock was behind store time, ignore a large jump: it may be a correction. */
-    return lead_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
+    return clock_offset_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
 }
 
 /* The store time at the wall clock reading `now_ms`, if it was `store_ms` at `then_ms`. */
 static int64_t time_resumed(int64_t store_ms, int64_t then_ms, int64_t now_ms)
 {
-    const int64_t lead_ms = store_ms - then_ms;
-    store_ms += passed_since(then_ms, lead_ms, now_ms);
+    const int64_t clock_offset_ms = store_ms - then_ms;
+    store_ms += passed_since(then_ms, clock_offset_ms, now_ms);
     bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
-    return lead_ms >= 0 && store_ms < now_ms && was_set ? now_ms : store_ms;
+    return clock_offset_ms >= 0 && store_ms < now_ms && was_set ? now_ms : store_ms;
 }
 
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
@@ -201,19 +203,19 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     mutex_lock(&clock->lock);
     const int64_t now_ms = read_wall_ms(clock), then_ms = clamp_ms(wall_ms);
     const int64_t store_ms = time_resumed(clamp_ms(time_ms), then_ms, now_ms);
-    int64_t lead_ms = clamp_ms(time_ms) - then_ms;
+    int64_t clock_offset_ms = clamp_ms(time_ms) - then_ms;
 
     clock->was_behind =
-        llabs(now_ms - then_ms - passed_since(then_ms, lead_ms, now_ms)) > STEP_MS_MIN;
-    atomic_store(&clock->offset_us, store_ms * 1000 - read_uptime_us(clock));
+        llabs(now_ms - then_ms - passed_since(then_ms, clock_offset_ms, now_ms)) > STEP_MS_MIN;
+    atomic_store(&clock->uptime_offset_us, store_ms * 1000 - read_uptime_us(clock));
     atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
-    set_lead_locked(clock, store_ms - now_ms);
-    lead_ms = atomic_load(&clock->lead_ms);
+    set_offset_locked(clock, store_ms - now_ms);
+    clock_offset_ms = atomic_load(&clock->clock_offset_ms);
     mutex_unlock(&clock->lock);
-    if (llabs(lead_ms) >= STEP_TOLD_MS_MIN)
+    if (llabs(clock_offset_ms) >= STEP_TOLD_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
                   "store time is %lld s %s the wall clock: keys keep their remaining time to live",
-                  llabs(lead_ms) / 1000, lead_ms > 0 ? "ahead of" : "behind");
+                  llabs(clock_offset_ms) / 1000, clock_offset_ms > 0 ? "ahead of" : "behind");
 }
 
 void store_clock_pass_lease(struct store_clock *clock)
@@ -223,18 +225,19 @@ void store_clock_pass_lease(struct store_clock *clock)
     clock->was_behind = false;
 }
 
-int64_t store_clock_lead_ms(const struct store_clock *clock)
+int64_t store_clock_offset_ms(const struct store_clock *clock)
 {
-    return atomic_load_explicit(&clock->lead_ms, memory_order_relaxed);
+    return atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
 }
 
-void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms)
+void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms)
 {
-    const bool is_sane = lead_ms > -STORE_CLOCK_MS_MAX && lead_ms < STORE_CLOCK_MS_MAX;
+    const bool is_sane =
+        clock_offset_ms > -STORE_CLOCK_MS_MAX && clock_offset_ms < STORE_CLOCK_MS_MAX;
     mutex_lock(&clock->lock);
-    atomic_store(&clock->offset_us, clamp_ms(time_ms) * 1000 - read_uptime_us(clock));
+    atomic_store(&clock->uptime_offset_us, clamp_ms(time_ms) * 1000 - read_uptime_us(clock));
     atomic_store(&clock->latest_ms, clamp_ms(time_ms));
-    atomic_store(&clock->lead_ms, is_sane ? lead_ms : 0);
+    atomic_store(&clock->clock_offset_ms, is_sane ? clock_offset_ms : 0);
     mutex_unlock(&clock->lock);
 }
 
@@ -247,32 +250,33 @@ static void replica_raise_locked(struct store_clock *clock, int64_t time_ms)
 {
     const int64_t behind_us = time_ms * 1000 - read_store_us(clock);
     if (behind_us > 0)
-        offset_raise_locked(clock, behind_us);
+        time_advance_locked(clock, behind_us);
 }
 
-/* True if the clock is about `lead_ms` ahead of the wall clock, however long reading them takes. */
-static bool lead_fits(const struct store_clock *clock, int64_t lead_ms)
+/* True if the clock is about `clock_offset_ms` ahead of the wall clock, however long reading them
+ * takes. */
+static bool offset_fits(const struct store_clock *clock, int64_t clock_offset_ms)
 {
     const int64_t before_ms = read_wall_ms(clock), now_ms = read_store_us(clock) / 1000;
-    return lead_ms <= now_ms - before_ms + REPLICA_SKEW_MS &&
-           lead_ms >= now_ms - read_wall_ms(clock) - REPLICA_SKEW_MS;
+    return clock_offset_ms <= now_ms - before_ms + REPLICA_SKEW_MS &&
+           clock_offset_ms >= now_ms - read_wall_ms(clock) - REPLICA_SKEW_MS;
 }
 
-void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms)
+void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms)
 {
     mutex_lock(&clock->lock);
     replica_raise_locked(clock, clamp_ms(time_ms));
-    const int64_t own_ms = store_clock_lead_ms(clock);
-    if (lead_ms != own_ms && lead_fits(clock, lead_ms) &&
-        (llabs(lead_ms) < llabs(own_ms) || !lead_fits(clock, own_ms)))
-        atomic_store(&clock->lead_ms, lead_ms);
+    const int64_t own_ms = store_clock_offset_ms(clock);
+    if (clock_offset_ms != own_ms && offset_fits(clock, clock_offset_ms) &&
+        (llabs(clock_offset_ms) < llabs(own_ms) || !offset_fits(clock, own_ms)))
+        atomic_store(&clock->clock_offset_ms, clock_offset_ms);
     mutex_unlock(&clock->lock);
 }
 
 void replica_clock_resume(struct store_clock *clock, uint64_t time_ms)
 {
     mutex_lock(&clock->lock);
-    const int64_t store_ms = clamp_ms(time_ms), then_ms = store_ms - store_clock_lead_ms(clock);
+    const int64_t store_ms = clamp_ms(time_ms), then_ms = store_ms - store_clock_offset_ms(clock);
     replica_raise_locked(clock, time_resumed(store_ms, then_ms, read_wall_ms(clock)));
     mutex_unlock(&clock->lock);
 }
@@ -280,22 +284,23 @@ void replica_clock_resume(struct store_clock *clock, uint64_t time_ms)
 int64_t replica_clock_measure(struct store_clock *clock)
 {
     mutex_lock(&clock->lock);
-    if (!lead_fits(clock, store_clock_lead_ms(clock))) {
-        atomic_store(&clock->lead_ms,
-                     lead_fits(clock, 0) ? 0 : read_store_us(clock) / 1000 - read_wall_ms(clock));
+    if (!offset_fits(clock, store_clock_offset_ms(clock))) {
+        atomic_store(&clock->clock_offset_ms,
+                     offset_fits(clock, 0) ? 0 : read_store_us(clock) / 1000 - read_wall_ms(clock));
         atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
     }
     mutex_unlock(&clock->lock);
-    return store_clock_lead_ms(clock);
+    return store_clock_offset_ms(clock);
 }
 
-/* The lead in the unit of an expiry. Seconds are rounded up, so that nothing expires too early. */
-static int64_t lead_in_unit(int64_t lead_ms, bool in_ms)
+/* The clock offset in the unit of an expiry. Seconds are rounded up, so that nothing expires too
+ * early. */
+static int64_t lead_in_unit(int64_t clock_offset_ms, bool in_ms)
 {
     if (in_ms)
-        return lead_ms;
-    lead_ms -= STEP_MS_MIN;
-    return lead_ms > 0 ? (lead_ms + 999) / 1000 : lead_ms / 1000;
+        return clock_offset_ms;
+    clock_offset_ms -= STEP_MS_MIN;
+    return clock_offset_ms > 0 ? (clock_offset_ms + 999) / 1000 : clock_offset_ms / 1000;
 }
 
 uint64_t expiry_mark(uint64_t store_time)
@@ -311,17 +316,17 @@ static uint64_t time_add(uint64_t time, int64_t by)
     return time < UINT64_MAX - (uint64_t)by ? time + (uint64_t)by : UINT64_MAX;
 }
 
-uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t lead_ms)
+uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t clock_offset_ms)
 {
     if (given >= EXPIRY_MARK && given - EXPIRY_MARK < EXPIRY_MARKED_MAX)
         return given - EXPIRY_MARK;
-    return time_add(given, lead_in_unit(lead_ms, in_ms));
+    return time_add(given, lead_in_unit(clock_offset_ms, in_ms));
 }
 
-struct expiry expiry_to_unix(struct expiry stored, int64_t lead_ms)
+struct expiry expiry_to_unix(struct expiry stored, int64_t clock_offset_ms)
 {
-    if (stored.ms == 0 || lead_ms == 0)
+    if (stored.ms == 0 || clock_offset_ms == 0)
         return stored;
-    const int64_t lead = lead_in_unit(lead_ms, stored.in_ms);
+    const int64_t lead = lead_in_unit(clock_offset_ms, stored.in_ms);
     return expiry_of(time_add(stored.in_ms ? stored.ms : stored.s, -lead), stored.in_ms);
 }

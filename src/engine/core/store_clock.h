@@ -22,12 +22,12 @@
 struct store_clock {
     struct env *env;
     const struct log *log;
-    _Atomic int64_t offset_us; /* store time minus uptime; never decreases after open */
-    _Atomic int64_t latest_ms; /* the latest time that was returned */
-    _Atomic int64_t base_ms;   /* <= 0; store time is at least the wall clock plus this */
-    _Atomic int64_t lead_ms;   /* store time minus the wall clock, 0 while they agree */
-    _Atomic uint64_t steps;    /* jumps of the wall clock since the store was opened */
-    atomic_bool unsaved;       /* the manifest should get the time soon */
+    _Atomic int64_t uptime_offset_us; /* store time minus uptime; never decreases after open */
+    _Atomic int64_t latest_ms;        /* the latest time that was returned */
+    _Atomic int64_t base_ms;          /* <= 0; store time is at least the wall clock plus this */
+    _Atomic int64_t clock_offset_ms;  /* store time minus the wall clock, 0 while they agree */
+    _Atomic uint64_t steps;           /* jumps of the wall clock since the store was opened */
+    atomic_bool unsaved;              /* the manifest should get the time soon */
     bool was_behind;   /* at the open, the wall clock did not show how much time had passed */
     struct mutex lock; /* held while a jump is handled */
 };
@@ -48,29 +48,30 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms);
 void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
-int64_t store_clock_lead_ms(const struct store_clock *clock);
+int64_t store_clock_offset_ms(const struct store_clock *clock);
 
 /*
- * A replica's clock runs by uptime alone, and only these functions and store_clock_lead_ms are used
- * on it. See "Time" in engine/replica/README.md.
+ * A replica's clock runs by uptime alone, and only these functions and store_clock_offset_ms are
+ * used on it. See "Time" in engine/replica/README.md.
  */
 
-/* Sets the clock and the lead to stored values. */
-void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms);
+/* Sets the clock and the clock offset to stored values. */
+void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms);
 uint64_t replica_clock_ms(struct store_clock *clock);
-/* Raises the clock to an entry's time. Adopts its lead, if that is smaller and fits the wall clock.
+/* Raises the clock to an entry's time. Adopts its clock offset, if that is smaller and fits the
+ * wall clock.
  */
-void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t lead_ms);
+void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms);
 /* Raises the clock by what the wall clock says has passed since `time_ms`. */
 void replica_clock_resume(struct store_clock *clock, uint64_t time_ms);
-/* Returns the lead, after correcting it if it does not fit the wall clock any more. */
+/* Returns the clock offset, after correcting it if it does not fit the wall clock any more. */
 int64_t replica_clock_measure(struct store_clock *clock);
 
 /* In a batch, an expiry is either in Unix time or, if flagged by expiry_mark, in store time. Stored
  * entries always contain store time, without the flag. All three keep the unit of the time. An
  * expiry in seconds is converted by whole seconds. */
 uint64_t expiry_mark(uint64_t store_time);
-uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t lead_ms);
-struct expiry expiry_to_unix(struct expiry stored, int64_t lead_ms);
+uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t clock_offset_ms);
+struct expiry expiry_to_unix(struct expiry stored, int64_t clock_offset_ms);
 
 #endif

@@ -66,9 +66,9 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
     edit->has_store_time = true;
     edit->store_time_ms =
         edit->has_position ? edit->position.time_ms : core_durable_time_ms(versions->core);
-    int64_t lead_ms = store_clock_lead_ms(&versions->core->clock);
-    edit->has_wall_time = lead_ms != 0;
-    edit->wall_time_ms = edit->store_time_ms - (uint64_t)lead_ms;
+    int64_t clock_offset_ms = store_clock_offset_ms(&versions->core->clock);
+    edit->has_wall_time = clock_offset_ms != 0;
+    edit->wall_time_ms = edit->store_time_ms - (uint64_t)clock_offset_ms;
 }
 
 /* Handles a failed manifest append. Returns `status` if the edit certainly did not take effect, and

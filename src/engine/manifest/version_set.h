@@ -64,8 +64,8 @@ MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
                                                  struct manifest_edit *edit,
                                                  struct memtable *flushed);
 
-/* Makes store time and its lead durable, unless that was just done. After a failure housekeeping
- * tries again. The caller may hold the same locks as for version_set_install. */
+/* Makes store time and its clock offset durable, unless that was just done. After a failure
+ * housekeeping tries again. The caller may hold the same locks as for version_set_install. */
 void version_set_save_time(struct version_set *versions);
 
 /* Rewrites the LIVE file if that is due (see live_files.h). A failure is logged, and the next

@@ -691,13 +691,13 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
 uint64_t varve_iterator_expires_at(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->view.lead_ms).s;
+    return expiry_to_unix(it->expiry, it->view.clock_offset_ms).s;
 }
 
 uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->view.lead_ms).ms;
+    return expiry_to_unix(it->expiry, it->view.clock_offset_ms).ms;
 }
 
 uint64_t varve_iterator_view_revision(const struct varve_iterator *it)

@@ -17,9 +17,9 @@
 
 /* The state of the store that an iterator shows. */
 struct iterator_view {
-    uint64_t sequence; /* the highest visible sequence */
-    uint64_t now_ms;   /* snapshot's store time; entries expired by then are hidden */
-    int64_t lead_ms;   /* store time minus Unix time, to convert expiry times */
+    uint64_t sequence;       /* the highest visible sequence */
+    uint64_t now_ms;         /* snapshot's store time; entries expired by then are hidden */
+    int64_t clock_offset_ms; /* store time minus Unix time, to convert expiry times */
 };
 
 /* The entries that an iterator reads. They may be replaced during the iterator's life, provided

@@ -218,7 +218,7 @@ static enum varve_status source_renew(struct entry_source *base)
 static struct iterator_view snapshot_view(struct core *core, const struct varve_snapshot *snapshot)
 {
     return (struct iterator_view){snapshot->sequence, snapshot->time_ms,
-                                  store_clock_lead_ms(&core->clock)};
+                                  store_clock_offset_ms(&core->clock)};
 }
 
 static enum varve_status source_advance(struct entry_source *base, struct iterator_view *ret_view)

@@ -61,7 +61,7 @@ enum varve_status replica_begin(struct replication *replica)
     if (status == VARVE_OK) {
         /* Time stops before the edit, so that no compaction goes by a later one. */
         edit.position.time_ms = core_store_time_ms(core);
-        edit.position.lead_ms = store_clock_lead_ms(&core->clock);
+        edit.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
         core_replica_start(core, &edit.position);
         status = version_set_install(wal->versions, &edit, NULL);
     }
@@ -403,10 +403,10 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
     if (count > 0 && (entry.requests = calloc(count, sizeof *entry.requests)) == NULL)
         return status_raise(VARVE_NO_MEMORY);
     if (position->time_ms != 0)
-        replica_clock_follow(&core->clock, position->time_ms, position->lead_ms);
+        replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
     entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
     entry.position.running_hash = before.running_hash;
-    entry.position.lead_ms = store_clock_lead_ms(&core->clock);
+    entry.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
 
     atomic_store(&env->stall->busy_since_us, entry.group.began_us);
     const enum varve_status status = count == 1 && relabels(batches->batch)

@@ -269,7 +269,7 @@ enum varve_status batch_check_limits(const struct varve_batch *batch,
     return VARVE_OK;
 }
 
-void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms)
+void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms)
 {
     size_t begin = batch->given_offset != 0 ? batch->given_offset : BATCH_HEADER_BYTES;
     struct batch_reader reader = {
@@ -282,7 +282,7 @@ void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms)
             continue;
         uint8_t *expiry = batch->bytes.data + (op.value.data - batch->bytes.data);
         const bool in_ms = op.kind == ENTRY_PUT_EXPIRING_MS;
-        fixed64_encode(expiry, expiry_to_store(fixed64_decode(expiry), in_ms, lead_ms));
+        fixed64_encode(expiry, expiry_to_store(fixed64_decode(expiry), in_ms, clock_offset_ms));
     }
     batch->has_given_expiries = false;
     batch->given_offset = batch->bytes.size;

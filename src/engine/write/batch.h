@@ -57,9 +57,9 @@ MUST_CHECK enum varve_status batch_check_limits(const struct varve_batch *batch,
  * it. Fails like batch_reader_next, and with VARVE_NO_MEMORY; the batch must then be cleared. */
 MUST_CHECK enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice encoded);
 
-/* Converts expiries to store time, which is ahead of the wall clock by `lead_ms`. Each is converted
- * only once, so they remain correct if the batch is written again or extended. */
-void batch_resolve_expiries(struct varve_batch *batch, int64_t lead_ms);
+/* Converts expiries to store time, which is ahead of the wall clock by `clock_offset_ms`. Each is
+ * converted only once, so they remain correct if the batch is written again or extended. */
+void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms);
 
 /* Drops all but the last operation on each key, and what later range deletions cover, and completes
  * the header. The batch must contain operations, and its expiries must be in store time. On

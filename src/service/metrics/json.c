@@ -162,7 +162,7 @@ static void write_store(struct json_writer *w, const struct metrics *metrics)
 {
     json_member_text(w, "state", metrics_state_name(metrics->stats.state));
     write_history(w, metrics->stats.history);
-    json_member_double(w, "clock_lead_seconds", (double)metrics->stats.clock_lead_ms / 1e3);
+    json_member_double(w, "clock_offset_seconds", (double)metrics->stats.clock_offset_ms / 1e3);
 }
 
 /* The functions that add a group's members that are not rows of metrics_figures. */

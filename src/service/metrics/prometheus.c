@@ -366,9 +366,9 @@ enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *
     add_service(&text, metrics);
     add_figures(&text, metrics);
     if (metrics->has_store) {
-        add_real(&text, "varve_clock_lead_seconds", GAUGE,
+        add_real(&text, "varve_clock_offset_seconds", GAUGE,
                  "How far the key expiry clock is ahead of the wall clock.",
-                 (double)metrics->stats.clock_lead_ms / 1e3);
+                 (double)metrics->stats.clock_offset_ms / 1e3);
         add_history(&text, metrics->stats.history);
         add_levels(&text, &metrics->stats);
         add_stall(&text, &metrics->stats);

@@ -155,7 +155,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
     expect_left(&world, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s);
     expect_left(&world, "meanwhile", 9);
     struct varve_stats stats = rig_stats(world.db);
-    ck_assert_int_eq(stats.clock_lead_ms, lost_s * 1000);
+    ck_assert_int_eq(stats.clock_offset_ms, lost_s * 1000);
     ck_assert_uint_eq(stats.clock_steps, 2);
     expect_times_hold(&world);
     settle(&world);
@@ -230,7 +230,7 @@ TEST(device_without_a_clock_battery)
 
 /*
  * Simulates a store written by an older version that trusted any wall clock. Its store time is ten
- * years ahead, and the manifest does not record that lead.
+ * years ahead, and the manifest does not record that clock offset.
  */
 TEST(old_store_with_time_far_ahead)
 {

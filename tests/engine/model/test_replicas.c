@@ -205,8 +205,9 @@ static void node_expect(const struct node *node)
         const struct expiry stored =
             expiry_of(cell->in_ms ? cell->expires_ms : cell->expires_ms / 1000, cell->in_ms);
         ck_assert_uint_eq(value.revision, revision);
-        ck_assert_uint_eq(value.expires_at_ms,
-                          cell->expires_ms != 0 ? expiry_to_unix(stored, position.lead_ms).ms : 0);
+        ck_assert_uint_eq(
+            value.expires_at_ms,
+            cell->expires_ms != 0 ? expiry_to_unix(stored, position.clock_offset_ms).ms : 0);
         ck_assert_int_eq(varve_slice_compare(value.data, value_of(cell->value)), 0);
         varve_value_release(&value);
         live++;
@@ -281,7 +282,7 @@ static bool node_apply(struct node *node)
         return false;
     struct step *step = &world.steps[version];
     struct varve_position position = {version, 2 * version, step->entry_ms, hash_mix(version),
-                                      .lead_ms = (int64_t)below(3)};
+                                      .clock_offset_ms = (int64_t)below(3)};
     struct varve_applied applied[BATCHES_MAX] = {0};
     enum varve_status status = VARVE_OK;
 
@@ -360,7 +361,7 @@ static void node_work(struct node *node)
 
 static void node_disturb(struct node *node)
 {
-    int64_t lead_ms = 0;
+    int64_t clock_offset_ms = 0;
     switch (below(6)) {
     case 0:
         disk_fill(node, 1 + below(60000));
@@ -372,7 +373,8 @@ static void node_disturb(struct node *node)
         crash_env_set_wall_ms(node->crash, BEGIN_MS + below(2000000) - 1000000);
         crash_env_pass_ms(node->crash, below(100000));
         varve_replica_clock_resume(node->db);
-        ck_assert_uint_ge(varve_replica_clock_ms(node->db, &lead_ms), position_of(node).time_ms);
+        ck_assert_uint_ge(varve_replica_clock_ms(node->db, &clock_offset_ms),
+                          position_of(node).time_ms);
         break;
     default:
         crash_env_set_capacity(node->crash, 0);

@@ -40,9 +40,10 @@ static struct varve_position position(void)
 }
 
 /* Applies an entry with the last batch that was proposed, or with none. */
-static enum varve_status entry_apply(uint64_t time_ms, int64_t lead_ms, size_t count)
+static enum varve_status entry_apply(uint64_t time_ms, int64_t clock_offset_ms, size_t count)
 {
-    struct varve_position next = {position().version + 1, .time_ms = time_ms, .lead_ms = lead_ms};
+    struct varve_position next = {position().version + 1, .time_ms = time_ms,
+                                  .clock_offset_ms = clock_offset_ms};
     struct varve_applied applied = {decoded};
     enum varve_status status = varve_apply(f.db, &next, &applied, count);
     return status == VARVE_OK && count > 0 ? applied.status : status;
@@ -68,11 +69,11 @@ static void put(const char *key, uint64_t ttl_ms)
 
 static void second_pass(void)
 {
-    int64_t lead_ms = 0;
+    int64_t clock_offset_ms = 0;
     clock_us += 1000000;
     crash_env_pass_ms(f.crash, 1000);
-    const uint64_t now_ms = varve_replica_clock_ms(f.db, &lead_ms);
-    ck_ok(entry_apply(now_ms, lead_ms, 0));
+    const uint64_t now_ms = varve_replica_clock_ms(f.db, &clock_offset_ms);
+    ck_ok(entry_apply(now_ms, clock_offset_ms, 0));
     ck_ok(varve_replica_sync(f.db));
     db_idle(f.db);
     rig_run_jobs(f.db);
@@ -207,28 +208,28 @@ TEST(the_limit_on_range_tombstones_applies_before_proposing)
     rig_expect(f.db, "m0", NULL);
 }
 
-TEST(setting_the_wall_clock_expires_nothing_and_leads_converge)
+TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
 {
     put("a", 10000);
     crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
     second_pass();
     rig_expect(f.db, "a", "v");
-    ck_assert_int_eq(position().lead_ms, -3600000);
+    ck_assert_int_eq(position().clock_offset_ms, -3600000);
     ck_ok(entry_apply(position().time_ms, -3599990, 0)); /* a peer with the same wall clock */
     ck_ok(entry_apply(position().time_ms, -3600020, 0));
     ck_ok(entry_apply(position().time_ms, 0, 0)); /* one with another */
     second_pass();
-    ck_assert_int_eq(position().lead_ms, -3599990);
+    ck_assert_int_eq(position().clock_offset_ms, -3599990);
 
-    int64_t lead_ms = 0;
+    int64_t clock_offset_ms = 0;
     const uint64_t stored_ms = position().time_ms;
     power_cut(&f, CRASH_CUT_NONE);
     crash_env_pass_ms(f.crash, 5000);
     reopen(&f);
     ck_assert_uint_eq(position().time_ms, stored_ms);
     varve_replica_clock_resume(f.db);
-    ck_assert_uint_eq(varve_replica_clock_ms(f.db, &lead_ms), stored_ms + 5010);
-    ck_assert_int_eq(lead_ms, -3599990);
+    ck_assert_uint_eq(varve_replica_clock_ms(f.db, &clock_offset_ms), stored_ms + 5010);
+    ck_assert_int_eq(clock_offset_ms, -3599990);
 }
 
 TEST(a_follower_resumes_after_a_power_cut)
