@@ -229,9 +229,9 @@ paths:
         written as `{"value": {"name": "Ada"}, "encoding": "json"}`.
 
         With a time to live (`ttl`: a member of JSON, a parameter with raw bytes) the key is absent
-        for every later read from `expires_at` on: that is so many whole seconds after the write is
-        accepted, rounded up to the next full second. `ttl_ms`, in its place, is exact to the
-        millisecond. A write without either clears the expiry.
+        for every later read from so many seconds after the write is accepted. `ttl_ms`, in its
+        place, gives the time in milliseconds.
+        A write without either clears the expiry.
       parameters: &putParameters
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
@@ -1184,7 +1184,7 @@ paths:
               example:
                 name: varve
                 version: 0.1.0
-                format_version: 2
+                format_version: 3
                 build: {compiler: 12.2.0, libmicrohttpd: 0.9.75, jansson: '2.14'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}

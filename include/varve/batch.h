@@ -9,6 +9,7 @@
 
 #include <stdbool.h>
 
+#include <varve/attributes.h>
 #include <varve/slice.h>
 #include <varve/status.h>
 
@@ -29,18 +30,11 @@ VARVE_API void varve_batch_clear(struct varve_batch *batch);
  * key is empty. VARVE_TOO_LARGE. VARVE_NO_MEMORY. A failure leaves the batch unchanged. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_put(struct varve_batch *batch, struct varve_slice key, struct varve_slice value);
-/* The key expires at `expires_at`: Unix seconds, or a result of varve_expiry_after. The remaining
- * time is fixed when the batch is first written; setting the wall clock later does not change it.
- */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_put_expiring(struct varve_batch *batch,
-                                                                      struct varve_slice key,
-                                                                      struct varve_slice value,
-                                                                      uint64_t expires_at);
-/* The same in milliseconds: Unix milliseconds, or a result of varve_expiry_after_ms. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_put_expiring_ms(struct varve_batch *batch,
-                                                                         struct varve_slice key,
-                                                                         struct varve_slice value,
-                                                                         uint64_t expires_at_ms);
+/* Like varve_batch_put, for a key that expires or has a given time of change. `attributes` is
+ * copied. VARVE_INVALID also if the time of change is too large, or a reserved member is not 0. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_batch_put_with(struct varve_batch *batch, struct varve_slice key, struct varve_slice value,
+                     const struct varve_attributes *attributes);
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_batch *batch,
                                                                 struct varve_slice key);
 

@@ -100,8 +100,9 @@ struct varve_change {
     uint64_t revision;
     bool more; /* its commit has further changes; otherwise `revision` is a position */
     struct varve_slice key, end, value;
-    uint64_t expires_at_ms; /* of a put, in Unix milliseconds; 0: never */
-    size_t read_bytes;      /* how much of the log the call has searched */
+    struct varve_attributes attributes; /* of a put */
+    uint64_t time_ms;  /* the wall-clock time of its commit, in Unix milliseconds */
+    size_t read_bytes; /* how much of the log the call has searched */
 };
 
 /* Returns the next change. The changes of a commit, applied in order, give its result. May read

@@ -105,7 +105,7 @@ struct varve_client_write {
     bool if_absent;       /* only if there is no such key */
     uint64_t if_revision; /* only if the key has this revision; 0: no condition */
     enum varve_client_sync sync;
-    uint64_t ttl_ms; /* in place of ttl_s, which ends on a whole second: exact milliseconds */
+    uint64_t ttl_ms; /* in place of ttl_s: milliseconds */
 };
 /* `how` and `ret_revision` may be NULL. VARVE_CONFLICT: the condition does not hold. Deleting a key
  * that is absent is VARVE_OK. */

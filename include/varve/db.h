@@ -35,9 +35,10 @@ struct varve_snapshot;
  * existing store opens in VARVE_STATE_NO_SPACE and accepts writes again once there is space.
  * `ret_error` (may be NULL) explains a failure. Caller frees with varve_close.
  * VARVE_LOCKED: it is open already. VARVE_NOT_FOUND: no store, and create_if_missing is false.
- * VARVE_EXISTS: error_if_exists is set. VARVE_UNSUPPORTED: a newer format, or another engine's
- * files. VARVE_INVALID: a bad option, not a directory, or a backup (restore it, or copy it first).
- * VARVE_CORRUPT, VARVE_IO, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_NO_THREADS. */
+ * VARVE_EXISTS: error_if_exists is set. VARVE_UNSUPPORTED: a format that this build does not read,
+ * or another engine's files. VARVE_INVALID: a bad option, not a directory, or a backup (restore it,
+ * or copy it first). VARVE_CORRUPT, VARVE_IO, VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES,
+ * VARVE_NO_THREADS. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_open(const char *path,
                                                         const struct varve_options *options,
                                                         struct varve_db **ret_db,
@@ -84,8 +85,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_write(struct varve_db *db,
 struct varve_value {
     struct varve_slice data; /* borrowed until varve_value_release */
     uint64_t revision;
-    uint64_t expires_at;    /* Unix seconds, rounded up; 0: never */
-    uint64_t expires_at_ms; /* the same in milliseconds, at most UINT64_MAX; 0: never */
+    struct varve_attributes attributes;
     /* The size of the blocks that were read from files and unpacked for this get. It may be large
      * even if the value is small, and is also set with VARVE_NOT_FOUND. */
     size_t read_bytes;
@@ -151,17 +151,14 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_
  * running and future calls. Background work continues, and all other calls work as before. */
 VARVE_API void varve_interrupt(struct varve_db *db);
 
-/* The current time to compare `expires_at` with, in Unix milliseconds. */
+/* The current time to compare `expires_at_ms` with, in Unix milliseconds. */
 VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 
-/* Returns an `expires_at` for varve_batch_put_expiring, at least `seconds` from now. It stays
- * correct if the wall clock changes before the batch is written. You may add seconds to it. */
-VARVE_API uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds);
-/* Converts a result of varve_expiry_after to Unix seconds. This is the expiry time that you get
- * when you read the key. */
-VARVE_API uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at);
-/* The same two for varve_batch_put_expiring_ms. The key lives exactly `ms` milliseconds. */
+/* Returns an `expires_at_ms` for varve_batch_put_with that is exactly `ms` from now. It is no Unix
+ * time, and stays correct if the wall clock changes before the batch is written. You may add
+ * milliseconds to it. */
 VARVE_API uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms);
+/* Converts an `expires_at_ms` for a write to the Unix time that a read of the key will return. */
 VARVE_API uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms);
 
 /* The version of the library ("1.2.3"), and of the newest format on disk that it supports. */

@@ -13,6 +13,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <varve/attributes.h>
 #include <varve/slice.h>
 #include <varve/status.h>
 
@@ -84,9 +85,7 @@ VARVE_API void varve_iterator_pause(struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_key(const struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_value(const struct varve_iterator *it);
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
-/* As the members of struct varve_value with these names. */
-VARVE_API uint64_t varve_iterator_expires_at(const struct varve_iterator *it);
-VARVE_API uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it);
+VARVE_API struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it);
 
 /* How many blocks, table files and keys an iterator with `skip_damaged` has found unreadable so
  * far. 0: nothing was skipped. */

@@ -50,7 +50,7 @@ VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
- * and that varve_apply raises to each entry's time. varve_expiry_after uses it too. Also
+ * and that varve_apply raises to each entry's time. varve_expiry_after_ms uses it too. Also
  * compares it with the wall clock, so call it only while the node knows the time. The new entry
  * carries both the result and `*ret_clock_offset_ms`. */
 VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
@@ -132,7 +132,8 @@ struct varve_applied {
  * time; it may wait for the disk and for write stalls.
  *
  * The caller fills `position` but for `running_hash`; its `time_ms` and `clock_offset_ms` are the
- * entry's, or 0 if that has none. On success `position` is the store's new position.
+ * entry's, or 0 if that has none. Their difference is the wall-clock time of the entry's commits.
+ * On success `position` is the store's new position.
  *
  * After a failure nothing is applied. VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES and
  * VARVE_BUSY may pass: call it again with the same arguments. VARVE_CANCELLED: see varve_interrupt.

@@ -37,7 +37,7 @@ extern "C" {
     X(OUTCOME_UNKNOWN, -9, "the write may or may not have happened")                               \
     X(CLOSED, -10, "the store is closed")                                                          \
     X(LOCKED, -11, "another process holds the store")                                              \
-    X(UNSUPPORTED, -12, "a newer or unknown format")                                               \
+    X(UNSUPPORTED, -12, "a format that this build does not read")                                  \
     X(HISTORY_GONE, -13, "the changes since that revision are not kept any more")                  \
     X(HISTORY_CHANGED, -14, "that revision is not part of the store's history")                    \
     X(NO_THREADS, -15, "cannot start a thread")                                                    \

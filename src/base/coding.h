@@ -24,6 +24,12 @@ static inline void fixed64_encode(uint8_t *at, uint64_t v)
 {
     memcpy(at, &v, sizeof v);
 }
+/* Writes the low 48 bits of `v`. */
+#define FIXED48_BYTES 6u
+static inline void fixed48_encode(uint8_t *at, uint64_t v)
+{
+    memcpy(at, &v, FIXED48_BYTES);
+}
 static inline uint32_t fixed32_decode(const uint8_t *at)
 {
     uint32_t v;
@@ -103,6 +109,15 @@ static inline bool slice_take_fixed32(struct varve_slice *in, uint32_t *ret_v)
     if (!slice_take_bytes(in, sizeof *ret_v, &bytes))
         return false;
     *ret_v = fixed32_decode(bytes.data);
+    return true;
+}
+static inline bool slice_take_fixed48(struct varve_slice *in, uint64_t *ret_v)
+{
+    struct varve_slice bytes = {0};
+    if (!slice_take_bytes(in, FIXED48_BYTES, &bytes))
+        return false;
+    *ret_v =
+        fixed32_decode(bytes.data) | (uint64_t)bytes.data[4] << 32 | (uint64_t)bytes.data[5] << 40;
     return true;
 }
 static inline bool slice_take_fixed64(struct varve_slice *in, uint64_t *ret_v)

@@ -14,7 +14,7 @@
 #include "cluster/grpc.h"
 #include "cluster/record.pb-c.h"
 
-#define LOG_FORMAT 1u
+#define LOG_FORMAT 2u
 #define LOG_ENTRY_BYTES (64u << 10) /* the batches of an entry; a part */
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,

@@ -95,34 +95,16 @@ uint64_t varve_store_time_ms(struct varve_db *db)
     return time_ms - (uint64_t)store_clock_offset_ms(&db->core.clock);
 }
 
-uint64_t varve_expiry_after(struct varve_db *db, uint64_t seconds)
-{
-    return expiry_mark((core_clock_ms(&db->core) + 999) / 1000 + seconds);
-}
-
 uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 {
     const uint64_t now_ms = core_clock_ms(&db->core);
     return expiry_mark(now_ms + min_u64(ms, UINT64_MAX - now_ms));
 }
 
-static struct expiry expiry_as_read(struct varve_db *db, uint64_t given, bool in_ms)
-{
-    const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
-    if (given == 0)
-        return (struct expiry){0};
-    return expiry_to_unix(expiry_of(expiry_to_store(given, in_ms, clock_offset_ms), in_ms),
-                          clock_offset_ms);
-}
-
-uint64_t varve_expiry_unix_s(struct varve_db *db, uint64_t expires_at)
-{
-    return expiry_as_read(db, expires_at, false).s;
-}
-
 uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms)
 {
-    return expiry_as_read(db, expires_at_ms, true).ms;
+    const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
+    return expiry_to_unix(expiry_to_store(expires_at_ms, clock_offset_ms), clock_offset_ms);
 }
 
 void varve_interrupt(struct varve_db *db)

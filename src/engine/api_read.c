@@ -22,37 +22,37 @@ struct value_pin {
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
 
-/* Returns VARVE_NOT_FOUND if the entry that was found is a tombstone or has expired. Otherwise
- * moves its expiry time, if any, from the front of lookup->value to lookup->expiry. `now_ms` is 0
- * for the current time. */
-static enum varve_status lookup_resolve(struct lookup *lookup, uint64_t now_ms)
+/* Decodes the entry that was found. VARVE_NOT_FOUND: it is a tombstone or has expired. `now_ms` is
+ * 0 for the current time. */
+static enum varve_status lookup_resolve(const struct lookup *lookup, uint64_t now_ms,
+                                        struct put *ret_put)
 {
-    const enum entry_kind kind = entry_tag_kind(lookup->tag);
-    if (!entry_kind_expires(kind))
-        return kind == ENTRY_DELETE ? VARVE_NOT_FOUND : VARVE_OK;
-    if (!entry_take_expiry(kind, &lookup->value, &lookup->expiry))
-        return status_raise(VARVE_CORRUPT);
+    if (entry_tag_kind(lookup->tag) == ENTRY_DELETE)
+        return VARVE_NOT_FOUND;
+    enum varve_status status = put_decode(lookup->value, ret_put);
+    if (status != VARVE_OK || ret_put->attributes.expires_at_ms == 0)
+        return status;
+
+    /* Only keys that expire pay for reading the clock. */
+    const uint64_t expires_ms = ret_put->attributes.expires_at_ms;
     if (now_ms == 0)
         now_ms = core_store_time_ms(lookup->env->core);
-    if (!expiry_has_passed(lookup->expiry, now_ms))
+    if (!expiry_has_passed(expires_ms, now_ms))
         return VARVE_OK;
-    enum varve_status status =
-        core_expiry_seen(lookup->env->core, lookup->expiry.ms, !lookup->must_not_wait);
+
+    status = core_expiry_seen(lookup->env->core, expires_ms, !lookup->must_not_wait);
     return status == VARVE_OK ? VARVE_NOT_FOUND : status;
 }
 
 /* Returns the value that was found. It takes over the lookup's pin of a block, or else *share. */
-static void value_pin(struct varve_db *db, struct lookup *lookup, struct read_state_share **share,
-                      struct varve_value *ret_value)
+static void value_pin(struct varve_db *db, struct lookup *lookup, const struct put *put,
+                      struct read_state_share **share, struct varve_value *ret_value)
 {
     struct value_pin pin = {.db = db};
-    if (lookup->expiry.ms != 0)
-        lookup->expiry = expiry_to_unix(lookup->expiry, store_clock_offset_ms(&db->core.clock));
     struct varve_value value = {
-        .data = lookup->value,
+        .data = put->value,
         .revision = entry_tag_sequence(lookup->tag),
-        .expires_at = lookup->expiry.s,
-        .expires_at_ms = lookup->expiry.ms,
+        .attributes = attributes_to_unix(put->attributes, store_clock_offset_ms(&db->core.clock)),
     };
     if (lookup->ref.pin != NULL) {
         pin.pinned = lookup->ref.pin;
@@ -108,6 +108,7 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     uint64_t sequence = 0, time_ms = 0;
+    struct put put;
 
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
@@ -124,9 +125,9 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
     lookup.target = lookup_target(target, key, sequence);
     enum varve_status status = lookup_find(&lookup);
     if (status == VARVE_OK)
-        status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms);
+        status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms, &put);
     if (status == VARVE_OK)
-        value_pin(db, &lookup, &share, ret_value);
+        value_pin(db, &lookup, &put, &share, ret_value);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         ret_value->read_bytes = lookup.read_bytes;
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);

@@ -9,38 +9,42 @@
 #include "base/slice.h"
 #include "format/range_tombstone.h"
 
-#define VALUE_BYTES_MAX (VARVE_VALUE_BYTES_MAX + ENTRY_EXPIRY_BYTES)
 #define OP_BYTES_MIN 3u /* a delete of a key of one byte, or of all keys */
+
+/* The size of the operation's value as it is stored. */
+static size_t stored_size(const struct batch_op *op)
+{
+    return op->kind == ENTRY_PUT ? put_header_size(&op->attributes) + op->value.size
+                                 : op->value.size;
+}
 
 size_t batch_op_encoded_size(const struct batch_op *op)
 {
     size_t size = 1 + varint64_size(op->key.size) + op->key.size;
     if (op->kind != ENTRY_DELETE)
-        size += varint64_size(op->value.size) + op->value.size;
+        size += varint64_size(stored_size(op)) + stored_size(op);
     return size;
-}
-
-enum varve_status batch_op_begin(struct buf *buf, const struct batch_op *op, uint8_t **ret_value)
-{
-    size_t size = batch_op_encoded_size(op);
-    enum varve_status status = buf_reserve(buf, size);
-    if (status != VARVE_OK)
-        return status;
-    uint8_t *at = buf->data + buf->size;
-    *at++ = (uint8_t)op->kind;
-    at = slice_copy(varint64_encode(at, op->key.size), op->key);
-    *ret_value = op->kind != ENTRY_DELETE ? varint64_encode(at, op->value.size) : at;
-    buf->size += size;
-    return VARVE_OK;
 }
 
 enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op)
 {
-    uint8_t *value = NULL;
-    enum varve_status status = batch_op_begin(buf, op, &value);
-    if (status == VARVE_OK && op->kind != ENTRY_DELETE)
-        slice_copy(value, op->value);
-    return status;
+    const size_t size = batch_op_encoded_size(op);
+    enum varve_status status = buf_reserve(buf, size);
+    if (status != VARVE_OK)
+        return status;
+
+    uint8_t *at = buf->data + buf->size;
+    buf->size += size;
+    *at++ = (uint8_t)op->kind;
+    at = slice_copy(varint64_encode(at, op->key.size), op->key);
+    if (op->kind == ENTRY_DELETE)
+        return VARVE_OK;
+
+    at = varint64_encode(at, stored_size(op));
+    if (op->kind == ENTRY_PUT)
+        at = put_header_encode(at, &op->attributes);
+    slice_copy(at, op->value);
+    return VARVE_OK;
 }
 
 enum varve_status batch_reader_init(struct batch_reader *reader, struct varve_slice batch)
@@ -56,22 +60,33 @@ static bool op_is_valid(const struct batch_op *op)
 {
     if (op->kind == ENTRY_DELETE_RANGE)
         return range_is_valid(op->key, op->value);
-    return op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX &&
-           op->value.size <= VALUE_BYTES_MAX &&
-           (!entry_kind_expires(op->kind) || op->value.size >= ENTRY_EXPIRY_BYTES);
+    return op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX;
 }
 
-static enum varve_status op_take(struct varve_slice *in, struct batch_op *ret_op)
+static enum varve_status op_take(struct batch_reader *reader, struct batch_op *ret_op)
 {
+    struct varve_slice *in = &reader->rest;
     uint8_t kind = 0;
     if (!slice_take_byte(in, &kind))
         return status_raise(VARVE_CORRUPT);
     if (kind > ENTRY_DELETE_RANGE)
         return status_raise(VARVE_UNSUPPORTED);
+
     struct batch_op op = {.kind = (enum entry_kind)kind};
     if (!slice_take_prefixed(in, &op.key) ||
         (op.kind != ENTRY_DELETE && !slice_take_prefixed(in, &op.value)) || !op_is_valid(&op))
         return status_raise(VARVE_CORRUPT);
+
+    if (op.kind == ENTRY_PUT) {
+        struct put put;
+        const enum varve_status status = put_decode(op.value, &put);
+        if (status != VARVE_OK)
+            return status;
+        op.value = put.value;
+        op.attributes = put.attributes;
+        if (op.attributes.modified_at_ms == 0)
+            op.attributes.modified_at_ms = reader->commit_wall_ms;
+    }
     *ret_op = op;
     return VARVE_OK;
 }
@@ -80,8 +95,10 @@ enum varve_status batch_reader_next(struct batch_reader *reader, struct batch_op
 {
     if (reader->at == reader->count)
         return reader->rest.size == 0 ? VARVE_END : status_raise(VARVE_CORRUPT);
-    enum varve_status status = op_take(&reader->rest, ret_op);
-    reader->at += status == VARVE_OK;
+
+    const enum varve_status status = op_take(reader, ret_op);
+    if (status == VARVE_OK)
+        reader->at++;
     return status;
 }
 

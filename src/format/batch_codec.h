@@ -1,13 +1,14 @@
 /*
- * format/batch_codec.h: the encoding of a batch, the unit that is logged, replayed and (later)
+ * format/batch_codec.h: the encoding of a batch, the unit that is logged, replayed and
  * replicated.
  *
  *   batch: number of operations (fixed32, >= 1), then the operations
  *   operation: kind (1 byte, enum entry_kind), key (varint length, bytes),
  *              value (varint length, bytes; absent for ENTRY_DELETE)
+ *   ENTRY_PUT has the stored form of put.h as its value.
  *   ENTRY_DELETE_RANGE has its start as the key and its end as the value; both may be empty.
  *
- * A batch contains no sequence number; it gets one when it is committed.
+ * A batch contains neither a sequence nor the time of its commit; the frame of the log has both.
  */
 #ifndef FORMAT_BATCH_CODEC_H
 #define FORMAT_BATCH_CODEC_H
@@ -20,22 +21,38 @@
 struct batch_op {
     enum entry_kind kind;
     struct varve_slice key;
-    struct varve_slice value; /* includes the 8-byte expiry of a put that has one */
+    struct varve_slice value;
+    struct varve_attributes attributes; /* of a put */
 };
 
 /* Appends one operation. VARVE_NO_MEMORY leaves the buf unchanged. */
 MUST_CHECK enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op);
-/* Like batch_op_encode, but uses only the size of `op->value`. The caller writes the value to
- * *ret_value, which is valid until the buf changes. */
-MUST_CHECK enum varve_status batch_op_begin(struct buf *buf, const struct batch_op *op,
-                                            uint8_t **ret_value);
 size_t batch_op_encoded_size(const struct batch_op *op);
+
+/* Builds, in `bytes`, what precedes the operation's value in its entry: the header of a put, and
+ * nothing for a tombstone. */
+static inline struct varve_slice batch_op_header(uint8_t bytes[PUT_HEADER_BYTES_MAX],
+                                                 const struct batch_op *op)
+{
+    const uint8_t *end = op->kind == ENTRY_PUT ? put_header_encode(bytes, &op->attributes) : bytes;
+    return varve_slice_of(bytes, (size_t)(end - bytes));
+}
+
+/* Bounds the size of the keys and stored values of a committed batch: each put may have gained a
+ * time of change. */
+static inline size_t batch_entry_bytes(size_t batch_bytes, size_t op_count)
+{
+    return batch_bytes + op_count * PUT_MODIFIED_BYTES;
+}
 
 /* Iterates over an encoded batch. */
 struct batch_reader {
     struct varve_slice rest;
     uint32_t count;
     uint32_t at; /* operations read so far */
+    /* The time of change of puts that have none of their own. It is 0 after batch_reader_init; for
+     * a committed batch, set it to the wall-clock time of the commit. */
+    uint64_t commit_wall_ms;
 };
 /* VARVE_CORRUPT if the header is truncated, or the count is 0 or too large for the batch's size.
  * `batch` must outlive the reader. */
@@ -43,8 +60,7 @@ MUST_CHECK enum varve_status batch_reader_init(struct batch_reader *reader,
                                                struct varve_slice batch);
 /* VARVE_OK; VARVE_END after the last operation; VARVE_UNSUPPORTED for an unknown kind;
  * VARVE_CORRUPT for trailing bytes, sizes out of bounds, key lengths of 0 or over
- * VARVE_KEY_BYTES_MAX, values over VARVE_VALUE_BYTES_MAX + 8, expiring values under 8 bytes, and
- * ranges that fail range_is_valid. */
+ * VARVE_KEY_BYTES_MAX, and ranges that fail range_is_valid; the errors of put_decode. */
 MUST_CHECK enum varve_status batch_reader_next(struct batch_reader *reader,
                                                struct batch_op *ret_op);
 

@@ -30,6 +30,11 @@ void block_builder_clear(struct block_builder *builder);
  * 4 GiB; VARVE_NO_MEMORY. After a failure the builder can only be cleared. */
 MUST_CHECK enum varve_status block_builder_add(struct block_builder *builder,
                                                struct varve_slice key, struct varve_slice value);
+/* The same for a value that consists of `header` and `rest`. */
+MUST_CHECK enum varve_status block_builder_add_parts(struct block_builder *builder,
+                                                     struct varve_slice key,
+                                                     struct varve_slice header,
+                                                     struct varve_slice rest);
 size_t block_builder_bytes(const struct block_builder *builder); /* size once finished */
 /* Needs at least one entry. The block is valid until the builder changes; clear the builder before
  * the next block. */

@@ -50,14 +50,21 @@ static enum varve_status last_key_set(struct block_builder *builder, struct varv
 enum varve_status block_builder_add(struct block_builder *builder, struct varve_slice key,
                                     struct varve_slice value)
 {
+    return block_builder_add_parts(builder, key, varve_slice_of(NULL, 0), value);
+}
+
+enum varve_status block_builder_add_parts(struct block_builder *builder, struct varve_slice key,
+                                          struct varve_slice header, struct varve_slice rest)
+{
+    const size_t value_bytes = header.size + rest.size;
     assert(key.size > ENTRY_TAG_BYTES && key.size <= ENTRY_KEY_BYTES_MAX);
     assert(builder->entries == 0 || entry_key_compare(buf_slice(&builder->last_key), key) < 0);
     const size_t entry_bytes_max = 3 * VARINT32_BYTES_MAX + key.size;
     const size_t grown_bytes = block_builder_bytes(builder) + sizeof(uint32_t) + entry_bytes_max;
-    if (grown_bytes > UINT32_MAX || value.size > UINT32_MAX - grown_bytes)
+    if (grown_bytes > UINT32_MAX || value_bytes > UINT32_MAX - grown_bytes)
         return status_raise(VARVE_TOO_LARGE);
 
-    enum varve_status status = buf_reserve(&builder->data, entry_bytes_max + value.size);
+    enum varve_status status = buf_reserve(&builder->data, entry_bytes_max + value_bytes);
     if (status != VARVE_OK)
         return status;
     size_t shared = shared_prefix(buf_slice(&builder->last_key), key), shared_encoded = shared;
@@ -75,12 +82,10 @@ enum varve_status block_builder_add(struct block_builder *builder, struct varve_
     uint8_t *at = builder->data.data + builder->data.size;
     at = varint64_encode(at, shared_encoded);
     at = varint64_encode(at, key.size - shared_encoded);
-    at = varint64_encode(at, value.size);
+    at = varint64_encode(at, value_bytes);
     memcpy(at, key.data + shared_encoded, key.size - shared_encoded);
     at += key.size - shared_encoded;
-    if (value.size != 0)
-        memcpy(at, value.data, value.size);
-    builder->data.size = (size_t)(at + value.size - builder->data.data);
+    builder->data.size = (size_t)(slice_copy(slice_copy(at, header), rest) - builder->data.data);
     builder->since_restart++;
     builder->entries++;
     return VARVE_OK;

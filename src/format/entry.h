@@ -16,22 +16,20 @@
 
 #include "base/coding.h"
 #include "base/slice.h"
+#include "format/put.h"
 
 /* On disk; never renumber. */
 enum entry_kind {
     ENTRY_DELETE = 0,
-    ENTRY_PUT = 1,
-    ENTRY_PUT_EXPIRING = 2, /* the value begins with its expiry (fixed64, store time in seconds) */
-    ENTRY_PUT_EXPIRING_MS = 3, /* the same in milliseconds */
-    ENTRY_KIND_MAX = ENTRY_PUT_EXPIRING_MS,
+    ENTRY_PUT = 1, /* the entry's value is the stored form of put.h */
+    ENTRY_KIND_MAX = ENTRY_PUT,
     /* Only in batches, never in an internal key; see range_tombstone.h. */
-    ENTRY_DELETE_RANGE = 4,
+    ENTRY_DELETE_RANGE = 2,
     /* For seek targets, never stored: sorts before all entries of the same key and sequence. */
     ENTRY_KIND_SEEK = 0xff,
 };
 
 #define ENTRY_TAG_BYTES 8u
-#define ENTRY_EXPIRY_BYTES 8u /* prefix of the value of a put with expiry */
 #define ENTRY_SEQUENCE_MAX ((UINT64_C(1) << 56) - 1)
 #define ENTRY_KEY_BYTES_MAX (VARVE_KEY_BYTES_MAX + ENTRY_TAG_BYTES)
 
@@ -48,45 +46,14 @@ static inline enum entry_kind entry_tag_kind(uint64_t tag)
     return (enum entry_kind)(tag & 0xff);
 }
 
-static inline bool entry_kind_expires(enum entry_kind kind)
+/* Decodes the value of an entry with this tag, like put_decode. A tombstone gives a zeroed put. */
+MUST_CHECK static inline enum varve_status entry_decode(uint64_t tag, struct varve_slice stored,
+                                                        struct put *ret_put)
 {
-    return kind == ENTRY_PUT_EXPIRING || kind == ENTRY_PUT_EXPIRING_MS;
-}
-
-/* The time at which a put expires, in both units. A zeroed struct means never. */
-struct expiry {
-    uint64_t ms; /* UINT64_MAX if `s` is too large for milliseconds */
-    uint64_t s;  /* rounded up */
-    bool in_ms;  /* the unit in which it was given */
-};
-
-/* A time of 0 counts as 1, because it is past and does not mean "never". */
-static inline struct expiry expiry_of(uint64_t time, bool in_ms)
-{
-    time += time == 0;
-    if (in_ms)
-        return (struct expiry){.ms = time, .s = (time - 1) / 1000 + 1, .in_ms = true};
-    return (struct expiry){.ms = time <= UINT64_MAX / 1000 ? time * 1000 : UINT64_MAX, .s = time};
-}
-
-static inline bool expiry_has_passed(struct expiry expiry, uint64_t now_ms)
-{
-    return expiry.ms != 0 && expiry.ms <= now_ms;
-}
-
-/* Takes the expiry, in store time, off the front of the value of an entry of any kind. Returns
- * false if the value is too short to hold it. */
-static inline bool entry_take_expiry(enum entry_kind kind, struct varve_slice *value,
-                                     struct expiry *ret_expiry)
-{
-    uint64_t time = 0;
-    *ret_expiry = (struct expiry){0};
-    if (!entry_kind_expires(kind))
-        return true;
-    if (!slice_take_fixed64(value, &time))
-        return false;
-    *ret_expiry = expiry_of(time, kind == ENTRY_PUT_EXPIRING_MS);
-    return true;
+    if (entry_tag_kind(tag) != ENTRY_DELETE)
+        return put_decode(stored, ret_put);
+    *ret_put = (struct put){0};
+    return VARVE_OK;
 }
 
 /* The next two functions return the parts of an internal key. The key must have at least
@@ -202,8 +169,8 @@ struct entry_iterator {
     const struct entry_iterator_ops *ops;
     bool valid;
     enum varve_status status;
-    struct varve_slice key; /* an internal key */
-    struct varve_slice value;
+    struct varve_slice key;   /* an internal key */
+    struct varve_slice value; /* as stored; see entry_decode */
     /* If not NULL, the current entry is that of this block, and entry_iterator_step (block.h) may
      * move on within it. */
     struct block_iterator *block;

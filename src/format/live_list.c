@@ -7,7 +7,6 @@
 #include "format/range_tombstone.h"
 
 #define MAGIC "varvelv2"
-#define MAGIC_1 "varvelv1" /* has neither a table count nor range tombstones */
 #define MAGIC_BYTES 8u
 #define CRC_BYTES 4u
 enum field { NEXT_FILE_ID = 8, FIRST_LIVE_SEGMENT = 16, LAST_SEQUENCE = 24, HEADER_END = 32 };
@@ -31,16 +30,15 @@ enum varve_status live_list_encode(const struct live_list *list, struct buf *out
 }
 
 /* Splits what follows the header into table ids and range tombstones. */
-static bool body_take(struct varve_slice body, bool is_version_1, struct live_list *list)
+static bool body_take(struct varve_slice body, struct live_list *list)
 {
     struct range_tombstone tombstone;
-    uint64_t count = body.size / sizeof(uint64_t);
-    if ((!is_version_1 && !slice_take_fixed64(&body, &count)) ||
-        count > body.size / sizeof(uint64_t) ||
+    uint64_t count = 0;
+    if (!slice_take_fixed64(&body, &count) || count > body.size / sizeof(uint64_t) ||
         !slice_take_bytes(&body, (size_t)count * sizeof(uint64_t), &list->tables))
         return false;
     list->ranges = body;
-    while (!is_version_1 && range_tombstone_take(&body, &tombstone))
+    while (range_tombstone_take(&body, &tombstone))
         continue;
     return body.size == 0;
 }
@@ -50,15 +48,14 @@ enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *r
     if (bytes.size < HEADER_END + CRC_BYTES)
         return status_raise(VARVE_CORRUPT);
     const size_t size = bytes.size - CRC_BYTES;
-    const bool is_version_1 = memcmp(bytes.data, MAGIC_1, MAGIC_BYTES) == 0;
     struct live_list list = {
         .next_file_id = fixed64_decode(bytes.data + NEXT_FILE_ID),
         .first_live_segment = fixed64_decode(bytes.data + FIRST_LIVE_SEGMENT),
         .last_sequence = fixed64_decode(bytes.data + LAST_SEQUENCE),
     };
-    if ((!is_version_1 && memcmp(bytes.data, MAGIC, MAGIC_BYTES) != 0) ||
+    if (memcmp(bytes.data, MAGIC, MAGIC_BYTES) != 0 ||
         crc32c_unmask(fixed32_decode(bytes.data + size)) != crc32c_extend(0, bytes.data, size) ||
-        !body_take(varve_slice_of(bytes.data + HEADER_END, size - HEADER_END), is_version_1, &list))
+        !body_take(varve_slice_of(bytes.data + HEADER_END, size - HEADER_END), &list))
         return status_raise(VARVE_CORRUPT);
     *ret_list = list;
     return VARVE_OK;

@@ -187,7 +187,7 @@ static enum varve_status table_encode(const struct manifest_table *t, struct buf
 {
     enum varve_status status = NUMBERS_ENCODE(
         out, TAG_ADDED, t->level, t->run_id, t->file_id, t->file_bytes, t->entry_count,
-        t->tombstone_count, t->expiring_count, t->expiry_min_s, t->expiry_max_s, t->sequence_min,
+        t->tombstone_count, t->expiring_count, t->expiry_min_ms, t->expiry_max_ms, t->sequence_min,
         t->sequence_max, t->time_min_ms, t->time_max_ms);
     if (status == VARVE_OK)
         status = buf_append_prefixed(out, buf_slice(&t->smallest));
@@ -368,8 +368,8 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                                          .entry_count = n[4],
                                          .tombstone_count = n[5],
                                          .expiring_count = n[6],
-                                         .expiry_min_s = n[7],
-                                         .expiry_max_s = n[8],
+                                         .expiry_min_ms = n[7],
+                                         .expiry_max_ms = n[8],
                                          .sequence_min = n[9],
                                          .sequence_max = n[10],
                                          .time_min_ms = n[11],
@@ -377,7 +377,7 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
     const struct manifest_table *t = ret_table;
     return id_is_valid(t->file_id) && t->tombstone_count <= t->entry_count &&
            t->expiring_count <= t->entry_count - t->tombstone_count &&
-           t->expiry_min_s <= t->expiry_max_s && t->sequence_min <= t->sequence_max &&
+           t->expiry_min_ms <= t->expiry_max_ms && t->sequence_min <= t->sequence_max &&
            t->sequence_max <= ENTRY_SEQUENCE_MAX && t->time_min_ms <= t->time_max_ms &&
            entry_key_is_valid(*ret_smallest) && entry_key_is_valid(*ret_largest) &&
            entry_key_compare(*ret_smallest, *ret_largest) <= 0;

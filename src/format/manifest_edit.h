@@ -8,7 +8,7 @@
  *     8* sealed segment:   id, length
  *     9* removed table:    level, file id
  *    10* added table:      level, run id, file id, file bytes, entries, tombstones, expiring
- *           entries, earliest and latest expiry s, smallest and greatest sequence, earliest and
+ *           entries, earliest and latest expiry ms, smallest and greatest sequence, earliest and
  *           latest time ms, smallest and largest internal key (each varint length, bytes)
  *    11* compression of an added table: file id, kind (compress.h); uncompressed tables
  *           have no such field, the others are in the order of the added tables
@@ -47,7 +47,7 @@ struct manifest_table {
     uint64_t entry_count; /* 0 if the table is in quarantine */
     uint64_t tombstone_count;
     uint64_t expiring_count;
-    uint64_t expiry_min_s, expiry_max_s; /* in seconds of store time; both 0 if nothing expires */
+    uint64_t expiry_min_ms, expiry_max_ms; /* store time; both 0 if nothing expires */
     /* The number of overwritten entries that were kept for a snapshot, and the smallest and
      * greatest sequence of the entries that replaced them. An overwritten entry is garbage once the
      * oldest snapshot sees its replacement. All 0 if there are none. */

@@ -8,6 +8,7 @@
 #include <assert.h>
 
 #include "base/crc32c.h"
+#include "format/version.h"
 
 enum header_field {
     HEADER_VERSION = 8,
@@ -36,7 +37,7 @@ enum varve_status manifest_writer_create(struct manifest_writer *writer, struct 
 {
     uint8_t header[MANIFEST_HEADER_BYTES] = {0};
     memcpy(header, MANIFEST_MAGIC, MANIFEST_MAGIC_BYTES);
-    fixed32_encode(header + HEADER_VERSION, MANIFEST_FORMAT_VERSION);
+    fixed32_encode(header + HEADER_VERSION, FORMAT_VERSION);
     fixed64_encode(header + HEADER_ID, manifest_id);
     fixed32_encode(header + HEADER_CRC, crc32c_mask(crc32c_extend(0, header, HEADER_CRC)));
 
@@ -154,11 +155,10 @@ static enum varve_status header_check(struct varve_slice content, const char *pa
     if (crc32c_unmask(fixed32_decode(at + HEADER_CRC)) != crc32c_extend(0, at, HEADER_CRC))
         return error_set(ret_error, VARVE_CORRUPT, path, HEADER_CRC,
                          "the manifest header is damaged (checksum mismatch)");
-    uint32_t version = fixed32_decode(at + HEADER_VERSION);
-    if (version == 0 || version > MANIFEST_FORMAT_VERSION)
-        return error_set(ret_error, VARVE_UNSUPPORTED, path, HEADER_VERSION,
-                         "manifest format version %u is not supported (this build reads 1 to %u)",
-                         version, MANIFEST_FORMAT_VERSION);
+    const enum varve_status status =
+        format_version_check(fixed32_decode(at + HEADER_VERSION), path, HEADER_VERSION, ret_error);
+    if (status != VARVE_OK)
+        return status;
     if (fixed32_decode(at + HEADER_RESERVED) != 0 || fixed64_decode(at + HEADER_ID) != manifest_id)
         return error_set(ret_error, VARVE_CORRUPT, path, HEADER_ID,
                          "the manifest's id does not match its file name");

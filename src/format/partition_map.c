@@ -23,8 +23,8 @@ enum end { END_OFFSET, END_BLOCK, END_KEY, END_COUNT };
 
 /* Decodes the index entry at `at` and returns a pointer past it; NULL if the entry is malformed or
  * extends beyond `end`. */
-static inline const uint8_t *entry_decode(const uint8_t *at, const uint8_t *end,
-                                          struct index_entry *ret_entry)
+static inline const uint8_t *index_entry_decode(const uint8_t *at, const uint8_t *end,
+                                                struct index_entry *ret_entry)
 {
     uint32_t shared = 0, key = 0, value = 0;
     at = block_entry_sizes(at, end, &shared, &key, &value);
@@ -65,7 +65,7 @@ static enum varve_status index_divide(struct varve_slice index, struct sections 
         const uint32_t blocks_min = blocks + INDEX_ENTRIES_MIN;
         struct index_entry last = {0};
         for (; at != end && (blocks < blocks_min || at - begin < INDEX_BYTES_MIN); blocks++) {
-            at = entry_decode(at, end, &last);
+            at = index_entry_decode(at, end, &last);
             if (at == NULL)
                 return status_raise(VARVE_CORRUPT);
         }
@@ -242,7 +242,7 @@ enum varve_status partition_unpack(const struct partition_map *map, size_t at, u
     for (uint8_t *offset = data + partition_bytes(map, at); offset != end && next != NULL;) {
         offset -= sizeof(uint32_t);
         fixed32_encode(offset, (uint32_t)(next - data));
-        next = entry_decode(next, end, &last);
+        next = index_entry_decode(next, end, &last);
     }
     if (next != end || varve_slice_compare(last.separator, separator_of(map, at)) != 0)
         return status_raise(VARVE_CORRUPT);
@@ -254,6 +254,7 @@ struct index_entry partition_entry(struct varve_slice partition, size_t entry)
     const uint8_t *const end = partition.data + partition.size;
     const size_t offset = fixed32_decode(end - (entry + 1) * sizeof(uint32_t));
     struct index_entry found = {0};
-    (void)entry_decode(partition.data + offset, end, &found); /* validated when it was unpacked */
+    (void)index_entry_decode(partition.data + offset, end,
+                             &found); /* validated when it was unpacked */
     return found;
 }

@@ -8,6 +8,7 @@
 #include "format/sstable.h"
 
 #include "base/crc32c.h"
+#include "format/version.h"
 
 enum footer_field {
     FOOTER_FILTER = 0,
@@ -55,10 +56,10 @@ static uint64_t *property_number(struct sstable_properties *p, uint64_t tag)
         return &p->time_min_ms;
     case SSTABLE_PROPERTY_TIME_MAX_MS:
         return &p->time_max_ms;
-    case SSTABLE_PROPERTY_EXPIRY_MIN_S:
-        return &p->expiry_min_s;
-    case SSTABLE_PROPERTY_EXPIRY_MAX_S:
-        return &p->expiry_max_s;
+    case SSTABLE_PROPERTY_EXPIRY_MIN_MS:
+        return &p->expiry_min_ms;
+    case SSTABLE_PROPERTY_EXPIRY_MAX_MS:
+        return &p->expiry_max_ms;
     default:
         return NULL;
     }
@@ -98,7 +99,7 @@ static bool properties_agree(const struct sstable_properties *p)
            p->expiring_count <= p->entry_count - p->tombstone_count && p->data_block_count != 0 &&
            p->data_block_count <= p->entry_count && p->sequence_min <= p->sequence_max &&
            p->sequence_max <= ENTRY_SEQUENCE_MAX && p->time_min_ms <= p->time_max_ms &&
-           p->expiry_min_s <= p->expiry_max_s && entry_key_is_valid(smallest) &&
+           p->expiry_min_ms <= p->expiry_max_ms && entry_key_is_valid(smallest) &&
            entry_key_is_valid(largest) && entry_key_compare(smallest, largest) <= 0;
 }
 
@@ -167,7 +168,7 @@ void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
     footer_handle_encode(ret_bytes + FOOTER_INDEX, footer->index);
     footer_handle_encode(ret_bytes + FOOTER_PROPERTIES, footer->properties);
     fixed64_encode(ret_bytes + FOOTER_FILE_ID, footer->file_id);
-    fixed32_encode(ret_bytes + FOOTER_VERSION, SSTABLE_FORMAT_VERSION);
+    fixed32_encode(ret_bytes + FOOTER_VERSION, FORMAT_VERSION);
     fixed32_encode(ret_bytes + FOOTER_CRC, crc32c_mask(crc32c_extend(0, ret_bytes, FOOTER_CRC)));
     memcpy(ret_bytes + FOOTER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES);
 }
@@ -186,14 +187,15 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
     if (memcmp(bytes + FOOTER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES) != 0 ||
         crc32c_unmask(fixed32_decode(bytes + FOOTER_CRC)) != crc32c_extend(0, bytes, FOOTER_CRC))
         return status_raise(VARVE_CORRUPT);
-    const uint32_t version = fixed32_decode(bytes + FOOTER_VERSION);
-    if (version == 0 || version > SSTABLE_FORMAT_VERSION)
+    ret_footer->version = fixed32_decode(bytes + FOOTER_VERSION);
+    if (ret_footer->version != FORMAT_VERSION)
         return status_raise(VARVE_UNSUPPORTED);
     struct sstable_footer footer = {
         .filter = footer_handle_decode(bytes + FOOTER_FILTER),
         .index = footer_handle_decode(bytes + FOOTER_INDEX),
         .properties = footer_handle_decode(bytes + FOOTER_PROPERTIES),
         .file_id = fixed64_decode(bytes + FOOTER_FILE_ID),
+        .version = FORMAT_VERSION,
     };
     if (memcmp(bytes + FOOTER_RESERVED, reserved, sizeof reserved) != 0 ||
         file_bytes < SSTABLE_FOOTER_BYTES ||

@@ -27,7 +27,6 @@
 #define SSTABLE_FOOTER_BYTES 96u
 #define SSTABLE_BLOCK_TRAILER_BYTES 5u
 #define SSTABLE_MAGIC_BYTES 8u
-#define SSTABLE_FORMAT_VERSION 2u
 
 struct block_handle {
     uint64_t offset, size;
@@ -56,8 +55,8 @@ enum sstable_property {
     SSTABLE_PROPERTY_SEQUENCE_MAX = 9,
     SSTABLE_PROPERTY_TIME_MIN_MS = 10,
     SSTABLE_PROPERTY_TIME_MAX_MS = 11,
-    SSTABLE_PROPERTY_EXPIRY_MIN_S = 12,
-    SSTABLE_PROPERTY_EXPIRY_MAX_S = 13,
+    SSTABLE_PROPERTY_EXPIRY_MIN_MS = 12,
+    SSTABLE_PROPERTY_EXPIRY_MAX_MS = 13,
     SSTABLE_PROPERTY_SMALLEST = 14,
     SSTABLE_PROPERTY_LARGEST = 15,
     SSTABLE_PROPERTY_MAX = SSTABLE_PROPERTY_LARGEST,
@@ -71,9 +70,9 @@ struct sstable_properties {
     uint64_t data_block_count;
     uint64_t sequence_min, sequence_max;
     uint64_t time_min_ms, time_max_ms;
-    uint64_t expiry_min_s, expiry_max_s; /* of the expiring entries; 0 and 0 if there are none */
-    struct buf smallest, largest;        /* internal keys */
-    struct buf partition_map;            /* see partition_map.h; may be empty */
+    uint64_t expiry_min_ms, expiry_max_ms; /* of the expiring entries; 0 and 0 if there are none */
+    struct buf smallest, largest;          /* internal keys */
+    struct buf partition_map;              /* see partition_map.h; may be empty */
 };
 void sstable_properties_deinit(struct sstable_properties *properties);
 
@@ -88,11 +87,13 @@ MUST_CHECK enum varve_status sstable_properties_decode(struct varve_slice bytes,
 struct sstable_footer {
     struct block_handle filter, index, properties;
     uint64_t file_id;
+    uint32_t version; /* as decoded; the encoder writes the current one */
 };
 void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
                            const struct sstable_footer *footer);
 /* Decodes the footer of a table of `file_bytes`. VARVE_CORRUPT: wrong magic or crc, or blocks that
- * are not contiguous up to the footer. VARVE_UNSUPPORTED: another version. */
+ * are not contiguous up to the footer. VARVE_UNSUPPORTED: another version, which is then the only
+ * member of *ret_footer that is set. */
 MUST_CHECK enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES],
                                                    uint64_t file_bytes,
                                                    struct sstable_footer *ret_footer);

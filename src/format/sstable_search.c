@@ -71,9 +71,10 @@ static enum varve_status entries_check(struct sstable_search *search)
         is_index = is_index && block_handle_decode(it.base.value, &handle) &&
                    (last.size == 0 || handle.offset == next);
         next = handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
-        bool is_valid = key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
-                        (!entry_kind_expires(entry_tag_kind(entry_key_tag(it.base.key))) ||
-                         it.base.value.size >= ENTRY_EXPIRY_BYTES);
+        struct put put;
+        const bool is_valid =
+            key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
+            entry_decode(entry_key_tag(it.base.key), it.base.value, &put) == VARVE_OK;
         status = is_valid ? buf_assign(&last, it.base.key) : VARVE_CORRUPT;
     }
     is_index = is_index && next > search->end_offset && next <= search->offset;

@@ -250,39 +250,52 @@ static enum varve_status hash_add(struct sstable_writer *writer, struct varve_sl
 }
 
 static void properties_count(struct sstable_properties *properties, struct varve_slice internal_key,
-                             struct varve_slice value)
+                             const struct put *put)
 {
-    uint64_t tag = entry_key_tag(internal_key), sequence = entry_tag_sequence(tag);
+    const uint64_t tag = entry_key_tag(internal_key), sequence = entry_tag_sequence(tag);
+    const uint64_t expires_ms = put->attributes.expires_at_ms;
+
     properties->entry_count++;
-    properties->tombstone_count += entry_tag_kind(tag) == ENTRY_DELETE;
-    struct varve_slice rest = value;
-    struct expiry expiry;
-    if (entry_take_expiry(entry_tag_kind(tag), &rest, &expiry) && expiry.s != 0) {
-        const uint64_t expiry_s = expiry.s;
-        if (properties->expiring_count++ == 0)
-            properties->expiry_min_s = properties->expiry_max_s = expiry_s;
-        if (expiry_s < properties->expiry_min_s)
-            properties->expiry_min_s = expiry_s;
-        if (expiry_s > properties->expiry_max_s)
-            properties->expiry_max_s = expiry_s;
+    if (entry_tag_kind(tag) == ENTRY_DELETE)
+        properties->tombstone_count++;
+
+    if (expires_ms != 0) {
+        if (properties->expiring_count == 0 || expires_ms < properties->expiry_min_ms)
+            properties->expiry_min_ms = expires_ms;
+        if (expires_ms > properties->expiry_max_ms)
+            properties->expiry_max_ms = expires_ms;
+        properties->expiring_count++;
     }
+
     properties->raw_key_bytes += internal_key.size;
-    properties->raw_value_bytes += value.size;
+    properties->raw_value_bytes += put->value.size;
     if (sequence < properties->sequence_min)
         properties->sequence_min = sequence;
     if (sequence > properties->sequence_max)
         properties->sequence_max = sequence;
 }
 
+/* Appends the entry to the current data block. */
+static enum varve_status entry_append(struct sstable_writer *writer,
+                                      struct varve_slice internal_key, const struct put *put)
+{
+    if (entry_tag_kind(entry_key_tag(internal_key)) == ENTRY_DELETE)
+        return block_builder_add(&writer->data, internal_key, varve_slice_of(NULL, 0));
+
+    uint8_t header[PUT_HEADER_BYTES_MAX];
+    const size_t header_bytes = (size_t)(put_header_encode(header, &put->attributes) - header);
+    return block_builder_add_parts(&writer->data, internal_key,
+                                   varve_slice_of(header, header_bytes), put->value);
+}
+
 enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve_slice internal_key,
-                                     struct varve_slice value)
+                                     const struct put *put)
 {
     assert(entry_key_is_valid(internal_key));
-    assert(!entry_kind_expires(entry_tag_kind(entry_key_tag(internal_key))) ||
-           value.size >= ENTRY_EXPIRY_BYTES);
-    const bool is_large = value.size >= LARGE_VALUE_BLOCKS * writer->options.block_bytes;
-    enum varve_status status =
-        is_large && writer->data.entries != 0 ? data_block_end(writer) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    const bool is_large = put->value.size >= LARGE_VALUE_BLOCKS * writer->options.block_bytes;
+    if (is_large && writer->data.entries != 0)
+        status = data_block_end(writer);
     if (status == VARVE_OK)
         status = index_add_pending(writer, internal_key, is_large);
     if (status != VARVE_OK)
@@ -296,10 +309,10 @@ enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve
     status = hash_add(writer, entry_user_key(internal_key));
     if (status != VARVE_OK)
         return status;
-    status = block_builder_add(&writer->data, internal_key, value);
+    status = entry_append(writer, internal_key, put);
     if (status != VARVE_OK)
         return status;
-    properties_count(&writer->properties, internal_key, value);
+    properties_count(&writer->properties, internal_key, put);
     if (block_builder_bytes(&writer->data) < writer->options.block_bytes)
         return VARVE_OK;
     return data_block_end(writer);

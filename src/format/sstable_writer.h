@@ -30,11 +30,12 @@ MUST_CHECK enum varve_status sstable_writer_new(struct env *env, const char *pat
  * removes the incomplete file. */
 void sstable_writer_free(struct sstable_writer *writer);
 
-/* Internal keys must be in strictly ascending order (asserted). After a failure the writer can only
+/* Adds an entry; for a tombstone, `put` is zeroed. Internal keys must be in strictly ascending
+ * order (asserted). After a failure the writer can only
  * be freed. */
 MUST_CHECK enum varve_status sstable_writer_add(struct sstable_writer *writer,
                                                 struct varve_slice internal_key,
-                                                struct varve_slice value);
+                                                const struct put *put);
 /* Size of the file so far, including the current block. */
 uint64_t sstable_writer_bytes(const struct sstable_writer *writer);
 

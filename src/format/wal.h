@@ -7,9 +7,9 @@
  *            (fixed64), salt (fixed64), creation time ms (fixed64), masked crc32c of the bytes
  *            before it (fixed32), zeros
  *   frame:   aligned to 8 bytes: masked crc32c (fixed32), payload bytes (fixed32), segment id
- *            (fixed64), first sequence (fixed64), commit time ms (fixed64), synced_offset
- *            (fixed64), batch count (fixed32), masked crc32c of the header (fixed32), payload,
- *            zeros up to the next multiple of 8
+ *            (fixed64), first sequence (fixed64), store time ms (fixed64), wall-clock time ms
+ *            (fixed64), synced_offset (fixed64), batch count (fixed32), masked crc32c of the header
+ *            (fixed32), payload, zeros up to the next multiple of 8
  *   payload: per batch: length (fixed32), the batch (batch_codec.h); then, if the batch count has
  *            the flag WAL_FRAME_HAS_POSITION, a replica's position (six times fixed64)
  *
@@ -17,7 +17,7 @@
  * records synced_offset, and its first sequence is the one that the next batch will get.
  *
  * A frame has two crcs. The first covers the salt (8 bytes, little-endian) and the rest of the
- * frame, padding included. The second, the frame header's crc, covers the salt and the 40 bytes
+ * frame, padding included. The second, the frame header's crc, covers the salt and the 48 bytes
  * between the two crcs. A user does not know the salt, so no value can contain bytes that pass for
  * a frame.
  */
@@ -29,11 +29,10 @@
 
 #define WAL_MAGIC "varvewal"
 #define WAL_MAGIC_BYTES 8u
-#define WAL_FORMAT_VERSION 2u
 #define WAL_HEADER_BLOCK_BYTES 4096u
 /* Every segment is preallocated to at least this size before it is used. */
 #define WAL_BYTES_LEAST ((uint64_t)16 << 10)
-#define WAL_FRAME_HEADER_BYTES 48u
+#define WAL_FRAME_HEADER_BYTES 56u
 #define WAL_FRAME_ALIGN 8u
 #define WAL_BATCH_PREFIX_BYTES 4u
 #define WAL_FRAME_HAS_POSITION (1u << 31)
@@ -56,10 +55,17 @@ enum wal_frame_field {
     WAL_FRAME_PAYLOAD_BYTES = 4,
     WAL_FRAME_SEGMENT = 8,
     WAL_FRAME_SEQUENCE = 16,
-    WAL_FRAME_TIME = 24,
-    WAL_FRAME_SYNCED = 32,
-    WAL_FRAME_BATCH_COUNT = 40,
-    WAL_FRAME_HEADER_CRC = 44,
+    WAL_FRAME_STORE_TIME = 24,
+    WAL_FRAME_WALL_TIME = 32,
+    WAL_FRAME_SYNCED = 40,
+    WAL_FRAME_BATCH_COUNT = 48,
+    WAL_FRAME_HEADER_CRC = 52,
+};
+
+/* When a frame was committed. */
+struct commit_time {
+    uint64_t store_ms;
+    uint64_t wall_ms; /* Unix time; at most VARVE_MODIFIED_AT_MS_MAX */
 };
 
 /* The total size of a frame with a payload of this size. */

@@ -15,6 +15,7 @@
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "format/entry.h"
+#include "format/version.h"
 
 #define WINDOW_BYTES (1u << 20)
 
@@ -31,11 +32,10 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
     if (crc != crc32c_extend(0, block, WAL_HEADER_CRC))
         return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,
                          "the segment header is damaged (checksum mismatch)");
-    uint32_t version = fixed32_decode(block + WAL_HEADER_VERSION);
-    if (version == 0 || version > WAL_FORMAT_VERSION)
-        return error_set(ret_error, VARVE_UNSUPPORTED, path, WAL_HEADER_VERSION,
-                         "segment format version %u is not supported (this build reads 1 to %u)",
-                         version, WAL_FORMAT_VERSION);
+    const enum varve_status status = format_version_check(
+        fixed32_decode(block + WAL_HEADER_VERSION), path, WAL_HEADER_VERSION, ret_error);
+    if (status != VARVE_OK)
+        return status;
     if (fixed32_decode(block + WAL_HEADER_RESERVED) != 0 ||
         memcmp(block + WAL_HEADER_END, zero_bytes, WAL_HEADER_BLOCK_BYTES - WAL_HEADER_END) != 0)
         return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_RESERVED,
@@ -193,13 +193,14 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         .offset = offset,
         .end_offset = offset + frame_bytes,
         .first_sequence = fixed64_decode(at + WAL_FRAME_SEQUENCE),
-        .commit_time_ms = fixed64_decode(at + WAL_FRAME_TIME),
+        .time = {.store_ms = fixed64_decode(at + WAL_FRAME_STORE_TIME),
+                 .wall_ms = fixed64_decode(at + WAL_FRAME_WALL_TIME)},
         .synced_offset = fixed64_decode(at + WAL_FRAME_SYNCED),
         .batch_count = count & ~WAL_FRAME_HAS_POSITION,
     };
     if (frame.first_sequence < next_sequence || frame.first_sequence > ENTRY_SEQUENCE_MAX ||
         frame.batch_count > ENTRY_SEQUENCE_MAX + 1 - frame.first_sequence ||
-        frame.synced_offset > offset)
+        frame.synced_offset > offset || frame.time.wall_ms > VARVE_MODIFIED_AT_MS_MAX)
         return false;
 
     uint32_t crc = frame_header_crc(reader->salt, at);

@@ -14,7 +14,7 @@
 struct wal_frame {
     uint64_t offset, end_offset; /* in the segment; the end includes the padding */
     uint64_t first_sequence;
-    uint64_t commit_time_ms;
+    struct commit_time time;
     uint64_t synced_offset;
     uint32_t batch_count;
     struct varve_slice payload;     /* the batches; valid until the next call on the reader */
@@ -60,8 +60,9 @@ void wal_reader_close(struct wal_reader *reader);
  * wal_reader_classify_tail.
  *
  * A frame is valid if it has this segment's id, both salted crcs match, it ends within `limit`, its
- * sequences are between `next_sequence` and ENTRY_SEQUENCE_MAX, and its synced_offset is not beyond
- * its own offset. `next_sequence` begins at 0; the caller may raise it before the first frame. */
+ * sequences are between `next_sequence` and ENTRY_SEQUENCE_MAX, its wall-clock time is in range,
+ * and its synced_offset is not beyond its own offset. `next_sequence` begins at 0; the caller may
+ * raise it before the first frame. */
 MUST_CHECK enum varve_status wal_reader_next(struct wal_reader *reader,
                                              struct wal_frame *ret_frame);
 

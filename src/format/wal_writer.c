@@ -13,6 +13,7 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "format/entry.h"
+#include "format/version.h"
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
@@ -86,7 +87,7 @@ static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms
 {
     uint8_t block[WAL_HEADER_BLOCK_BYTES] = {0};
     memcpy(block, WAL_MAGIC, WAL_MAGIC_BYTES);
-    fixed32_encode(block + WAL_HEADER_VERSION, WAL_FORMAT_VERSION);
+    fixed32_encode(block + WAL_HEADER_VERSION, FORMAT_VERSION);
     fixed64_encode(block + WAL_HEADER_SEGMENT, writer->segment_id);
     fixed64_encode(block + WAL_HEADER_SALT, writer->salt);
     fixed64_encode(block + WAL_HEADER_TIME, now_ms);
@@ -156,10 +157,10 @@ void wal_writer_close(struct wal_writer *writer)
 }
 
 enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
-                                   uint64_t commit_time_ms)
+                                   struct commit_time time)
 {
     assert(!writer->damaged);
-    assert(first_sequence <= ENTRY_SEQUENCE_MAX);
+    assert(first_sequence <= ENTRY_SEQUENCE_MAX && time.wall_ms <= VARVE_MODIFIED_AT_MS_MAX);
     if (writer->frame.capacity > FRAME_KEEP_BYTES_MAX) {
         buf_deinit(&writer->frame);
         writer->frame = (struct buf){0};
@@ -173,7 +174,8 @@ enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_seq
     writer->frame.size = WAL_FRAME_HEADER_BYTES;
     fixed64_encode(writer->frame.data + WAL_FRAME_SEGMENT, writer->segment_id);
     fixed64_encode(writer->frame.data + WAL_FRAME_SEQUENCE, first_sequence);
-    fixed64_encode(writer->frame.data + WAL_FRAME_TIME, commit_time_ms);
+    fixed64_encode(writer->frame.data + WAL_FRAME_STORE_TIME, time.store_ms);
+    fixed64_encode(writer->frame.data + WAL_FRAME_WALL_TIME, time.wall_ms);
     return VARVE_OK;
 }
 

@@ -65,7 +65,7 @@ void wal_writer_trim(struct wal_writer *writer);
  * `damaged`, because part of the frame may be in the file. A damaged writer accepts none of these
  * calls. */
 MUST_CHECK enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
-                                              uint64_t commit_time_ms);
+                                              struct commit_time time);
 MUST_CHECK enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice batch);
 /* Ends the frame's payload with a replica's position. Fails like wal_writer_add. */
 MUST_CHECK enum varve_status wal_writer_add_position(struct wal_writer *writer,

@@ -453,24 +453,27 @@ static uint64_t read_time(struct json_reader *reader, const char *parent, const 
 void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
                                const struct json_members *members, struct lifetime *ret_lifetime)
 {
-    struct lifetime life = {0};
-    life.ttl_s = read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
-    life.ttl_ms =
+    const uint64_t ttl_s = read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
+    const uint64_t ttl_ms =
         read_time(reader, parent, "ttl_ms", &members->ttl_ms, LIMIT_TTL_MS, "milliseconds");
-    life.expires_at_s = read_time(reader, parent, "expires_at", &members->expires_at,
-                                  LIMIT_EXPIRES_AT_S, "unix seconds");
-    life.expires_at_ms = read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
-                                   LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
-    if (life.expires_at_ms > 0)
-        life.expires_at_s = 0; /* an item has both if the seconds are rounded */
-    const char *last = life.expires_at_ms > 0  ? "expires_at_ms"
-                       : life.expires_at_s > 0 ? "expires_at"
-                                               : "ttl_ms";
-    if ((life.ttl_s > 0) + (life.ttl_ms > 0) + (life.expires_at_s + life.expires_at_ms > 0) > 1 &&
-        !reader->full)
-        json_reader_complain(reader, parent, last, "\"%s\" and \"%s\" cannot be combined",
-                             life.ttl_s > 0 ? "ttl" : "ttl_ms", last);
-    *ret_lifetime = life;
+    const uint64_t at_s = read_time(reader, parent, "expires_at", &members->expires_at,
+                                    LIMIT_EXPIRES_AT_S, "unix seconds");
+    const uint64_t at_ms = read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
+                                     LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+
+    /* An item whose seconds are rounded has both forms of the time, and the exact one counts. */
+    *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
+                                      .expires_at_ms = at_ms > 0 ? at_ms : at_s * 1000};
+
+    /* Any other combination is ambiguous. */
+    const char *first = ttl_s > 0 ? "ttl" : "ttl_ms", *second = NULL;
+    if (ret_lifetime->ttl_ms > 0 && ret_lifetime->expires_at_ms > 0)
+        second = at_ms > 0 ? "expires_at_ms" : "expires_at";
+    else if (ttl_s > 0 && ttl_ms > 0)
+        second = "ttl_ms";
+    if (second != NULL && !reader->full)
+        json_reader_complain(reader, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
+                             second);
 }
 
 /* jansson checks the syntax. The nesting depth and the number of values are checked first, because

@@ -151,8 +151,8 @@ void json_reader_read_value(struct json_reader *reader, const char *parent,
 
 /* How long a client wants a value to live. At most one member is set; none means for ever. */
 struct lifetime {
-    uint64_t ttl_s, ttl_ms;
-    uint64_t expires_at_s, expires_at_ms; /* Unix time */
+    uint64_t ttl_ms;
+    uint64_t expires_at_ms; /* Unix time */
 };
 /* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `reader`. */
 void json_reader_read_lifetime(struct json_reader *reader, const char *parent,

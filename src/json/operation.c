@@ -194,9 +194,7 @@ static void read_lifetime(struct json_reader *reader, const char *parent,
 {
     struct lifetime lifetime = {0};
     json_reader_read_lifetime(reader, parent, members, &lifetime);
-    op->ttl_s = lifetime.ttl_s;
     op->ttl_ms = lifetime.ttl_ms;
-    op->expires_at = lifetime.expires_at_s;
     op->expires_at_ms = lifetime.expires_at_ms;
 }
 

@@ -89,7 +89,7 @@ static double insert_us(bool in_order)
         snprintf(key, sizeof key, "%016llx", (unsigned long long)number);
         must_ok(entry_tree_reserve(&tree, 1, KEY_BYTES + VALUE_BYTES));
         entry_tree_insert(&tree, varve_slice_of(key, KEY_BYTES), entry_tag(i + 1, ENTRY_PUT),
-                          varve_slice_of(value, VALUE_BYTES));
+                          varve_slice_of(NULL, 0), varve_slice_of(value, VALUE_BYTES));
     }
     double took_s = now_s() - begin_s;
     arena_deinit(&arena, NULL, 0);

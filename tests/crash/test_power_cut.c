@@ -45,7 +45,7 @@
 struct op {
     bool is_delete;
     uint32_t range; /* if not 0: deletes the keys from its own on, this far in their names */
-    uint64_t expires_at_ms; /* 0: never */
+    struct varve_attributes attributes;
     uint32_t key;
     uint32_t value_bytes;
     uint64_t value_seed;
@@ -91,6 +91,13 @@ static void value_make(uint8_t *value, const struct op *op)
     prng_bytes(&prng, value, op->value_bytes);
 }
 
+static struct varve_attributes as_committed(struct varve_attributes given)
+{
+    if (given.modified_at_ms == 0)
+        given.modified_at_ms = NOW_MS;
+    return given;
+}
+
 /* Advances a model from the state after `from` commits to the state after `to` commits. */
 static void model_advance(const struct script *script, size_t from, size_t to, struct model *model)
 {
@@ -103,18 +110,21 @@ static void model_advance(const struct script *script, size_t from, size_t to, s
             end_make(end, &commit->ops[i]);
             if (commit->ops[i].range != 0) {
                 model_delete_range(model, varve_slice_str(key), varve_slice_str(end));
-            } else if (commit->ops[i].is_delete || commit->ops[i].expires_at_ms == NOW_MS) {
+            } else if (commit->ops[i].is_delete ||
+                       commit->ops[i].attributes.expires_at_ms == NOW_MS) {
                 (void)model_delete(model, varve_slice_str(key));
             } else {
                 value_make(value, &commit->ops[i]);
-                model_put(model, varve_slice_str(key),
-                          varve_slice_of(value, commit->ops[i].value_bytes), 0);
+                model_put_with(model, varve_slice_str(key),
+                               varve_slice_of(value, commit->ops[i].value_bytes), 0,
+                               as_committed(commit->ops[i].attributes));
             }
         }
     }
     if (to > from) {
         uint64_t number = to;
-        model_put(model, varve_slice_str(COUNTER_KEY), varve_slice_of(&number, sizeof number), 0);
+        model_put_with(model, varve_slice_str(COUNTER_KEY), varve_slice_of(&number, sizeof number),
+                       0, as_committed((struct varve_attributes){0}));
     }
 }
 
@@ -137,7 +147,8 @@ static void store_read(struct varve_db *db, struct model *model)
         ck_assert_int_eq(varve_get(db, varve_iterator_key(it), NULL, &value), VARVE_OK);
         ck_assert(varve_slice_compare(value.data, varve_iterator_value(it)) == 0);
         varve_value_release(&value);
-        model_put(model, varve_iterator_key(it), varve_iterator_value(it), 0);
+        model_put_with(model, varve_iterator_key(it), varve_iterator_value(it), 0,
+                       varve_iterator_attributes(it));
     }
     ck_assert_int_eq(status, VARVE_END);
     varve_iterator_free(it);
@@ -185,10 +196,10 @@ static size_t image_verify(struct script *script, struct varve_db *db, size_t le
                   "must be there",
                   script->seed, script->images, prefix, least, script->issued);
     model_at(script, prefix, &expected);
-    ck_assert_msg(model_equal(&found, &expected, false),
-                  "seed %" PRIu64 ", image %" PRIu64
-                  ": the content is not the state after %zu commits",
-                  script->seed, script->images, prefix);
+    ck_assert_msg(
+        model_equal(&found, &expected, false) && model_attributes_equal(&found, &expected),
+        "seed %" PRIu64 ", image %" PRIu64 ": the content is not the state after %zu commits",
+        script->seed, script->images, prefix);
     model_deinit(&found);
     model_deinit(&expected);
     return prefix;
@@ -308,9 +319,7 @@ static enum varve_status op_add(struct varve_batch *batch, const struct op *op)
         return varve_batch_delete_range(batch, varve_slice_str(key), varve_slice_str(end));
     if (op->is_delete)
         return varve_batch_delete(batch, varve_slice_str(key));
-    if (op->expires_at_ms != 0)
-        return varve_batch_put_expiring_ms(batch, varve_slice_str(key), value, op->expires_at_ms);
-    return varve_batch_put(batch, varve_slice_str(key), value);
+    return varve_batch_put_with(batch, varve_slice_str(key), value, &op->attributes);
 }
 
 static void script_commit(struct script *script, struct varve_batch *batch)
@@ -330,7 +339,9 @@ static void script_commit(struct script *script, struct varve_batch *batch)
         if (prng_chance(&script->prng, 2))
             op->range = prng_chance(&script->prng, 50) ? 4000 : 70000;
         if (prng_chance(&script->prng, 20)) /* has just expired, or lives a millisecond longer */
-            op->expires_at_ms = NOW_MS + prng_below(&script->prng, 2);
+            op->attributes.expires_at_ms = NOW_MS + prng_below(&script->prng, 2);
+        if (prng_chance(&script->prng, 20))
+            op->attributes.modified_at_ms = prng_between(&script->prng, 1, NOW_MS);
         ck_assert_int_eq(op_add(batch, op), VARVE_OK);
     }
     ck_assert_int_eq(varve_batch_put(batch, varve_slice_str(COUNTER_KEY),

@@ -54,7 +54,9 @@ bool fuzz_seed(unsigned which, struct buf *out)
     must_ok(varve_batch_new(&batch));
     must_ok(varve_batch_check(
         batch, &(struct varve_check){.key = S("a"), .revisions = revisions, .revision_count = 2}));
-    must_ok(varve_batch_put_expiring_ms(batch, S("b"), S("2"), varve_expiry_after_ms(node.db, 9)));
+    must_ok(varve_batch_put_with(
+        batch, S("b"), S("2"),
+        &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(node.db, 9)}));
     must_ok(varve_batch_put(batch, S("c"), S("3")));
     must_ok(which == 0 ? varve_batch_delete(batch, S("a"))
                        : varve_batch_delete_range(batch, S("a"), S("b")));

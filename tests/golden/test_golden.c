@@ -1,10 +1,11 @@
-/* Stores and backups that earlier versions wrote must open without manual migration. The
- * environment variable VARVE_GOLDEN names the folder that has them, in one directory for each
- * format.
+/* Stores and backups that earlier releases wrote must open without manual migration. Those of
+ * format 2, which was never released, must be refused and left as they are. The environment
+ * variable VARVE_GOLDEN names the folder that has them, in one directory for each format.
  *
  * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
  * regenerate an existing directory, and never change what `round_write` writes. */
 #include <stdio.h>
+#include <unistd.h>
 
 #include "base/buf.h"
 #include "engine/repair/repair.h"
@@ -13,12 +14,12 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-static const char *const formats[] = {"format-1", "format-2"};
+static const char *const formats[] = {"format-3"};
 #define FORMAT_COUNT ((int)(sizeof formats / sizeof formats[0]))
 
 #define KEYS 240u
 #define ROUNDS 5u
-#define EXPIRY_S UINT64_C(7258118400) /* in the year 2200 */
+#define EXPIRY_MS UINT64_C(7258118400000) /* in the year 2200 */
 #define PATH_BYTES 1024
 
 static char *join(char path[PATH_BYTES], const char *dir, const char *name)
@@ -27,9 +28,9 @@ static char *join(char path[PATH_BYTES], const char *dir, const char *name)
     return path;
 }
 
-/* What format 2 adds to a round: keys that expire in milliseconds, and range deletions. Of these,
+/* Adds keys with attributes to a round, and range deletions. Of these,
  * one stays in the manifest, one becomes point tombstones, and one is in the log. */
-static void format_2_write(struct varve_batch *batch, struct model *model, unsigned round)
+static void ranges_write(struct varve_batch *batch, struct model *model, unsigned round)
 {
     static const uint8_t ranges[ROUNDS + 2][2] = {[2] = {20, 200}, {5, 9}, {230, 255}};
     const uint8_t start[] = {'r', ranges[round][0]}, end[] = {'r', ranges[round][1]};
@@ -40,19 +41,20 @@ static void format_2_write(struct varve_batch *batch, struct model *model, unsig
     for (unsigned i = 0; i < KEYS; i += round == 1 ? 1 : 20 + round) {
         const uint8_t name[] = {'r', (uint8_t)i};
         const struct varve_slice key = varve_slice_of(name, sizeof name);
-        must_ok(varve_batch_put_expiring_ms(batch, key, key, EXPIRY_S * 1000 + i));
+        must_ok(varve_batch_put_with(batch, key, key,
+                                     &(struct varve_attributes){.expires_at_ms = EXPIRY_MS + i,
+                                                                .modified_at_ms = 1000 + i}));
         model_put(model, key, key, round);
     }
 }
 
 /* Applies one batch of writes (puts, expiring puts, deletes) to the model, and also to `db` unless
  * `db` is NULL. */
-static void round_write(struct varve_db *db, struct model *model, unsigned round, int format)
+static void round_write(struct varve_db *db, struct model *model, unsigned round)
 {
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
-    if (format >= 2)
-        format_2_write(batch, model, round);
+    ranges_write(batch, model, round);
     for (unsigned i = 0; i < KEYS; i += round) {
         const uint8_t name[] = {'k', 0, (uint8_t)i, 0xff};
         char text[80] = "";
@@ -64,8 +66,10 @@ static void round_write(struct varve_db *db, struct model *model, unsigned round
             model_delete(model, key);
             continue;
         }
-        must_ok(i % 11 == 0 ? varve_batch_put_expiring(batch, key, value, EXPIRY_S)
-                            : varve_batch_put(batch, key, value));
+        must_ok(i % 11 == 0
+                    ? varve_batch_put_with(batch, key, value,
+                                           &(struct varve_attributes){.expires_at_ms = EXPIRY_MS})
+                    : varve_batch_put(batch, key, value));
         model_put(model, key, value, round);
     }
     if (db != NULL)
@@ -84,7 +88,7 @@ static struct varve_db *store_write(const char *path, enum varve_compression bot
     options.compression_bottom = bottom;
     must_ok(db_open(path, &options, env_posix(), true, &db, NULL));
     for (unsigned round = 1; round <= ROUNDS; round++) {
-        round_write(db, &model, round, (int)varve_format_version());
+        round_write(db, &model, round);
         if (round <= 3)
             must_ok(round == 1 ? varve_compact(db, true) : varve_flush(db, true));
     }
@@ -128,24 +132,25 @@ static enum varve_status copy_file(void *context, const char *name)
 
 /* Checks that the store has the right values and revisions, and that its tables can be compacted
  * with new ones. */
-static void store_expect(const char *path, int format)
+static void store_expect(const char *path)
 {
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct model model = {0};
     for (unsigned round = 1; round <= ROUNDS; round++)
-        round_write(NULL, &model, round, format);
+        round_write(NULL, &model, round);
     ck_assert_int_eq(varve_verify(path, NULL, NULL, &report, NULL), VARVE_OK);
     ck_assert_msg(varve_open(path, NULL, &db, &error) == VARVE_OK, "%s", error.text);
     rig_expect_model(db, NULL, &model, true);
-    if (format >= 2) {
-        struct varve_value value = {0};
-        must_ok(varve_get(db, varve_slice_str("r\1"), NULL, &value));
-        ck_assert_uint_eq(value.expires_at_ms, EXPIRY_S * 1000 + 1);
-        varve_value_release(&value);
-    }
-    round_write(db, &model, ROUNDS + 1, FORMAT_COUNT);
+
+    struct varve_value value = {0};
+    must_ok(varve_get(db, varve_slice_str("r\1"), NULL, &value));
+    ck_assert_uint_eq(value.attributes.expires_at_ms, EXPIRY_MS + 1);
+    ck_assert_uint_eq(value.attributes.modified_at_ms, 1001);
+    varve_value_release(&value);
+
+    round_write(db, &model, ROUNDS + 1);
     must_ok(varve_compact(db, true));
     rig_expect_model(db, NULL, &model, false);
     must_ok(varve_close(db));
@@ -157,7 +162,7 @@ TEST_LOOP(stores_open, 0, 2 * FORMAT_COUNT)
     struct copy copy;
     copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
     must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
-    store_expect(copy.to.path, _i / 2 + 1);
+    store_expect(copy.to.path);
     tmpdir_remove(&copy.to);
 }
 
@@ -176,7 +181,7 @@ TEST_LOOP(stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT)
     must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
     must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
     ck_assert_int_eq(store_repair(env_posix(), copy.to.path, &options, &result, NULL), VARVE_OK);
-    store_expect(copy.to.path, _i / 2 + 1);
+    store_expect(copy.to.path);
     tmpdir_remove(&copy.to);
 }
 
@@ -185,7 +190,62 @@ TEST_LOOP(backups_can_be_restored, 0, FORMAT_COUNT)
     struct copy copy;
     copy_init(&copy, formats[_i], "backup");
     ck_assert_int_eq(varve_backup_restore(copy.from, copy.to.path, NULL, NULL), VARVE_OK);
-    store_expect(copy.to.path, _i + 1);
+    store_expect(copy.to.path);
+    tmpdir_remove(&copy.to);
+}
+
+/* Compares a file of the copy with its original. An open may add the lock file, which is empty. */
+static enum varve_status unchanged_expect(void *context, const char *name)
+{
+    struct copy *copy = context;
+    char path[PATH_BYTES];
+    struct buf original = {0}, now = {0};
+    if (strcmp(name, "LOCK") != 0)
+        ck_ok(env_read_file(env_posix(), join(path, copy->from, name), 4 << 20, &original));
+    ck_ok(env_read_file(env_posix(), tmpdir_path(&copy->to, name), 4 << 20, &now));
+    ck_assert_int_eq(varve_slice_compare(buf_slice(&original), buf_slice(&now)), 0);
+    buf_deinit(&original);
+    buf_deinit(&now);
+    return VARVE_OK;
+}
+
+static void advice_expect(enum varve_status status, const struct varve_error *error)
+{
+    ck_status(status, VARVE_UNSUPPORTED);
+    ck_assert_msg(strstr(error->text, "varve export") != NULL, "%s", error->text);
+}
+
+TEST_LOOP(stores_of_an_earlier_format_are_refused_and_not_changed, 0, 2)
+{
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = no_loss_expect};
+    struct repair_result result;
+    struct varve_verify_report report = {0};
+    struct varve_error error = {0};
+    struct varve_db *db = NULL;
+    struct copy copy;
+    copy_init(&copy, "format-2", _i == 0 ? "closed" : "killed");
+    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
+
+    advice_expect(varve_open(copy.to.path, NULL, &db, &error), &error);
+    advice_expect(varve_verify(copy.to.path, NULL, NULL, &report, &error), &error);
+    advice_expect(store_repair(env_posix(), copy.to.path, &options, &result, &error), &error);
+    must_ok(env_list(env_posix(), copy.from, unchanged_expect, &copy));
+    must_ok(env_list(env_posix(), copy.to.path, unchanged_expect, &copy));
+
+    /* Without the manifest, a repair must not take the other files for damaged ones. */
+    must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
+    advice_expect(store_repair(env_posix(), copy.to.path, &options, &result, &error), &error);
+    ck_assert_int_eq(rmdir(tmpdir_path(&copy.to, "lost")), 0); /* it is empty */
+    must_ok(env_list(env_posix(), copy.to.path, unchanged_expect, &copy));
+    tmpdir_remove(&copy.to);
+}
+
+TEST(backups_of_an_earlier_format_are_refused)
+{
+    struct varve_error error = {0};
+    struct copy copy;
+    copy_init(&copy, "format-2", "backup");
+    advice_expect(varve_backup_restore(copy.from, copy.to.path, NULL, &error), &error);
     tmpdir_remove(&copy.to);
 }
 

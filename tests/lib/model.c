@@ -72,11 +72,11 @@ void model_put(struct model *model, struct varve_slice key, struct varve_slice v
     model->count++;
 }
 
-void model_put_expiring(struct model *model, struct varve_slice key, struct varve_slice value,
-                        uint64_t revision, uint64_t expires_at_ms)
+void model_put_with(struct model *model, struct varve_slice key, struct varve_slice value,
+                    uint64_t revision, struct varve_attributes attributes)
 {
     model_put(model, key, value, revision);
-    model->entries[model_seek(model, key)]->expires_at_ms = expires_at_ms;
+    model->entries[model_seek(model, key)]->attributes = attributes;
 }
 
 void model_expire(struct model *model, uint64_t now_ms)
@@ -84,7 +84,7 @@ void model_expire(struct model *model, uint64_t now_ms)
     size_t kept = 0;
     for (size_t i = 0; i < model->count; i++) {
         struct model_entry *entry = model->entries[i];
-        if (entry->expires_at_ms != 0 && entry->expires_at_ms <= now_ms)
+        if (entry->attributes.expires_at_ms != 0 && entry->attributes.expires_at_ms <= now_ms)
             free(entry);
         else
             model->entries[kept++] = entry;
@@ -130,7 +130,7 @@ void model_clone(const struct model *model, struct model *ret)
     for (size_t i = 0; i < model->count; i++) {
         const struct model_entry *entry = model->entries[i];
         ret->entries[i] = entry_new(entry->key, entry->value, entry->revision);
-        ret->entries[i]->expires_at_ms = entry->expires_at_ms;
+        ret->entries[i]->attributes = entry->attributes;
     }
 }
 
@@ -146,5 +146,14 @@ bool model_equal(const struct model *a, const struct model *b, bool revisions)
             (revisions && x->revision != y->revision))
             return false;
     }
+    return true;
+}
+
+bool model_attributes_equal(const struct model *a, const struct model *b)
+{
+    for (size_t i = 0; i < a->count; i++)
+        if (memcmp(&a->entries[i]->attributes, &b->entries[i]->attributes,
+                   sizeof(struct varve_attributes)) != 0)
+            return false;
     return true;
 }

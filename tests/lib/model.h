@@ -9,12 +9,13 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <varve/attributes.h>
 #include <varve/slice.h>
 
 struct model_entry {
     struct varve_slice key, value; /* owned by the model */
     uint64_t revision;
-    uint64_t expires_at_ms; /* 0: never; see model_put_expiring */
+    struct varve_attributes attributes; /* zeroed, unless model_put_with has set them */
 };
 
 /* A zeroed struct is an empty model. `entries` is sorted by key and can be iterated directly. */
@@ -28,9 +29,9 @@ void model_deinit(struct model *model);
 /* Adds or replaces an entry. Copies key and value. */
 void model_put(struct model *model, struct varve_slice key, struct varve_slice value,
                uint64_t revision);
-/* Like model_put, for an entry that model_expire removes. */
-void model_put_expiring(struct model *model, struct varve_slice key, struct varve_slice value,
-                        uint64_t revision, uint64_t expires_at_ms);
+/* Like model_put, with attributes. model_expire removes the entries that have expired. */
+void model_put_with(struct model *model, struct varve_slice key, struct varve_slice value,
+                    uint64_t revision, struct varve_attributes attributes);
 void model_expire(struct model *model, uint64_t now_ms);
 /* Deletes the keys from `start` to before `end`. An empty bound is open. */
 void model_delete_range(struct model *model, struct varve_slice start, struct varve_slice end);
@@ -48,5 +49,7 @@ void model_clone(const struct model *model, struct model *ret);
 
 /* True if keys and values are equal. Also compares revisions if `revisions` is set. */
 bool model_equal(const struct model *a, const struct model *b, bool revisions);
+/* For models that are equal. */
+bool model_attributes_equal(const struct model *a, const struct model *b);
 
 #endif

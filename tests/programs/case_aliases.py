@@ -212,7 +212,7 @@ class Dump(harness.unittest.TestCase):
         self.assertGreater(len(keys), 150)
 
     def test_ranges_and_milliseconds(self):
-        store = os.path.join(os.path.dirname(__file__), "../golden/data/format-2/killed/")
+        store = os.path.join(os.path.dirname(__file__), "../golden/data/format-3/killed/")
         log = self.dump("wal", store + "000004.wal", 0)
         self.assertIn(r'delete range from "r\xe6" to "r\xff" at revision 4', log)
         self.assertIn("| 7258118400.024 |", log)

@@ -227,6 +227,7 @@ class Client(harness.Case):
         answer = json.loads(self.varve("batch", given=text))
         got = answer["results"][2]
         self.assertAlmostEqual(got.pop("expires_at"), time.time() + 1000, delta=30)
+        got.pop("expires_at_ms", None)  # absent on a whole second
         self.assertEqual(got, {"op": "get", "found": True, "value": "dGV4dA==",
                                "encoding": "base64", "revision": answer["revision"]})
         self.assertEqual(answer["results"][3], {"op": "get", "found": False})

@@ -73,8 +73,11 @@ static void fill(struct store *store)
         for (unsigned i = 0; i < BATCH_KEYS && number < store->keys; i++, number++) {
             value_of(number, value);
             struct varve_slice k = key_of(number, key), v = varve_slice_of(value, sizeof value);
-            done(stays(number) ? varve_batch_put(batch, k, v)
-                               : varve_batch_put_expiring(batch, k, v, store->expires_at));
+            done(stays(number)
+                     ? varve_batch_put(batch, k, v)
+                     : varve_batch_put_with(batch, k, v,
+                                            &(struct varve_attributes){
+                                                .expires_at_ms = store->expires_at * 1000ull}));
             store->staying += stays(number);
         }
         done(varve_write(store->db, batch, VARVE_SYNC_OFF, NULL));

@@ -291,6 +291,50 @@ enum varve_status backup_verify(const char *path, struct env *env,
     return status;
 }
 
+static enum varve_status history_take(void *history, const struct manifest_edit *edit)
+{
+    if (edit->has_history)
+        *(uint64_t *)history = edit->history;
+    return VARVE_OK;
+}
+
+/* Reads the store's history id from the backup's manifest. Leaves `*history` unchanged if the
+ * manifest has none. */
+static enum varve_status history_read(struct env *env, const char *dir,
+                                      const struct backup_list *list, uint64_t *history,
+                                      struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    const uint64_t id = list->files[list->count - 2].id; /* the manifest precedes CURRENT */
+    uint64_t bad_offset = STATUS_NO_OFFSET;
+    bool valid_follows = false;
+
+    enum varve_status status = filename_path(path, dir, FILE_MANIFEST, id);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+    status =
+        manifest_read(env, path, id, history_take, history, &bad_offset, &valid_follows, ret_error);
+    if (status == VARVE_NOT_FOUND || (status == VARVE_OK && bad_offset != UINT64_MAX))
+        return error_set(ret_error, VARVE_CORRUPT, path, bad_offset,
+                         "the manifest of the backup is missing or damaged");
+    return status;
+}
+
+/* Refuses a backup that this build could restore but not open. Any other problem of the manifest is
+ * left to the restore, which reads it again and knows its checksum. */
+static enum varve_status format_check(struct env *env, const char *dir,
+                                      const struct backup_list *list, struct varve_error *ret_error)
+{
+    uint64_t history = 0;
+    struct varve_error error = {0};
+    if (history_read(env, dir, list, &history, &error) != VARVE_UNSUPPORTED)
+        return VARVE_OK;
+
+    if (ret_error != NULL)
+        *ret_error = error;
+    return VARVE_UNSUPPORTED;
+}
+
 /* Restores all files in the order of the list. CURRENT comes last and is copied under a temporary
  * name. Once all files are durable, renaming it to CURRENT completes the store. */
 static enum varve_status files_restore(struct env *env, const char *from, const char *to,
@@ -328,6 +372,8 @@ enum varve_status backup_restore(const char *backup_path, const char *store_path
     enum varve_status status = backup_read_list(env, backup_path, &list, ret_error);
     if (status == VARVE_OK)
         status = store_lock_if_any(env, backup_path, &lock, ret_error);
+    if (status == VARVE_OK)
+        status = format_check(env, backup_path, &list, ret_error);
     if (status == VARVE_OK) {
         (void)staged_dir_sweep_beside(env, store_path);
         status = staged_dir_begin_in(&dir, env, store_path, ret_error);
@@ -371,34 +417,6 @@ enum varve_status varve_backup_remove(const char *path, struct varve_error *ret_
     return backup_remove(path, env_posix(), ret_error);
 }
 
-static enum varve_status history_take(void *history, const struct manifest_edit *edit)
-{
-    if (edit->has_history)
-        *(uint64_t *)history = edit->history;
-    return VARVE_OK;
-}
-
-/* Reads the store's history id from the backup's manifest. Leaves `*history` unchanged if the
- * manifest has none. */
-static enum varve_status history_read(const char *dir, const struct backup_list *list,
-                                      uint64_t *history, struct varve_error *ret_error)
-{
-    char path[FILENAME_BYTES_MAX];
-    const uint64_t id = list->files[list->count - 2].id; /* the manifest precedes CURRENT */
-    uint64_t bad_offset = STATUS_NO_OFFSET;
-    bool valid_follows = false;
-
-    enum varve_status status = filename_path(path, dir, FILE_MANIFEST, id);
-    if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
-    status = manifest_read(env_posix(), path, id, history_take, history, &bad_offset,
-                           &valid_follows, ret_error);
-    if (status == VARVE_NOT_FOUND || (status == VARVE_OK && bad_offset != UINT64_MAX))
-        return error_set(ret_error, VARVE_CORRUPT, path, bad_offset,
-                         "the manifest of the backup is missing or damaged");
-    return status;
-}
-
 enum varve_status varve_backup_read(const char *path, struct varve_backup_info *ret_info,
                                     struct varve_error *ret_error)
 {
@@ -406,7 +424,7 @@ enum varve_status varve_backup_read(const char *path, struct varve_backup_info *
     uint64_t history = 0;
     enum varve_status status = backup_read_list(env_posix(), path, &list, ret_error);
     if (status == VARVE_OK)
-        status = history_read(path, &list, &history, ret_error);
+        status = history_read(env_posix(), path, &list, &history, ret_error);
     if (status == VARVE_OK && ret_info != NULL) {
         info_fill(&list, ret_info);
         ret_info->history = history;

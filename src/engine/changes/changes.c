@@ -197,9 +197,10 @@ static void ahead_find(struct varve_changes *changes)
 static struct varve_change change_of(const struct varve_changes *changes, const struct batch_op *op)
 {
     const struct interval *range = &changes->follower.listener.interval;
-    struct varve_change change = {
-        .kind = VARVE_CHANGE_DELETE, .revision = changes->revision, .key = op->key};
-    struct expiry expiry = {0};
+    struct varve_change change = {.kind = VARVE_CHANGE_DELETE,
+                                  .revision = changes->revision,
+                                  .key = op->key,
+                                  .time_ms = changes->reader.commit_wall_ms};
 
     if (op->kind == ENTRY_DELETE_RANGE && changes->one_key) {
         change.key = range->start;
@@ -213,9 +214,8 @@ static struct varve_change change_of(const struct varve_changes *changes, const 
     } else if (op->kind != ENTRY_DELETE) {
         change.kind = VARVE_CHANGE_PUT;
         change.value = op->value;
-        if (entry_take_expiry(op->kind, &change.value, &expiry))
-            change.expires_at_ms =
-                expiry_to_unix(expiry, store_clock_offset_ms(&changes->feed->core->clock)).ms;
+        change.attributes =
+            attributes_to_unix(op->attributes, store_clock_offset_ms(&changes->feed->core->clock));
     }
     return change;
 }
@@ -230,7 +230,6 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
                                       struct varve_change *ret_change)
 {
     struct follower *follower = &changes->follower;
-    struct varve_slice batch = {0};
     size_t searched = 0;
 
     if (core_is_forked(changes->feed->core))
@@ -247,10 +246,9 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
                                                 .read_bytes = searched};
             return VARVE_OK;
         }
-        if (wal_frame_next_batch(&changes->rest, &batch) == VARVE_OK) {
-            searched += batch.size;
-            if (++changes->revision > follower->position &&
-                batch_reader_init(&changes->reader, batch) == VARVE_OK)
+        if (chunk_take_batch(&changes->rest, &changes->reader)) {
+            searched += BATCH_HEADER_BYTES + changes->reader.rest.size;
+            if (++changes->revision > follower->position)
                 ahead_find(changes);
             continue;
         }

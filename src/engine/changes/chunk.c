@@ -19,6 +19,42 @@ void chunk_free(struct core *core, struct chunk *chunk)
     free(chunk);
 }
 
+/* A chunk forgets the frames, so each batch is preceded by the wall-clock time of its commit. */
+static size_t batches_bytes(const struct wal_frame *frame)
+{
+    return frame->payload.size + frame->batch_count * sizeof frame->time.wall_ms;
+}
+
+static enum varve_status batches_append(struct chunk *chunk, const struct wal_frame *frame)
+{
+    struct buf *out = &chunk->batches;
+    enum varve_status status = buf_reserve(out, batches_bytes(frame));
+    if (status != VARVE_OK)
+        return status;
+
+    struct varve_slice rest = frame->payload, batch = {0};
+    while (wal_frame_next_batch(&rest, &batch) == VARVE_OK) {
+        uint8_t *at = out->data + out->size;
+        fixed64_encode(at, frame->time.wall_ms);
+        at += sizeof frame->time.wall_ms;
+        fixed32_encode(at, (uint32_t)batch.size);
+        out->size = (size_t)(slice_copy(at + WAL_BATCH_PREFIX_BYTES, batch) - out->data);
+    }
+    return VARVE_OK;
+}
+
+bool chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader)
+{
+    uint64_t wall_ms = 0;
+    struct varve_slice batch = {0};
+    if (!slice_take_fixed64(rest, &wall_ms) || wal_frame_next_batch(rest, &batch) != VARVE_OK ||
+        batch_reader_init(ret_reader, batch) != VARVE_OK)
+        return false;
+
+    ret_reader->commit_wall_ms = wall_ms;
+    return true;
+}
+
 /* Moves the reader close to the frame with `revision`, but not beyond it. A valid frame can be
  * recognized at any offset, so this is a binary search in the file. */
 static enum varve_status frame_bisect(struct wal_reader *reader, uint64_t revision)
@@ -58,11 +94,11 @@ static enum varve_status frames_take(struct wal_reader *reader, uint64_t positio
         if (is_first ? frame.first_sequence > position + 1
                      : frame.first_sequence != chunk->end.revision + 1)
             return status_raise(VARVE_CORRUPT);
-        if (!is_first && chunk->batches.size + frame.payload.size > CHUNK_BYTES)
+        if (!is_first && chunk->batches.size + batches_bytes(&frame) > CHUNK_BYTES)
             break;
         status = log_frame_check(&frame);
         if (status == VARVE_OK)
-            status = buf_append_slice(&chunk->batches, frame.payload);
+            status = batches_append(chunk, &frame);
         if (status != VARVE_OK)
             return status;
         if (is_first)

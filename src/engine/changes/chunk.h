@@ -9,6 +9,7 @@
 #include <stdint.h>
 
 #include "base/buf.h"
+#include "format/batch_codec.h"
 
 struct core;
 struct wal_reader;
@@ -28,7 +29,7 @@ struct log_place {
 struct chunk {
     uint64_t before;
     struct log_place end;
-    struct buf batches; /* as in the payload of a frame; all are valid */
+    struct buf batches; /* all are valid; read them with chunk_take_batch */
 
     /* Guarded by feed.lock. */
     size_t holders; /* followers that read it */
@@ -44,6 +45,10 @@ struct chunk {
 MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader,
                                         struct log_place from, struct chunk **ret_chunk);
 void chunk_free(struct core *core, struct chunk *chunk);
+
+/* Takes the next commit from `rest`, which begins as a chunk's `batches`, and sets up a reader for
+ * its operations. False if there is none. */
+bool chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader);
 
 static inline bool chunk_continues(const struct chunk *chunk, uint64_t position)
 {

@@ -238,7 +238,7 @@ enum varve_status compaction_damage_edit(struct manifest_edit *edit, const struc
 {
     struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
     meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
-    meta.expiry_min_s = meta.expiry_max_s = 0;
+    meta.expiry_min_ms = meta.expiry_max_ms = 0;
     meta.superseded_count = meta.superseded_min = meta.superseded_max = 0;
     enum varve_status status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
     return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;
@@ -332,8 +332,8 @@ static enum varve_status edit_restore(struct table_cache *tables, struct manifes
     meta.entry_count = found->entry_count;
     meta.tombstone_count = found->tombstone_count;
     meta.expiring_count = found->expiring_count;
-    meta.expiry_min_s = found->expiry_min_s;
-    meta.expiry_max_s = found->expiry_max_s;
+    meta.expiry_min_ms = found->expiry_min_ms;
+    meta.expiry_max_ms = found->expiry_max_ms;
     table_cache_release(tables, handle);
     status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
     return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;

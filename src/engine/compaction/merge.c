@@ -125,31 +125,26 @@ static void output_abort(struct merge_output *output)
 struct merge_key_state {
     struct buf user_key;
     uint64_t tag;         /* the tag of the last entry read */
+    struct put put;       /* its value, decoded */
     uint64_t newer;       /* the sequence of the previous entry of the same key; 0: none */
     bool needed_below;    /* an entry of the key at or below the GC horizon was found */
     struct buf tombstone; /* the internal key of an expired entry, as a tombstone */
 };
 
 /* An entry that has expired for all readers counts as a tombstone with the same sequence. */
-static bool entry_has_expired(const struct merge_job *job)
+static bool entry_has_expired(const struct merge_job *job, const struct merge_key_state *state)
 {
-    struct varve_slice value = job->input->value;
-    struct expiry expiry;
-    return entry_take_expiry(entry_tag_kind(entry_key_tag(job->input->key)), &value, &expiry) &&
-           expiry_has_passed(expiry, job->keep.time_ms);
+    return expiry_has_passed(state->put.attributes.expires_at_ms, job->keep.time_ms);
 }
 
-/* Checks what the merge relies on: the current entry sorts after the previous one, and an expiring
- * value is long enough to hold its expiry time. A checksum only shows that a block is unchanged
- * since it was written. */
-static bool entry_is_sound(const struct merge_job *job, const struct merge_key_state *state,
-                           int order)
+/* Checks what the merge relies on: the entry with `tag` sorts after the previous one. `order`
+ * compares their user keys. A checksum only shows that a block is unchanged since it was written.
+ */
+static bool entry_is_in_order(const struct merge_key_state *state, uint64_t tag, int order)
 {
-    uint64_t tag = entry_key_tag(job->input->key);
-    if (order > 0 || (order == 0 && tag > state->tag) ||
-        (order == 0 && tag == state->tag && entry_tag_kind(tag) != ENTRY_DELETE))
-        return false;
-    return !entry_kind_expires(entry_tag_kind(tag)) || job->input->value.size >= ENTRY_EXPIRY_BYTES;
+    if (order != 0)
+        return order < 0;
+    return tag < state->tag || (tag == state->tag && entry_tag_kind(tag) == ENTRY_DELETE);
 }
 
 /* Decides whether the input's current entry is written, and updates the state of its key. */
@@ -162,12 +157,16 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
         state->user_key.size == 0 ? -1 : user_key_compare(buf_slice(&state->user_key), user_key);
     bool new_key = order != 0;
 
-    if (!entry_is_sound(job, state, order))
+    if (!entry_is_in_order(state, tag, order))
         return status_raise(VARVE_CORRUPT);
+    enum varve_status status = entry_decode(tag, job->input->value, &state->put);
+    if (status != VARVE_OK)
+        return status;
+
     state->newer = new_key ? 0 : entry_tag_sequence(state->tag);
     state->tag = tag;
     if (new_key) {
-        enum varve_status status = buf_assign(&state->user_key, user_key);
+        status = buf_assign(&state->user_key, user_key);
         if (status != VARVE_OK)
             return status;
         state->needed_below = false;
@@ -182,7 +181,7 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
     *ret_needed = true;
     if (entry_tag_sequence(tag) <= job->keep.sequence) {
         state->needed_below = true;
-        if ((entry_tag_kind(tag) == ENTRY_DELETE || entry_has_expired(job)) &&
+        if ((entry_tag_kind(tag) == ENTRY_DELETE || entry_has_expired(job, state)) &&
             job->older_may_hold != NULL && !job->older_may_hold(job->context, user_key))
             *ret_needed = false;
     } else if (!new_key) {
@@ -207,15 +206,14 @@ static enum varve_status entry_write(struct merge_output *output, struct merge_k
     if (state->newer != 0)
         superseded_count(output, state->newer);
     struct varve_slice key = output->job->input->key;
-    if (!entry_has_expired(output->job))
-        return sstable_writer_add(output->writer, key, output->job->input->value);
+    if (!entry_has_expired(output->job, state))
+        return sstable_writer_add(output->writer, key, &state->put);
     enum varve_status status = buf_assign(&state->tombstone, entry_user_key(key));
     uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
     if (status == VARVE_OK)
         status = buf_append_fixed64(&state->tombstone, entry_tag(sequence, ENTRY_DELETE));
     if (status == VARVE_OK)
-        status = sstable_writer_add(output->writer, buf_slice(&state->tombstone),
-                                    varve_slice_of(NULL, 0));
+        status = sstable_writer_add(output->writer, buf_slice(&state->tombstone), &(struct put){0});
     return status;
 }
 

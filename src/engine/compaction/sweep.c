@@ -257,9 +257,8 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
 {
     const struct manifest_table *meta = &job->table->meta;
     struct entry_iterator *newer = NULL, *table = NULL;
-    const bool has_dead =
-        meta->tombstone_count > 0 ||
-        (meta->expiring_count > 0 && meta->expiry_min_s <= job->keep.time_ms / 1000);
+    const bool has_dead = meta->tombstone_count > 0 ||
+                          (meta->expiring_count > 0 && meta->expiry_min_ms <= job->keep.time_ms);
     /* Only what is durable may hide an entry. */
     const bool durable = wal_sync_all(job->sweep->wal) == VARVE_OK;
     job->sweep->last.incomplete |= !durable;
@@ -478,8 +477,7 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
     for (size_t i = 0; i < read_state->version->by_id.count; i++) {
         const struct manifest_table *meta = &read_state->version->by_id.tables[i]->meta;
         entries += meta->entry_count;
-        expired |=
-            meta->expiry_min_s <= keep.time_ms / 1000 && meta->expiry_max_s > last->time_ms / 1000;
+        expired |= meta->expiry_min_ms <= keep.time_ms && meta->expiry_max_ms > last->time_ms;
     }
     read_state_unref(read_state);
     if (keep.sequence > last->sequence + (thorough ? 0 : entries / SWEEP_WRITES_FRACTION))

@@ -11,6 +11,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include "base/minmax.h"
+
 /* A larger forward jump of the wall clock counts as a clock adjustment, not as elapsed time. */
 #define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
 /* Smaller differences between the clocks are ignored. */
@@ -293,40 +295,37 @@ int64_t replica_clock_measure(struct store_clock *clock)
     return store_clock_offset_ms(clock);
 }
 
-/* The clock offset in the unit of an expiry. Seconds are rounded up, so that nothing expires too
- * early. */
-static int64_t lead_in_unit(int64_t clock_offset_ms, bool in_ms)
+uint64_t expiry_mark(uint64_t store_ms)
 {
-    if (in_ms)
-        return clock_offset_ms;
-    clock_offset_ms -= STEP_MS_MIN;
-    return clock_offset_ms > 0 ? (clock_offset_ms + 999) / 1000 : clock_offset_ms / 1000;
+    return EXPIRY_MARK | min_u64(store_ms, EXPIRY_MARKED_MAX - 1);
 }
 
-uint64_t expiry_mark(uint64_t store_time)
+/* Saturating addition. The lower limit is 1, because a time of 0 means that there is none. */
+static uint64_t time_add(uint64_t time_ms, int64_t by_ms)
 {
-    return EXPIRY_MARK | (store_time < EXPIRY_MARKED_MAX ? store_time : EXPIRY_MARKED_MAX - 1);
+    if (by_ms < 0)
+        return time_ms > (uint64_t)-by_ms ? time_ms - (uint64_t)-by_ms : 1;
+    return time_ms < UINT64_MAX - (uint64_t)by_ms ? time_ms + (uint64_t)by_ms : UINT64_MAX;
 }
 
-/* Saturating addition. The lower limit is 1, because an expiry of 0 means "never". */
-static uint64_t time_add(uint64_t time, int64_t by)
+uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms)
 {
-    if (by < 0)
-        return time > (uint64_t)-by ? time - (uint64_t)-by : 1;
-    return time < UINT64_MAX - (uint64_t)by ? time + (uint64_t)by : UINT64_MAX;
+    if (given_ms == 0)
+        return 0;
+    if (given_ms >= EXPIRY_MARK && given_ms - EXPIRY_MARK < EXPIRY_MARKED_MAX)
+        return max_u64(given_ms - EXPIRY_MARK, 1);
+    return time_add(given_ms, clock_offset_ms);
 }
 
-uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t clock_offset_ms)
+uint64_t expiry_to_unix(uint64_t store_ms, int64_t clock_offset_ms)
 {
-    if (given >= EXPIRY_MARK && given - EXPIRY_MARK < EXPIRY_MARKED_MAX)
-        return given - EXPIRY_MARK;
-    return time_add(given, lead_in_unit(clock_offset_ms, in_ms));
+    return store_ms != 0 ? time_add(store_ms, -clock_offset_ms) : 0;
 }
 
-struct expiry expiry_to_unix(struct expiry stored, int64_t clock_offset_ms)
+uint64_t wall_time_at(uint64_t store_ms, int64_t clock_offset_ms)
 {
-    if (stored.ms == 0 || clock_offset_ms == 0)
-        return stored;
-    const int64_t lead = lead_in_unit(clock_offset_ms, stored.in_ms);
-    return expiry_of(time_add(stored.in_ms ? stored.ms : stored.s, -lead), stored.in_ms);
+    /* The offset may come from a replicated entry, so any number is possible. */
+    if (clock_offset_ms <= -STORE_CLOCK_MS_MAX)
+        return VARVE_MODIFIED_AT_MS_MAX;
+    return min_u64(max_u64(time_add(store_ms, -clock_offset_ms), 1), VARVE_MODIFIED_AT_MS_MAX);
 }

@@ -67,11 +67,26 @@ void replica_clock_resume(struct store_clock *clock, uint64_t time_ms);
 /* Returns the clock offset, after correcting it if it does not fit the wall clock any more. */
 int64_t replica_clock_measure(struct store_clock *clock);
 
-/* In a batch, an expiry is either in Unix time or, if flagged by expiry_mark, in store time. Stored
- * entries always contain store time, without the flag. All three keep the unit of the time. An
- * expiry in seconds is converted by whole seconds. */
-uint64_t expiry_mark(uint64_t store_time);
-uint64_t expiry_to_store(uint64_t given, bool in_ms, int64_t clock_offset_ms);
-struct expiry expiry_to_unix(struct expiry stored, int64_t clock_offset_ms);
+/*
+ * Expiries, in milliseconds. A caller gives one in Unix time or, if flagged by expiry_mark, in
+ * store time. Stored entries always contain store time, without the flag. 0 means never, and is not
+ * converted.
+ */
+
+uint64_t expiry_mark(uint64_t store_ms);
+uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms);
+uint64_t expiry_to_unix(uint64_t store_ms, int64_t clock_offset_ms);
+
+/* Returns stored attributes as the public functions show them. */
+static inline struct varve_attributes attributes_to_unix(struct varve_attributes stored,
+                                                         int64_t clock_offset_ms)
+{
+    if (stored.expires_at_ms != 0)
+        stored.expires_at_ms = expiry_to_unix(stored.expires_at_ms, clock_offset_ms);
+    return stored;
+}
+
+/* The wall-clock time at this store time, limited to what a time of change can be. */
+uint64_t wall_time_at(uint64_t store_ms, int64_t clock_offset_ms);
 
 #endif

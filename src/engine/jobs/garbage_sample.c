@@ -39,8 +39,7 @@ bool garbage_sample_pays(const struct version *version, const struct snapshots_k
     bool changed = keep->sequence != before->sequence;
     for (size_t i = 0; !changed && i < version->by_id.count; i++) {
         const struct manifest_table *meta = &version->by_id.tables[i]->meta;
-        changed = meta->expiry_min_s <= keep->time_ms / 1000 &&
-                  meta->expiry_max_s > before->time_ms / 1000;
+        changed = meta->expiry_min_ms <= keep->time_ms && meta->expiry_max_ms > before->time_ms;
     }
     return changed;
 }
@@ -60,7 +59,7 @@ static enum varve_status entry_sample(struct sampler *sampler, struct varve_slic
         return VARVE_OK;
     enum varve_status status = lookup_key_state(sampler->env, sampler->read_state, keep->sequence,
                                                 key, false, &newest, &bytes);
-    const bool expired = expiry_has_passed(newest.expiry, keep->time_ms);
+    const bool expired = expiry_has_passed(newest.expires_ms, keep->time_ms);
     if (status != VARVE_OK || (newest.revision == sequence && !expired))
         return status;
     if (sampler->garbage_points++ == 0 || user_key_compare(key, buf_slice(&sample->first)) < 0)

@@ -315,17 +315,17 @@ static bool log_trim(struct housekeeping *own)
 /* Schedules a compaction when enough entries of a table have expired. */
 static void expired_collect(struct housekeeping *own)
 {
-    uint64_t due_s = atomic_load(&own->core->figures.garbage_due_s);
+    uint64_t due_ms = atomic_load(&own->core->figures.garbage_due_ms);
     uint64_t now_ms = core_durable_time_ms(own->core), sequence = 0;
-    if (due_s == 0 || now_ms / 1000 < due_s)
+    if (due_ms == 0 || now_ms < due_ms)
         return;
-    if (version_set_keep(own->versions).time_ms / 1000 < due_s)
+    if (version_set_keep(own->versions).time_ms < due_ms)
         return; /* a snapshot can still read them */
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
-    uint64_t next_s = compaction_garbage_due_s(read_state->version, now_ms / 1000);
+    uint64_t next_ms = compaction_garbage_due_ms(read_state->version, now_ms);
     read_state_unref(read_state);
-    /* A new read state may have changed garbage_due_s meanwhile. */
-    if (!atomic_compare_exchange_strong(&own->core->figures.garbage_due_s, &due_s, next_s))
+    /* A new read state may have changed garbage_due_ms meanwhile. */
+    if (!atomic_compare_exchange_strong(&own->core->figures.garbage_due_ms, &due_ms, next_ms))
         return;
     atomic_store(&own->core->figures.garbage_changed, true);
     background_schedule_compaction(own->background);

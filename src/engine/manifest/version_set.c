@@ -147,7 +147,7 @@ static void figures_update(struct version_set *versions, const struct read_state
     atomic_store(&figures->flushed_ranges, range_list_count(read_state->version->ranges));
     atomic_store(&figures->idle_compaction_pays,
                  compaction_idle_pays(read_state->version, &policy));
-    atomic_store(&figures->garbage_due_s, compaction_garbage_due_s(read_state->version, 0));
+    atomic_store(&figures->garbage_due_ms, compaction_garbage_due_ms(read_state->version, 0));
     versions->published(versions, compaction_debt_of(read_state->version, &policy,
                                                      versions->core->options.level0_stop));
 }

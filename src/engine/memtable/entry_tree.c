@@ -403,18 +403,18 @@ enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t entries, si
 }
 
 static struct tree_entry *entry_new(struct arena *arena, const struct probe *probe,
-                                    struct varve_slice value)
+                                    struct varve_slice header, struct varve_slice value)
 {
     const size_t key_bytes = probe->user_key.size + ENTRY_TAG_BYTES;
+    const size_t value_bytes = header.size + value.size;
     struct tree_entry *entry =
-        arena_alloc(arena, offsetof(struct tree_entry, data) + key_bytes + value.size);
+        arena_alloc(arena, offsetof(struct tree_entry, data) + key_bytes + value_bytes);
     assert(entry != NULL); /* the memory was reserved */
-    entry->value_bytes = (uint32_t)value.size;
+    entry->value_bytes = (uint32_t)value_bytes;
     entry->user_key_bytes = (uint16_t)probe->user_key.size;
     memcpy(entry->data, probe->user_key.data, probe->user_key.size);
     fixed64_encode(entry->data + probe->user_key.size, probe->tag);
-    if (value.size > 0)
-        memcpy(entry->data + key_bytes, value.data, value.size);
+    slice_copy(slice_copy(entry->data + key_bytes, header), value);
     return entry;
 }
 
@@ -502,9 +502,10 @@ static void learn(struct entry_tree *tree)
 }
 
 void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uint64_t tag,
-                       struct varve_slice value)
+                       struct varve_slice header, struct varve_slice value)
 {
-    assert(user_key.size > 0 && user_key.size <= VARVE_KEY_BYTES_MAX && value.size <= UINT32_MAX);
+    assert(user_key.size > 0 && user_key.size <= VARVE_KEY_BYTES_MAX);
+    assert(header.size + value.size <= UINT32_MAX);
     learn(tree);
     const struct probe probe = probe_of(tree_base(tree), user_key, tag);
     if (follows_last(tree, &probe)) {
@@ -518,7 +519,7 @@ void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uin
     struct tree_entry *before = node_entry(leaf, at - 1);
     __builtin_prefetch(before, 1);
 
-    struct tree_entry *entry = entry_new(tree->arena, &probe, value);
+    struct tree_entry *entry = entry_new(tree->arena, &probe, header, value);
     note_key(tree, entry);
     if (tree->has_gaps)
         before = skip_gap(tree, before, &probe);

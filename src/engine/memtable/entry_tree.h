@@ -65,11 +65,12 @@ MUST_CHECK enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t 
 /* The number of bytes that entry_tree_reserve would reserve in the arena. Writer only. */
 size_t entry_tree_room(const struct entry_tree *tree, size_t entries, size_t bytes);
 
-/* Inserts an entry, copying key and value into reserved memory; (user key, tag) must be new. If
- * splits need more nodes than were reserved, allocates more. If that allocation fails, the entry is
- * still inserted, but searches get slower. Writer only. */
+/* Inserts an entry, copying its parts into reserved memory; (user key, tag) must be new. The
+ * entry's value is `header` followed by `value`. If splits need more nodes than were reserved,
+ * allocates more. If that allocation fails, the entry is still inserted, but searches get slower.
+ * Writer only. */
 void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uint64_t tag,
-                       struct varve_slice value);
+                       struct varve_slice header, struct varve_slice value);
 
 /* These return NULL if there is no such entry. */
 const struct tree_entry *entry_tree_first(const struct entry_tree *tree);

@@ -38,9 +38,9 @@ MUST_CHECK enum varve_status compaction_push_tiered(const struct version *versio
 /* Replaces COMPACTION_GARBAGE_PERCENT in mode COMPACTION_WHEN_IDLE. */
 #define COMPACTION_IDLE_GARBAGE_PERCENT 20u
 
-/* The next store time after `after_s`, in seconds, at which an idle compaction of a table is
+/* The next store time after `after_ms` at which an idle compaction of a table is
  * worthwhile because enough of its entries have expired; 0: never. */
-uint64_t compaction_garbage_due_s(const struct version *version, uint64_t after_s);
+uint64_t compaction_garbage_due_ms(const struct version *version, uint64_t after_ms);
 
 /* True if enough of the table's entries can be dropped now to justify a rewrite. */
 bool table_is_garbage(const struct table *table, const struct compaction_policy *policy);

@@ -7,7 +7,7 @@
 #include "engine/plan/units.h"
 
 /* The delay before a table is compacted, once enough of its entries have expired. */
-#define GARBAGE_WAIT_S 20u
+#define GARBAGE_WAIT_MS 20000u
 
 /* Estimates how many of `count` values, spread evenly from `min` to `max`, are at most `now`. If
  * there are any values and `min` <= `now`, the result is at least 1. */
@@ -17,9 +17,9 @@ static uint64_t count_passed(uint64_t count, uint64_t min, uint64_t max, uint64_
         return 0;
     if (max <= now)
         return count;
-    double past = (double)(now - min + 1) / (double)(max - min + 1);
-    uint64_t passed = (uint64_t)(past * (double)count);
-    return passed > 0 ? passed : 1;
+
+    /* The first value is at `min`, and the others follow at equal distances. */
+    return 1 + (uint64_t)((double)(now - min) * (double)(count - 1) / (double)(max - min));
 }
 
 /* Estimates how many entries rewriting this table alone would drop now. The estimate is positive
@@ -27,14 +27,14 @@ static uint64_t count_passed(uint64_t count, uint64_t min, uint64_t max, uint64_
 static uint64_t table_garbage(const struct table *table, const struct compaction_policy *policy)
 {
     const struct manifest_table *meta = &table->meta;
-    uint64_t now_s = policy->keep.time_ms / 1000, sequence = policy->keep.sequence;
-    if (policy->manual_time_ms != 0 && policy->manual_time_ms / 1000 < now_s)
-        now_s = policy->manual_time_ms / 1000;
+    uint64_t now_ms = policy->keep.time_ms, sequence = policy->keep.sequence;
+    if (policy->manual_time_ms != 0 && policy->manual_time_ms < now_ms)
+        now_ms = policy->manual_time_ms;
     if (policy->manual_sequence != 0 && policy->manual_sequence < sequence)
         sequence = policy->manual_sequence;
     uint64_t tombstones = meta->sequence_max <= policy->keep.sequence ? meta->tombstone_count : 0;
     return tombstones +
-           count_passed(meta->expiring_count, meta->expiry_min_s, meta->expiry_max_s, now_s) +
+           count_passed(meta->expiring_count, meta->expiry_min_ms, meta->expiry_max_ms, now_ms) +
            count_passed(meta->superseded_count, meta->superseded_min, meta->superseded_max,
                         sequence);
 }
@@ -64,30 +64,31 @@ bool table_is_garbage(const struct table *table, const struct compaction_policy 
 
 /* The time at which enough entries have expired for table_is_garbage to be true in an idle store;
  * 0: never. Includes a short delay, because many entries may expire at about the same time. */
-static uint64_t table_due_s(const struct manifest_table *meta)
+static uint64_t table_due_ms(const struct manifest_table *meta)
 {
     uint64_t least = garbage_least(meta, COMPACTION_WHEN_IDLE);
     if (meta->expiring_count < least)
         return 0;
-    uint64_t range_s = meta->expiry_max_s - meta->expiry_min_s;
+    uint64_t range_ms = meta->expiry_max_ms - meta->expiry_min_ms;
     double part = (double)least / (double)meta->expiring_count;
-    uint64_t after_s = (uint64_t)(part * (double)range_s) + GARBAGE_WAIT_S;
-    return after_s < range_s ? meta->expiry_min_s + after_s : meta->expiry_max_s;
+    double after_ms = part * (double)range_ms + GARBAGE_WAIT_MS;
+    return after_ms < (double)range_ms ? meta->expiry_min_ms + (uint64_t)after_ms
+                                       : meta->expiry_max_ms;
 }
 
-uint64_t compaction_garbage_due_s(const struct version *version, uint64_t after_s)
+uint64_t compaction_garbage_due_ms(const struct version *version, uint64_t after_ms)
 {
-    uint64_t due_s = 0;
+    uint64_t due_ms = 0;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
             for (size_t t = 0; run->totals.expiring > 0 && t < run->table_count; t++) {
-                uint64_t table_s = table_due_s(&run->tables[t]->meta);
-                if (table_s > after_s && (due_s == 0 || table_s < due_s))
-                    due_s = table_s;
+                uint64_t table_ms = table_due_ms(&run->tables[t]->meta);
+                if (table_ms > after_ms && (due_ms == 0 || table_ms < due_ms))
+                    due_ms = table_ms;
             }
         }
-    return due_s;
+    return due_ms;
 }
 
 /* Plans to rewrite a table together with those that it overlaps in its level. */

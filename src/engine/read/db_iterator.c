@@ -64,11 +64,11 @@ struct varve_iterator {
     struct buf garbage_first; /* the key at which `garbage` began to grow */
     enum varve_status status; /* a failure remains until the next seek */
     struct varve_slice key, value;
+    struct varve_slice stored; /* the put that `value` comes from, with its attributes */
     uint64_t revision;
-    struct expiry expiry;
 
     struct buf current;   /* the user key whose entries are being read */
-    struct buf candidate; /* backward: the value of `current` */
+    struct buf candidate; /* backward: the stored value of `current` */
     struct buf target;    /* an internal key to seek */
 };
 
@@ -167,15 +167,16 @@ static inline void garbage_report(struct varve_iterator *it)
     it->garbage = 0;
 }
 
-/* Positions the iterator on a key whose newest visible entry has this tag. */
+/* Positions the iterator on a key whose newest visible entry has this tag. The caller has set
+ * it->stored and it->value. */
 static inline enum varve_status show(struct varve_iterator *it, struct varve_slice key,
-                                     struct varve_slice value, uint64_t tag)
+                                     uint64_t tag)
 {
     garbage_report(it);
-    it->garbage -= it->garbage > 0;
+    if (it->garbage > 0)
+        it->garbage--;
     it->on_key = true;
     it->key = key;
-    it->value = value;
     it->revision = entry_tag_sequence(tag);
     return VARVE_OK;
 }
@@ -309,19 +310,28 @@ static inline bool is_in_deleted_range(const struct varve_iterator *it, struct v
     return range_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
 }
 
-/* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise moves the expiry
- * time, if any, from the front of *value to it->expiry. */
-static enum varve_status entry_resolve(struct varve_iterator *it, enum entry_kind kind,
-                                       struct varve_slice *value)
+/* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise sets it->stored and
+ * it->value. */
+static enum varve_status entry_resolve(struct varve_iterator *it, uint64_t tag,
+                                       struct varve_slice stored)
 {
-    if (kind > ENTRY_KIND_MAX || !entry_take_expiry(kind, value, &it->expiry))
-        return status_raise(VARVE_CORRUPT);
-    if (kind == ENTRY_DELETE)
+    if (entry_tag_kind(tag) == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
-    if (!expiry_has_passed(it->expiry, it->view.now_ms))
-        return VARVE_OK;
-    it->entries->ops->found_expired(it->entries, it->expiry.ms);
-    return VARVE_NOT_FOUND;
+    if (entry_tag_kind(tag) != ENTRY_PUT)
+        return status_raise(VARVE_CORRUPT);
+
+    struct put put;
+    const enum varve_status status = put_decode(stored, &put);
+    if (status != VARVE_OK)
+        return status;
+    if (expiry_has_passed(put.attributes.expires_at_ms, it->view.now_ms)) {
+        it->entries->ops->found_expired(it->entries, put.attributes.expires_at_ms);
+        return VARVE_NOT_FOUND;
+    }
+
+    it->stored = stored;
+    it->value = put.value;
+    return VARVE_OK;
 }
 
 /* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
@@ -393,15 +403,14 @@ static enum varve_status find_forward(struct varve_iterator *it)
             return pause_search(it);
         if (merged_is_newer(it))
             continue;
-        struct varve_slice user_key = merged_user_key(it), value = merged->value;
+        struct varve_slice user_key = merged_user_key(it);
         uint64_t tag = entry_key_tag(merged->key);
-        status = is_in_deleted_range(it, user_key, tag)
-                     ? VARVE_NOT_FOUND
-                     : entry_resolve(it, entry_tag_kind(tag), &value);
+        status = is_in_deleted_range(it, user_key, tag) ? VARVE_NOT_FOUND
+                                                        : entry_resolve(it, tag, merged->value);
         if (status == VARVE_OK && it->skips_damage)
             status = newest_check(it, user_key, tag);
         if (status == VARVE_OK)
-            return show(it, user_key, value, tag);
+            return show(it, user_key, tag);
         const uint64_t hidden = it->hidden++;
         it->hidden_bytes += merged->value.size;
         if (status == VARVE_NOT_FOUND)
@@ -472,9 +481,8 @@ static enum varve_status find_backward(struct varve_iterator *it)
             status = take_newest_backward(it, &tag);
         if (!it->merged->valid && it->merged->status != VARVE_OK)
             break;
-        struct varve_slice value = buf_slice(&it->candidate);
         if (status == VARVE_OK)
-            status = entry_resolve(it, entry_tag_kind(tag), &value);
+            status = entry_resolve(it, tag, buf_slice(&it->candidate));
         if (status == VARVE_OK && it->skips_damage)
             status = newest_check(it, buf_slice(&it->current), tag);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -484,7 +492,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
             status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL ? it->candidate.size : 0;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
         if (status == VARVE_OK)
-            return show(it, buf_slice(&it->current), value, tag);
+            return show(it, buf_slice(&it->current), tag);
     }
     return finish(it);
 }
@@ -599,10 +607,11 @@ enum varve_status varve_iterator_next(struct varve_iterator *it)
     /* In the block, the tag precedes the value. Its copy in the key may still be on its way. */
     const uint64_t tag = fixed64_decode(merged->value.data - ENTRY_TAG_BYTES);
     if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->view.sequence ||
-        it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it))
+        it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it) ||
+        !put_take_plain_value(merged->value, &it->value))
         return find_forward(it);
-    it->expiry = (struct expiry){0};
-    return show(it, merged_user_key(it), merged->value, tag);
+    it->stored = merged->value;
+    return show(it, merged_user_key(it), tag);
 }
 
 enum varve_status varve_iterator_prev(struct varve_iterator *it)
@@ -688,16 +697,13 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
     return it->revision;
 }
 
-uint64_t varve_iterator_expires_at(const struct varve_iterator *it)
+/* Attributes are decoded only for the callers that ask for them. */
+struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->view.clock_offset_ms).s;
-}
-
-uint64_t varve_iterator_expires_at_ms(const struct varve_iterator *it)
-{
-    assert(it->on_key);
-    return expiry_to_unix(it->expiry, it->view.clock_offset_ms).ms;
+    struct put put = {0};
+    (void)!put_decode(it->stored, &put); /* the move has checked its flags and its size */
+    return attributes_to_unix(put.attributes, it->view.clock_offset_ms);
 }
 
 uint64_t varve_iterator_view_revision(const struct varve_iterator *it)

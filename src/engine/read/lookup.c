@@ -207,12 +207,15 @@ enum varve_status lookup_find(struct lookup *lookup)
 static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
                                      struct key_state *ret_state)
 {
-    struct key_state state = {.revision = entry_tag_sequence(tag)};
-    if (entry_tag_kind(tag) == ENTRY_DELETE)
-        state.revision = 0;
-    if (!entry_take_expiry(entry_tag_kind(tag), &value, &state.expiry))
-        return status_raise(VARVE_CORRUPT);
-    *ret_state = state;
+    struct put put;
+    const enum varve_status status = entry_decode(tag, value, &put);
+    if (status != VARVE_OK)
+        return status;
+
+    *ret_state = (struct key_state){
+        .revision = entry_tag_kind(tag) == ENTRY_DELETE ? 0 : entry_tag_sequence(tag),
+        .expires_ms = put.attributes.expires_at_ms,
+    };
     return VARVE_OK;
 }
 
@@ -234,9 +237,9 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
     else if (status == VARVE_NOT_FOUND)
         *ret_state = (struct key_state){0};
     /* A condition is validated a moment later, so include what is about to expire. */
-    if (status == VARVE_OK && ret_state->expiry.ms != 0 &&
-        ret_state->expiry.ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
-        status = core_expiry_seen(env->core, ret_state->expiry.ms, !must_not_wait);
+    if (status == VARVE_OK && ret_state->expires_ms != 0 &&
+        ret_state->expires_ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
+        status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
     const bool blocks_count = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += blocks_count && lookup.read_bytes > value_bytes ? lookup.read_bytes : value_bytes;

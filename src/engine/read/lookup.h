@@ -22,8 +22,8 @@ struct table_handle;
 
 /* The state of a key, against which conditions are validated. */
 struct key_state {
-    uint64_t revision; /* 0: absent */
-    struct expiry expiry;
+    uint64_t revision;   /* 0: absent */
+    uint64_t expires_ms; /* store time; 0: never */
 };
 
 /* The parts of the store that point lookups use. */
@@ -50,8 +50,7 @@ struct lookup {
     size_t read_bytes; /* unpacked size of the blocks that were not in the cache */
     /* The entry that was found. */
     uint64_t tag;
-    struct varve_slice value;
-    struct expiry expiry;
+    struct varve_slice value; /* as stored; see entry_decode */
     struct block_ref ref;
 };
 

@@ -23,12 +23,14 @@
 #define VALUE_BYTES_COPIED_MAX 512u
 
 struct replay_entry {
-    uint32_t key_bytes; /* of the internal key */
+    uint16_t key_bytes;    /* of the internal key */
+    uint16_t header_bytes; /* of a put; see format/put.h */
     uint32_t value_bytes;
     uint32_t value_crc;    /* of a value that stays in the log */
     uint32_t log;          /* index in buffer->logs of the file with that value */
     uint64_t value_offset; /* in that file */
-    uint8_t data[];        /* the key, then the value unless it exceeds VALUE_BYTES_COPIED_MAX */
+    uint8_t
+        data[]; /* the key, the header, and the value unless it exceeds VALUE_BYTES_COPIED_MAX */
 };
 
 struct replay_item {
@@ -108,27 +110,33 @@ enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t seque
         if (status != VARVE_OK)
             return status;
     }
-    const struct varve_slice value = op->kind != ENTRY_DELETE ? op->value : varve_slice_of(NULL, 0);
+
+    uint8_t header_room[PUT_HEADER_BYTES_MAX];
+    const struct varve_slice header = batch_op_header(header_room, op), value = op->value;
+    const size_t key_bytes = op->key.size + ENTRY_TAG_BYTES;
     const size_t copied = value.size <= VALUE_BYTES_COPIED_MAX ? value.size : 0;
     struct replay_entry *entry =
-        arena_alloc(&buffer->arena, sizeof *entry + op->key.size + ENTRY_TAG_BYTES + copied);
+        arena_alloc(&buffer->arena, sizeof *entry + key_bytes + header.size + copied);
     if (entry == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     *entry = (struct replay_entry){
-        .key_bytes = (uint32_t)(op->key.size + ENTRY_TAG_BYTES),
+        .key_bytes = (uint16_t)key_bytes,
+        .header_bytes = (uint16_t)header.size,
         .value_bytes = (uint32_t)value.size,
     };
-    memcpy(entry->data, op->key.data, op->key.size);
-    fixed64_encode(entry->data + op->key.size, entry_tag(sequence, op->kind));
-    if (copied > 0) {
-        memcpy(entry->data + entry->key_bytes, value.data, copied);
-    } else if (value.size > 0) {
+    fixed64_encode(slice_copy(entry->data, op->key), entry_tag(sequence, op->kind));
+    uint8_t *header_end = slice_copy(entry->data + key_bytes, header);
+    if (value.size <= VALUE_BYTES_COPIED_MAX) {
+        slice_copy(header_end, value);
+    } else {
         entry->value_crc = crc32c_extend(0, value.data, value.size);
         entry->log = (uint32_t)buffer->log_count - 1;
         entry->value_offset = value_offset;
     }
+
     buffer->items[buffer->count++] = (struct replay_item){.entry = entry};
-    buffer->bytes += sizeof *entry + sizeof *buffer->items + entry->key_bytes + value.size;
+    buffer->bytes += sizeof *entry + sizeof *buffer->items + key_bytes + header.size + value.size;
     return VARVE_OK;
 }
 
@@ -199,19 +207,27 @@ static void items_sort(struct replay_item *items, size_t count)
     }
 }
 
+/* Joins the entry's header and its value from the log in it->value. */
 static enum varve_status value_read(struct replay_iterator *it, const struct replay_entry *entry)
 {
-    size_t size = 0;
+    const size_t stored_bytes = (size_t)entry->header_bytes + entry->value_bytes;
     buf_clear(&it->value);
-    enum varve_status status = buf_reserve(&it->value, entry->value_bytes);
-    if (status == VARVE_OK)
-        status = env_file_read(it->buffer->logs[entry->log], entry->value_offset, it->value.data,
-                               entry->value_bytes, &size);
-    if (status == VARVE_OK &&
-        (size != entry->value_bytes || crc32c_extend(0, it->value.data, size) != entry->value_crc))
-        status = status_raise(VARVE_CORRUPT);
-    it->base.value = varve_slice_of(it->value.data, size);
-    return status;
+    enum varve_status status = buf_reserve(&it->value, stored_bytes);
+    if (status != VARVE_OK)
+        return status;
+
+    const struct varve_slice header = {entry->data + entry->key_bytes, entry->header_bytes};
+    uint8_t *value = slice_copy(it->value.data, header);
+    size_t size = 0;
+    status = env_file_read(it->buffer->logs[entry->log], entry->value_offset, value,
+                           entry->value_bytes, &size);
+    if (status != VARVE_OK)
+        return status;
+    if (size != entry->value_bytes || crc32c_extend(0, value, size) != entry->value_crc)
+        return status_raise(VARVE_CORRUPT);
+
+    it->base.value = varve_slice_of(it->value.data, stored_bytes);
+    return VARVE_OK;
 }
 
 static void stand_on(struct replay_iterator *it, size_t at)
@@ -224,7 +240,8 @@ static void stand_on(struct replay_iterator *it, size_t at)
     const struct replay_entry *entry = it->buffer->items[at].entry;
     it->base.key = varve_slice_of(entry->data, entry->key_bytes);
     if (entry->value_bytes <= VALUE_BYTES_COPIED_MAX)
-        it->base.value = varve_slice_of(entry->data + entry->key_bytes, entry->value_bytes);
+        it->base.value = varve_slice_of(entry->data + entry->key_bytes,
+                                        (size_t)entry->header_bytes + entry->value_bytes);
     else
         it->base.status = value_read(it, entry);
     it->base.valid = it->base.status == VARVE_OK;

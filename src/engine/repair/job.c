@@ -63,8 +63,11 @@ enum varve_status repair_write(struct repair_job *job, const struct entry_iterat
     enum varve_status status = job->writer == NULL ? table_begin(job) : VARVE_OK;
     if (status != VARVE_OK || varve_slice_compare(key, buf_slice(&job->last_key)) == 0)
         return status;
-    status = buf_assign(&job->last_key, key);
-    return status == VARVE_OK ? sstable_writer_add(job->writer, at->key, at->value) : status;
+    struct put put;
+    status = entry_decode(entry_key_tag(at->key), at->value, &put);
+    if (status == VARVE_OK)
+        status = buf_assign(&job->last_key, key);
+    return status == VARVE_OK ? sstable_writer_add(job->writer, at->key, &put) : status;
 }
 
 enum varve_status repair_write_end(struct repair_job *job, uint32_t level, uint64_t run_id)

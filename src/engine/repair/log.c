@@ -96,7 +96,7 @@ static enum varve_status frame_found(void *context, const struct wal_frame *fram
     if (frame->first_sequence == 0)
         return VARVE_CORRUPT;
     enum varve_status status = damage_report(log, frame->first_sequence - 1);
-    repair_saw(log->job, frame->first_sequence + frame->batch_count - 1, frame->commit_time_ms);
+    repair_saw(log->job, frame->first_sequence + frame->batch_count - 1, frame->time.store_ms);
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
         log->job->merges = true; /* the frame is not newer than all earlier data */
     log->next_sequence = log->job->last_sequence + 1;
@@ -124,6 +124,7 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
     }
 
     enum varve_status status = batch_reader_init(&reader, batch);
+    reader.commit_wall_ms = frame->time.wall_ms;
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
         if (op.kind == ENTRY_DELETE_RANGE)
             status = range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence},

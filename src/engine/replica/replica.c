@@ -406,6 +406,11 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
         replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
     entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
     entry.position.running_hash = before.running_hash;
+    /* Only numbers from the log may decide the time of change. An entry without a time of its own
+     * gets the log time. */
+    entry.group.entry_wall_ms = position->time_ms != 0
+                                    ? wall_time_at(position->time_ms, position->clock_offset_ms)
+                                    : wall_time_at(entry.position.time_ms, 0);
     entry.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
 
     atomic_store(&env->stall->busy_since_us, entry.group.began_us);

@@ -62,8 +62,8 @@ struct manifest_table table_describe(const struct sstable_properties *properties
         .entry_count = properties->entry_count,
         .tombstone_count = properties->tombstone_count,
         .expiring_count = properties->expiring_count,
-        .expiry_min_s = properties->expiry_min_s,
-        .expiry_max_s = properties->expiry_max_s,
+        .expiry_min_ms = properties->expiry_min_ms,
+        .expiry_max_ms = properties->expiry_max_ms,
         .sequence_min = properties->sequence_min,
         .sequence_max = properties->sequence_max,
         .time_min_ms = properties->time_min_ms,
@@ -138,10 +138,18 @@ static enum varve_status entry_check(struct table_pass *pass, const struct entry
         return pass_damage(pass, "its sequence is outside the range in the manifest");
     if (!sstable_reader_may_contain(pass->reader, hash_slice(entry_user_key(it->key))))
         return pass_damage(pass, "its key is missing from the Bloom filter");
-    if (entry_kind_expires(entry_tag_kind(tag)) && it->value.size < ENTRY_EXPIRY_BYTES)
-        return pass_damage(pass, "its value is too short to hold its expiry time");
-    pass->tombstones += entry_tag_kind(tag) == ENTRY_DELETE;
-    pass->expiring += entry_kind_expires(entry_tag_kind(tag));
+
+    struct put put;
+    const enum varve_status status = entry_decode(tag, it->value, &put);
+    if (status != VARVE_OK)
+        return error_set(pass->error, status, pass->path, STATUS_NO_OFFSET,
+                         "entry %" PRIu64 " of the table: its attributes: %s", pass->entries,
+                         varve_status_text(status));
+
+    if (entry_tag_kind(tag) == ENTRY_DELETE)
+        pass->tombstones++;
+    if (put.attributes.expires_at_ms != 0)
+        pass->expiring++;
     pass->entries++;
     return buf_assign(&pass->last_key, it->key);
 }

@@ -71,8 +71,8 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     replay->has_gap = false;
     if (replay->first_sequence == 0)
         replay->first_sequence = frame->first_sequence;
-    if (replay->commit_time_ms < frame->commit_time_ms)
-        replay->commit_time_ms = frame->commit_time_ms;
+    if (replay->commit_time_ms < frame->time.store_ms)
+        replay->commit_time_ms = frame->time.store_ms;
     if (frame->position.version != 0)
         replay->position = frame->position;
     replay->frames++;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "engine/core/store_clock.h"
 #include "format/batch_codec.h"
@@ -45,7 +46,6 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->count = 0;
     batch->ranges = 0;
     batch->value_bytes_max = 0;
-    batch->user_bytes = 0;
     batch->distinct = true;
     batch->puts = false;
     batch->has_given_expiries = false;
@@ -68,66 +68,57 @@ size_t varve_batch_bytes(const struct varve_batch *batch)
     return batch->bytes.size;
 }
 
-/* `expires_at` is used only for a put with expiry, and is stored in front of the value. */
-static enum varve_status batch_add(struct varve_batch *batch, enum entry_kind kind,
-                                   struct varve_slice key, struct varve_slice value,
-                                   uint64_t expires_at)
+static enum varve_status batch_add(struct varve_batch *batch, const struct batch_op *op)
 {
-    enum varve_status status = VARVE_OK;
-    const size_t expiry_bytes = entry_kind_expires(kind) ? ENTRY_EXPIRY_BYTES : 0;
-    const struct batch_op op = {.kind = kind, .key = key, .value.size = expiry_bytes + value.size};
-    uint8_t *at = NULL;
-
-    if (key.size == 0 && kind != ENTRY_DELETE_RANGE)
+    if (op->key.size == 0 && op->kind != ENTRY_DELETE_RANGE)
         return status_raise(VARVE_INVALID);
-    if (key.size > VARVE_KEY_BYTES_MAX || value.size > VARVE_VALUE_BYTES_MAX ||
+    if (op->key.size > VARVE_KEY_BYTES_MAX || op->value.size > VARVE_VALUE_BYTES_MAX ||
         batch->count == UINT32_MAX)
         return status_raise(VARVE_TOO_LARGE);
+
+    enum varve_status status = VARVE_OK;
     if (batch->count == 0) {
         buf_clear(&batch->bytes);
         /* Reserve header and operation together, so a batch of one operation allocates once. */
-        status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(&op));
+        status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(op));
         if (status == VARVE_OK)
             status = buf_append_zeros(&batch->bytes, BATCH_HEADER_BYTES);
-        if (status != VARVE_OK)
-            return status;
     }
-    status = batch_op_begin(&batch->bytes, &op, &at);
+    if (status == VARVE_OK)
+        status = batch_op_encode(&batch->bytes, op);
     if (status != VARVE_OK)
         return status;
-    if (entry_kind_expires(kind)) {
-        fixed64_encode(at, expires_at);
-        batch->has_given_expiries = true;
-    }
-    slice_copy(at + expiry_bytes, value);
+
     batch->count++;
     batch->distinct = batch->count == 1;
-    batch->user_bytes += key.size + value.size;
-    batch->ranges += kind == ENTRY_DELETE_RANGE;
-    if (kind == ENTRY_DELETE || kind == ENTRY_DELETE_RANGE)
-        return VARVE_OK;
-    batch->puts = true;
-    if (value.size > batch->value_bytes_max)
-        batch->value_bytes_max = value.size;
+    if (op->kind == ENTRY_DELETE_RANGE)
+        batch->ranges++;
+    if (op->kind == ENTRY_PUT) {
+        batch->puts = true;
+        batch->value_bytes_max = max_u64(batch->value_bytes_max, op->value.size);
+    }
+    if (op->attributes.expires_at_ms != 0)
+        batch->has_given_expiries = true;
     return VARVE_OK;
 }
 
 enum varve_status varve_batch_put(struct varve_batch *batch, struct varve_slice key,
                                   struct varve_slice value)
 {
-    return batch_add(batch, ENTRY_PUT, key, value, 0);
+    return batch_add(batch, &(struct batch_op){.kind = ENTRY_PUT, .key = key, .value = value});
 }
 
-enum varve_status varve_batch_put_expiring(struct varve_batch *batch, struct varve_slice key,
-                                           struct varve_slice value, uint64_t expires_at)
+enum varve_status varve_batch_put_with(struct varve_batch *batch, struct varve_slice key,
+                                       struct varve_slice value,
+                                       const struct varve_attributes *attributes)
 {
-    return batch_add(batch, ENTRY_PUT_EXPIRING, key, value, expires_at);
-}
+    /* A program that was built for a later version must not lose an attribute in silence. */
+    if (attributes->reserved[0] != 0 || attributes->reserved[1] != 0)
+        return status_raise(VARVE_INVALID);
+    if (attributes->modified_at_ms > VARVE_MODIFIED_AT_MS_MAX)
+        return status_raise(VARVE_INVALID);
 
-enum varve_status varve_batch_put_expiring_ms(struct varve_batch *batch, struct varve_slice key,
-                                              struct varve_slice value, uint64_t expires_at_ms)
-{
-    return batch_add(batch, ENTRY_PUT_EXPIRING_MS, key, value, expires_at_ms);
+    return batch_add(batch, &(struct batch_op){ENTRY_PUT, key, value, *attributes});
 }
 
 enum varve_status varve_batch_delete_range(struct varve_batch *batch, struct varve_slice start,
@@ -138,12 +129,13 @@ enum varve_status varve_batch_delete_range(struct varve_batch *batch, struct var
         return status_raise(VARVE_TOO_LARGE);
     if (!range_is_valid(start, end))
         return status_raise(VARVE_INVALID);
-    return batch_add(batch, ENTRY_DELETE_RANGE, start, end, 0);
+    return batch_add(batch,
+                     &(struct batch_op){.kind = ENTRY_DELETE_RANGE, .key = start, .value = end});
 }
 
 enum varve_status varve_batch_delete(struct varve_batch *batch, struct varve_slice key)
 {
-    return batch_add(batch, ENTRY_DELETE, key, varve_slice_of(NULL, 0), 0);
+    return batch_add(batch, &(struct batch_op){.kind = ENTRY_DELETE, .key = key});
 }
 
 /*
@@ -278,11 +270,11 @@ void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms)
     struct batch_op op = {0};
 
     while (reader.rest.size > 0 && batch_reader_next(&reader, &op) == VARVE_OK) {
-        if (!entry_kind_expires(op.kind))
+        if (op.attributes.expires_at_ms == 0)
             continue;
-        uint8_t *expiry = batch->bytes.data + (op.value.data - batch->bytes.data);
-        const bool in_ms = op.kind == ENTRY_PUT_EXPIRING_MS;
-        fixed64_encode(expiry, expiry_to_store(fixed64_decode(expiry), in_ms, clock_offset_ms));
+        const size_t value_offset = (size_t)(op.value.data - batch->bytes.data);
+        uint8_t *stored = batch->bytes.data + value_offset - put_header_size(&op.attributes);
+        put_set_expiry(stored, expiry_to_store(op.attributes.expires_at_ms, clock_offset_ms));
     }
     batch->has_given_expiries = false;
     batch->given_offset = batch->bytes.size;
@@ -303,7 +295,7 @@ enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret
         .op_count = (uint32_t)batch->count,
         .ranges = batch->ranges,
         .puts = batch->puts,
-        .entry_bytes = batch->bytes.size,
+        .entry_bytes = batch_entry_bytes(batch->bytes.size, batch->count),
     };
     return VARVE_OK;
 }

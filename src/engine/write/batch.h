@@ -16,7 +16,6 @@ struct varve_batch {
     size_t count;            /* operations added */
     uint8_t ranges;          /* range deletions among them */
     size_t value_bytes_max;  /* the largest value's size */
-    size_t user_bytes;       /* total size of the keys and values added */
     bool distinct;           /* the batch is known to have no duplicate keys */
     bool puts;               /* a put was added */
     bool has_given_expiries; /* expiries after `given_offset` need conversion to store time */

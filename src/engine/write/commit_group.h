@@ -17,6 +17,7 @@ struct commit_group {
     uint64_t began_us;      /* monotonic start time, taken before the lock is acquired */
     bool conditional;       /* at least one member has conditions */
     const struct varve_position *position; /* of a replica, after the group; otherwise NULL */
+    uint64_t entry_wall_ms; /* the wall-clock time of a replica's entry; otherwise 0 */
 };
 
 struct core;

@@ -62,16 +62,28 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
     return status_raise(wal->writer.damaged ? VARVE_OUTCOME_UNKNOWN : VARVE_READ_ONLY);
 }
 
+/* The time of a frame that is written now. For an entry of a replicated log it is the entry's own,
+ * so that all replicas record the same. `group` is NULL for a sync marker. */
+static struct commit_time commit_time_of(struct core *core, const struct commit_group *group)
+{
+    const bool is_replicated = group != NULL && group->position != NULL;
+    if (is_replicated)
+        return (struct commit_time){group->position->time_ms, group->entry_wall_ms};
+
+    const uint64_t store_ms = core_store_time_ms(core);
+    const int64_t clock_offset_ms = store_clock_offset_ms(&core->clock);
+    return (struct commit_time){store_ms, wall_time_at(store_ms, clock_offset_ms)};
+}
+
 static enum varve_status frame_append(struct commit_write *write, const struct commit_group *group)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
     struct wal_writer *writer = &wal->writer;
     uint64_t offset = writer->offset;
-    enum varve_status status = wal_writer_begin(writer, wal->last_sequence + 1,
-                                                group->position != NULL ? group->position->time_ms
-                                                                        : core_store_time_ms(core));
 
+    write->time = commit_time_of(core, group);
+    enum varve_status status = wal_writer_begin(writer, wal->last_sequence + 1, write->time);
     for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
          r = r->next)
         if (pending_of(r)->verdict == COMMIT_ACCEPTED)
@@ -138,15 +150,17 @@ static enum varve_status group_write(struct commit_env *env, const struct commit
     return status;
 }
 
-static void batch_insert(struct memtable *memtable, struct counters *counters,
-                         struct varve_slice bytes, uint64_t sequence)
+static void batch_insert(struct commit_write *write, struct varve_slice bytes, uint64_t sequence)
 {
+    struct memtable *memtable = write->wal->memtable;
+    struct counters *counters = &write->env.core->counters;
     struct batch_reader reader = {0};
     struct batch_op op = {0};
     uint64_t puts = 0, deletes = 0, user_bytes = 0;
 
     enum varve_status status = batch_reader_init(&reader, bytes);
     assert(status == VARVE_OK);
+    reader.commit_wall_ms = write->time.wall_ms;
     while ((status = batch_reader_next(&reader, &op)) == VARVE_OK) {
         memtable_add(memtable, sequence, &op);
         if (op.kind == ENTRY_DELETE)
@@ -180,7 +194,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
         if (pending_of(r)->verdict != COMMIT_ACCEPTED)
             continue;
         r->revision = ++sequence;
-        batch_insert(wal->memtable, counters, pending_of(r)->sealed.bytes, sequence);
+        batch_insert(write, pending_of(r)->sealed.bytes, sequence);
     }
     if (group->size.ranges > 0) {
         version_set_publish_ranges(wal->versions, write->read_state, write->ranges);
@@ -210,7 +224,7 @@ static void sync_marker_append(struct commit_write *write)
     if (wal->must_rotate || wal->must_seal || core_state(core) == VARVE_STATE_READ_ONLY)
         return;
     enum varve_status status =
-        wal_writer_begin(writer, wal->last_sequence + 1, core_store_time_ms(core));
+        wal_writer_begin(writer, wal->last_sequence + 1, commit_time_of(core, NULL));
     if (status == VARVE_OK)
         status = wal_writer_commit(writer);
     if (status != VARVE_OK) {

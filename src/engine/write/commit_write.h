@@ -6,6 +6,7 @@
 #define ENGINE_WRITE_COMMIT_WRITE_H
 
 #include "engine/write/commit_group.h"
+#include "format/wal.h"
 
 struct lookup_env;
 struct reserve;
@@ -26,6 +27,7 @@ struct commit_write {
      * new list, and the read state that will have it. */
     struct range_list *ranges;
     struct read_state *read_state;
+    struct commit_time time; /* of the last frame; guarded by wal.lock */
 };
 
 /* Sets the functions and the lock of `write->env`. The caller has set all other members. */

@@ -77,8 +77,9 @@ enum varve_status key_index_set_batch(struct key_index *index, struct varve_slic
     if (status == VARVE_OK)
         status = key_index_reserve(index, reader.count);
     while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
-        struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence};
-        if (op.kind != ENTRY_DELETE_RANGE && entry_take_expiry(op.kind, &op.value, &state.expiry))
+        const struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence,
+                                        .expires_ms = op.attributes.expires_at_ms};
+        if (op.kind != ENTRY_DELETE_RANGE)
             key_index_set(index, op.key, state);
     }
     return status == VARVE_END ? VARVE_OK : status;
@@ -220,7 +221,7 @@ bool varve_batch_check_held(const struct varve_batch *batch, size_t index, uint6
 
 static uint64_t state_revision(struct key_state state, uint64_t now_ms)
 {
-    return expiry_has_passed(state.expiry, now_ms) ? 0 : state.revision;
+    return expiry_has_passed(state.expires_ms, now_ms) ? 0 : state.revision;
 }
 
 /* Validates one condition against a key's `state`, and records the result. */

@@ -87,19 +87,15 @@ enum varve_status directory_get(struct directory *dir, struct varve_slice key,
     return VARVE_OK;
 }
 
-static struct transaction_expiry expiry_of(struct directory *dir, const struct varve_client_op *op)
+static uint64_t expiry_of(struct directory *dir, const struct varve_client_op *op)
 {
-    if (op->ttl_ms != 0)
-        return (struct transaction_expiry){varve_expiry_after_ms(dir->db, op->ttl_ms), true};
-    if (op->ttl_s != 0)
-        return (struct transaction_expiry){varve_expiry_after(dir->db, op->ttl_s), false};
+    if (op->ttl_ms != 0 || op->ttl_s != 0)
+        return varve_expiry_after_ms(dir->db, op->ttl_ms != 0 ? op->ttl_ms : op->ttl_s * 1000);
 
     /* In other operations these members are results, perhaps of an earlier attempt. */
     if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) == 0)
-        return (struct transaction_expiry){0};
-    if (item_expiry_needs_ms(op->expires_at_ms))
-        return (struct transaction_expiry){op->expires_at_ms, true};
-    return (struct transaction_expiry){item_expiry_s(op->expires_at, op->expires_at_ms), false};
+        return 0;
+    return op->expires_at_ms != 0 ? op->expires_at_ms : op->expires_at * 1000;
 }
 
 /* Executes the operation, and stores its result in it. */
@@ -114,8 +110,8 @@ static enum varve_status execute_op(struct directory *dir, struct varve_client_o
     if (operation_type_of(op->kind)->result != RESULT_NOTHING) {
         op->value = result.value.data;
         op->revision = result.value.revision;
-        op->expires_at_ms = result.value.expires_at_ms;
-        op->expires_at = item_expiry_s(result.value.expires_at, result.value.expires_at_ms);
+        op->expires_at_ms = result.value.attributes.expires_at_ms;
+        op->expires_at = item_expiry_s(0, op->expires_at_ms);
     }
     return status;
 }
@@ -222,8 +218,8 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
             .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
             .value_size = varve_iterator_value(it).size,
             .revision = varve_iterator_revision(it),
-            .expires_at = varve_iterator_expires_at(it),
-            .expires_at_ms = varve_iterator_expires_at_ms(it),
+            .expires_at = item_expiry_s(0, varve_iterator_attributes(it).expires_at_ms),
+            .expires_at_ms = varve_iterator_attributes(it).expires_at_ms,
         };
         enum varve_status taken = each(context, &item);
         if (taken != VARVE_OK) {

@@ -9,6 +9,7 @@
 
 #include "base/buf.h"
 #include "base/utf8.h"
+#include "client/item.h"
 #include "format/batch_codec.h"
 #include "format/filename.h"
 #include "format/manifest_log.h"
@@ -70,13 +71,6 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
     put_json(dump, &writer);
 }
 
-struct shown_entry {
-    struct varve_slice key, value;
-    uint64_t revision;
-    struct expiry expiry;
-    enum entry_kind kind;
-};
-
 static const char *kind_name(enum entry_kind kind)
 {
     return kind == ENTRY_DELETE ? "delete" : kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
@@ -114,7 +108,7 @@ static void print_range(const char *what, const struct range_tombstone *range)
                (const char *)range->end.data, range->sequence);
 }
 
-static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
+static void show_entry_json(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
     struct json_writer writer;
     begin_json(dump, &writer);
@@ -122,12 +116,11 @@ static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
         write_bounds(&writer, entry->key, entry->value);
     else
         write_key(&writer, "key", entry->key);
-    json_member_uint(&writer, "revision", entry->revision);
+    json_member_uint(&writer, "revision", revision);
     json_member_text(&writer, "kind", kind_name(entry->kind));
-    if (entry->expiry.s != 0)
-        json_member_uint(&writer, "expires_at", entry->expiry.s);
-    if (entry->expiry.in_ms)
-        json_member_uint(&writer, "expires_at_ms", entry->expiry.ms);
+    item_write_expiry(&writer, 0, entry->attributes.expires_at_ms);
+    if (entry->attributes.modified_at_ms != 0)
+        json_member_uint(&writer, "modified_at_ms", entry->attributes.modified_at_ms);
     if (entry->kind != ENTRY_DELETE && entry->kind != ENTRY_DELETE_RANGE && !dump->keys_only) {
         json_write_name(&writer, "value");
         json_write_base64(&writer, entry->value);
@@ -136,7 +129,7 @@ static void show_entry_json(struct dump *dump, const struct shown_entry *entry)
     put_json(dump, &writer);
 }
 
-static void show_entry_text(struct dump *dump, const struct shown_entry *entry)
+static void show_entry_text(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
     char key[4 * VARVE_KEY_BYTES_MAX], value[4 * VALUE_CHARACTERS], expiry[32] = "-";
     struct varve_slice head = entry->value;
@@ -149,34 +142,35 @@ static void show_entry_text(struct dump *dump, const struct shown_entry *entry)
         put(dump, "\n", 1);
         return;
     }
-    if (entry->expiry.in_ms)
-        snprintf(expiry, sizeof expiry, "%" PRIu64 ".%03" PRIu64, entry->expiry.ms / 1000,
-                 entry->expiry.ms % 1000);
-    else if (entry->expiry.s != 0)
-        snprintf(expiry, sizeof expiry, "%" PRIu64, entry->expiry.s);
+
+    const uint64_t expires_ms = entry->attributes.expires_at_ms;
+    if (expires_ms % 1000 != 0)
+        snprintf(expiry, sizeof expiry, "%" PRIu64 ".%03" PRIu64, expires_ms / 1000,
+                 expires_ms % 1000);
+    else if (expires_ms != 0)
+        snprintf(expiry, sizeof expiry, "%" PRIu64, expires_ms / 1000);
     if (printf("%-*.*s | %12" PRIu64 " | %-6s | %-10s | %.*s%s\n", KEY_WIDTH, (int)key_size, key,
-               entry->revision, kind_name(entry->kind), expiry, (int)value_size, value,
+               revision, kind_name(entry->kind), expiry, (int)value_size, value,
                is_cut ? "..." : "") < 0)
         dump->status = VARVE_IO;
 }
 
-/* `value` is in its stored form, which begins with the expiry time if there is one. */
-static void show_entry(struct dump *dump, struct varve_slice key, uint64_t revision,
-                       enum entry_kind kind, struct varve_slice value)
+/* Shows an operation of a batch, or an entry of a table, if it concerns the dump's range of keys.
+ */
+static void show_entry(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
-    struct shown_entry entry = {.key = key, .value = value, .revision = revision, .kind = kind};
-    const bool is_range = kind == ENTRY_DELETE_RANGE;
-    if ((is_range ? !range_ends_after(value, dump->start)
-                  : varve_slice_compare(key, dump->start) < 0) ||
-        !range_ends_after(dump->end, key))
+    const bool is_range = entry->kind == ENTRY_DELETE_RANGE;
+    const bool is_before = is_range ? !range_ends_after(entry->value, dump->start)
+                                    : varve_slice_compare(entry->key, dump->start) < 0;
+    if (is_before || !range_ends_after(dump->end, entry->key))
         return;
-    (void)entry_take_expiry(kind, &entry.value, &entry.expiry); /* else it is shown as it is */
+
     if (dump->json)
-        show_entry_json(dump, &entry);
+        show_entry_json(dump, entry, revision);
     else if (!is_range)
-        show_entry_text(dump, &entry);
+        show_entry_text(dump, entry, revision);
     else if (!dump->keys_only)
-        print_range("delete range", &(struct range_tombstone){key, value, revision});
+        print_range("delete range", &(struct range_tombstone){entry->key, entry->value, revision});
 }
 
 static void show_head(const struct dump *dump)
@@ -208,22 +202,38 @@ static enum varve_status read_piece(const char *path, int64_t offset, void *data
                                    "the file is too short to be a store file");
 }
 
+/* Shows an entry of the block at `offset`. */
+static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_iterator *at)
+{
+    if (!entry_key_is_valid(at->key)) {
+        show_damage(dump, offset,
+                    entry_key_is_newer(at->key) ? "an entry of a newer version of varve"
+                                                : "an invalid key");
+        return;
+    }
+
+    const uint64_t tag = entry_key_tag(at->key);
+    struct put put;
+    const enum varve_status status = entry_decode(tag, at->value, &put);
+    if (status != VARVE_OK) {
+        show_damage(dump, offset,
+                    status == VARVE_UNSUPPORTED ? "an attribute of a newer version of varve"
+                                                : "invalid attributes");
+        return;
+    }
+
+    const struct batch_op entry = {entry_tag_kind(tag), entry_user_key(at->key), put.value,
+                                   put.attributes};
+    show_entry(dump, &entry, entry_tag_sequence(tag));
+}
+
 static enum varve_status dump_entries(struct dump *dump, uint64_t offset, struct varve_slice block)
 {
     struct block_iterator it = {0};
     enum varve_status status = block_iterator_init(&it, block);
     if (status == VARVE_OK) {
-        for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
-            if (!entry_key_is_valid(it.base.key)) {
-                show_damage(dump, offset,
-                            entry_key_is_newer(it.base.key) ? "an entry of a newer version of varve"
-                                                            : "an invalid key");
-                continue;
-            }
-            uint64_t tag = entry_key_tag(it.base.key);
-            show_entry(dump, entry_user_key(it.base.key), entry_tag_sequence(tag),
-                       entry_tag_kind(tag), it.base.value);
-        }
+        for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it))
+            dump_entry(dump, offset, &it.base);
         status = it.base.status;
     }
     block_iterator_deinit(&it);
@@ -336,8 +346,9 @@ static void dump_frame(struct dump *dump, const struct wal_frame *frame)
         struct batch_reader reader = {0};
         struct batch_op op = {0};
         status = batch_reader_init(&reader, batch);
+        reader.commit_wall_ms = frame->time.wall_ms;
         while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-            show_entry(dump, op.key, revision, op.kind, op.value);
+            show_entry(dump, &op, revision);
         if (status != VARVE_END)
             break;
     }

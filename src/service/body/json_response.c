@@ -153,7 +153,7 @@ enum varve_status json_response_key(struct buf *out, struct varve_slice key, siz
 
 static struct json_stamp stamp_of(const struct varve_change *change)
 {
-    return (struct json_stamp){change->revision, change->expires_at_ms};
+    return (struct json_stamp){change->revision, change->attributes.expires_at_ms};
 }
 
 enum varve_status json_response_change(struct buf *out, const struct varve_change *change)

@@ -27,10 +27,10 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
 }
 
 static enum varve_status add(struct transaction *transaction, const struct varve_client_op *op,
-                             struct transaction_expiry if_absent, struct operation_result *result)
+                             uint64_t if_absent_ms, struct operation_result *result)
 {
     struct transaction_sum sum;
-    enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent, &sum);
+    enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent_ms, &sum);
     if (sum.refusal == SUM_OVERFLOWS)
         result->not_a_number = "the sum would overflow";
     else if (sum.refusal == SUM_NOT_A_NUMBER)
@@ -38,20 +38,19 @@ static enum varve_status add(struct transaction *transaction, const struct varve
 
     result->value.data = sum.text;
     result->value.revision = TRANSACTION_OWN_REVISION;
-    result->value.expires_at_ms = sum.expires_at_ms;
+    result->value.attributes.expires_at_ms = sum.expires_at_ms;
     return status;
 }
 
 enum varve_status operation_execute(struct transaction *transaction, struct varve_client_op *op,
-                                    struct transaction_expiry expiry,
-                                    struct operation_result *ret_result)
+                                    uint64_t expires_at_ms, struct operation_result *ret_result)
 {
     enum varve_status status = VARVE_OK;
     *ret_result = (struct operation_result){0};
     switch (op->kind) {
     case VARVE_CLIENT_PUT:
-        return expiry.in_ms ? transaction_put_ms(transaction, op->key, op->value, expiry.at)
-                            : transaction_put(transaction, op->key, op->value, expiry.at);
+        return transaction_put(transaction, op->key, op->value,
+                               (struct varve_attributes){.expires_at_ms = expires_at_ms});
     case VARVE_CLIENT_DELETE:
         return transaction_delete(transaction, op->key);
     case VARVE_CLIENT_GET:
@@ -69,7 +68,7 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
             break;
         return transaction_delete_prefix(transaction, op->key);
     case VARVE_CLIENT_ADD:
-        return add(transaction, op, expiry, ret_result);
+        return add(transaction, op, expires_at_ms, ret_result);
     }
     return status_raise(VARVE_INVALID);
 }

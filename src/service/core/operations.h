@@ -25,11 +25,10 @@ struct operation_result {
     const char *not_a_number; /* static: why an add has failed with VARVE_INVALID; or NULL */
 };
 
-/* `expiry` is what the operation's time to live or expiry time comes to. Fails like the functions
- * of the transaction. */
+/* `expires_at_ms` is what the operation's time to live or expiry time comes to. Fails like the
+ * functions of the transaction. */
 MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,
-                                               struct varve_client_op *op,
-                                               struct transaction_expiry expiry,
+                                               struct varve_client_op *op, uint64_t expires_at_ms,
                                                struct operation_result *ret_result);
 
 /* After VARVE_CONFLICT: sets `failed` and the key's current revision in each operation whose

@@ -289,17 +289,9 @@ static enum varve_status add_write(struct transaction *transaction,
 }
 
 enum varve_status transaction_put(struct transaction *transaction, struct varve_slice key,
-                                  struct varve_slice value, uint64_t expires_at)
+                                  struct varve_slice value, struct varve_attributes attributes)
 {
-    return add_write(transaction, &(struct transaction_write){
-                                      .key = key, .value = value, .expires_at = expires_at});
-}
-
-enum varve_status transaction_put_ms(struct transaction *transaction, struct varve_slice key,
-                                     struct varve_slice value, uint64_t expires_at_ms)
-{
-    struct transaction_write write = {
-        .key = key, .value = value, .expires_at = expires_at_ms, .in_ms = true};
+    const struct transaction_write write = {.key = key, .value = value, .attributes = attributes};
     return add_write(transaction, &write);
 }
 
@@ -426,10 +418,8 @@ static size_t find_last_write(struct transaction *transaction, struct varve_slic
 /* Returns the expiry that a read of the committed write would show; 0: never. */
 static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_write *write)
 {
-    if (write->expires_at == 0 || write->in_ms)
-        return write->expires_at == 0 ? 0 : varve_expiry_unix_ms(db, write->expires_at);
-    uint64_t seconds = varve_expiry_unix_s(db, write->expires_at);
-    return seconds <= UINT64_MAX / 1000 ? seconds * 1000 : UINT64_MAX;
+    const uint64_t given_ms = write->attributes.expires_at_ms;
+    return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
 }
 
 static enum varve_status read_written(struct transaction *transaction, size_t at,
@@ -443,8 +433,8 @@ static enum varve_status read_written(struct transaction *transaction, size_t at
         return VARVE_NOT_FOUND;
     *ret_value = (struct varve_value){.data = write->value,
                                       .revision = TRANSACTION_OWN_REVISION,
-                                      .expires_at = ms / 1000 + (ms % 1000 != 0),
-                                      .expires_at_ms = ms};
+                                      .attributes = write->attributes};
+    ret_value->attributes.expires_at_ms = ms;
     work_charge(transaction->work, write->value.size);
     return VARVE_OK;
 }
@@ -491,7 +481,8 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
         .check = {.key = key,
                   .kind = VARVE_CHECK_IS,
                   .revision_count = 1,
-                  .read_since = revision == 0 || ret_value->expires_at_ms == 0 ? since : 0},
+                  .read_since =
+                      revision == 0 || ret_value->attributes.expires_at_ms == 0 ? since : 0},
         .revision = revision,
         .was_read = true,
         .is_evaluated = transaction->snapshot != NULL,
@@ -539,11 +530,10 @@ enum varve_status transaction_pass_foreign(struct work *work, struct varve_itera
 /* Counters */
 
 enum varve_status transaction_add(struct transaction *transaction, struct varve_slice key,
-                                  int64_t amount, struct transaction_expiry if_absent,
+                                  int64_t amount, uint64_t if_absent_ms,
                                   struct transaction_sum *ret_sum)
 {
-    struct transaction_write write = {
-        .key = key, .expires_at = if_absent.at, .in_ms = if_absent.in_ms};
+    struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
     struct varve_value old = {0};
     char text[DIGITS_MAX + 1];
     *ret_sum = (struct transaction_sum){0};
@@ -551,8 +541,7 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     if (status == VARVE_OK) {
-        write.expires_at = old.expires_at_ms;
-        write.in_ms = true;
+        write.attributes.expires_at_ms = old.attributes.expires_at_ms;
         if (!digits_read_signed(old.data, &ret_sum->number))
             ret_sum->refusal = SUM_NOT_A_NUMBER;
         else if (amount > 0 ? ret_sum->number > INT64_MAX - amount
@@ -733,13 +722,8 @@ enum varve_status transaction_fill(const struct transaction *transaction,
             status = varve_batch_delete_range(*batch, write->key, write->value);
         else if (write->is_delete)
             status = varve_batch_delete(*batch, write->key);
-        else if (write->expires_at > 0 && write->in_ms)
-            status =
-                varve_batch_put_expiring_ms(*batch, write->key, write->value, write->expires_at);
-        else if (write->expires_at > 0)
-            status = varve_batch_put_expiring(*batch, write->key, write->value, write->expires_at);
         else
-            status = varve_batch_put(*batch, write->key, write->value);
+            status = varve_batch_put_with(*batch, write->key, write->value, &write->attributes);
     }
     return status;
 }

@@ -55,9 +55,8 @@ struct transaction {
 /* A put, a delete, or the deletion of the range from `key` to `value`. */
 struct transaction_write {
     struct varve_slice key, value;
-    uint64_t expires_at; /* for varve_batch_put_expiring or its _ms variant; 0: never */
-    bool in_ms;
-    bool is_delete, is_range; /* a range deletion has both */
+    struct varve_attributes attributes; /* of a put, as for varve_batch_put_with */
+    bool is_delete, is_range;           /* a range deletion has both */
 };
 
 static inline size_t transaction_write_count(const struct transaction *transaction)
@@ -144,22 +143,12 @@ MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
 
 /* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY. */
 
-/* `expires_at`: 0 for never. VARVE_TOO_LARGE. */
+/* `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
                                              struct varve_slice key, struct varve_slice value,
-                                             uint64_t expires_at);
-/* The same with milliseconds, as for varve_batch_put_expiring_ms. */
-MUST_CHECK enum varve_status transaction_put_ms(struct transaction *transaction,
-                                                struct varve_slice key, struct varve_slice value,
-                                                uint64_t expires_at_ms);
+                                             struct varve_attributes attributes);
 MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
-
-/* An expiry time as transaction_put or transaction_put_ms takes it. */
-struct transaction_expiry {
-    uint64_t at; /* 0: never */
-    bool in_ms;
-};
 
 struct transaction_sum {
     enum { SUM_WRITTEN, SUM_NOT_A_NUMBER, SUM_OVERFLOWS } refusal;
@@ -168,10 +157,11 @@ struct transaction_sum {
     uint64_t expires_at_ms;  /* as a read shows it */
 };
 /* Adds to the decimal value of `key`, which keeps its expiry. An absent key counts as 0, and gets
- * `if_absent`. Fails like transaction_read, and with VARVE_INVALID if `refusal` is set. */
+ * the expiry `if_absent_ms`. Fails like transaction_read, and with VARVE_INVALID if `refusal` is
+ * set. */
 MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
                                              struct varve_slice key, int64_t amount,
-                                             struct transaction_expiry if_absent,
+                                             uint64_t if_absent_ms,
                                              struct transaction_sum *ret_sum);
 
 /* Like varve_batch_delete_range: an empty bound is open, and `start` is less than any other `end`.

@@ -187,7 +187,7 @@ static enum varve_status write_present(void *context, const struct varve_iterato
         .more = true,
         .key = varve_iterator_key(iterator),
         .value = varve_iterator_value(iterator),
-        .expires_at_ms = varve_iterator_expires_at_ms(iterator),
+        .attributes = varve_iterator_attributes(iterator),
     };
     if (follower->out->size >= follower->out_limit)
         return VARVE_WOULD_BLOCK;

@@ -155,28 +155,23 @@ enum varve_status exchange_read_sync(struct exchange *exchange)
     return status;
 }
 
-struct transaction_expiry exchange_expiry(struct exchange *exchange,
-                                          const struct lifetime *lifetime)
+uint64_t exchange_expiry(struct exchange *exchange, const struct lifetime *lifetime)
 {
-    if (lifetime->ttl_s + lifetime->ttl_ms > 0 && exchange->accepted_s == 0) {
-        exchange->accepted_s = varve_expiry_after(exchange->db, 0);
+    if (lifetime->ttl_ms == 0)
+        return lifetime->expires_at_ms;
+
+    /* All keys of a request count from the same time, also if it is executed again. */
+    if (exchange->accepted_ms == 0)
         exchange->accepted_ms = varve_expiry_after_ms(exchange->db, 0);
-    }
-    if (lifetime->ttl_s > 0)
-        return (struct transaction_expiry){exchange->accepted_s + lifetime->ttl_s, false};
-    if (lifetime->ttl_ms > 0)
-        return (struct transaction_expiry){exchange->accepted_ms + lifetime->ttl_ms, true};
-    if (lifetime->expires_at_ms > 0)
-        return (struct transaction_expiry){lifetime->expires_at_ms, true};
-    return (struct transaction_expiry){lifetime->expires_at_s, false};
+    return exchange->accepted_ms + lifetime->ttl_ms;
 }
 
 enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key,
                                struct varve_slice value, const struct lifetime *lifetime)
 {
-    const struct transaction_expiry expiry = exchange_expiry(exchange, lifetime);
-    return expiry.in_ms ? transaction_put_ms(&exchange->transaction, key, value, expiry.at)
-                        : transaction_put(&exchange->transaction, key, value, expiry.at);
+    const struct varve_attributes attributes = {.expires_at_ms =
+                                                    exchange_expiry(exchange, lifetime)};
+    return transaction_put(&exchange->transaction, key, value, attributes);
 }
 
 static void wait(struct exchange *exchange, exchange_then_fn *then)

@@ -157,7 +157,7 @@ struct exchange {
     enum value_encoding encoding;
     enum varve_sync sync;
     struct lifetime lifetime;
-    uint64_t accepted_s, accepted_ms; /* where times to live begin; 0 until they are needed */
+    uint64_t accepted_ms; /* where times to live begin; 0 until they are needed */
     struct json_results results;
     void *state; /* owned: state of the handler; may be NULL */
     void (*free_state)(void *state);
@@ -255,8 +255,7 @@ void exchange_end_scan(struct exchange *exchange);
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
 
 /* For a task. All times to live of a request begin at the same moment. */
-struct transaction_expiry exchange_expiry(struct exchange *exchange,
-                                          const struct lifetime *lifetime);
+uint64_t exchange_expiry(struct exchange *exchange, const struct lifetime *lifetime);
 /* Like transaction_put, with exchange_expiry. */
 MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key,
                                           struct varve_slice value,

@@ -112,7 +112,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
     else
         reply_ok(call->reply);
     if (options->keeps_ttl)
-        options->expiry.at = old.expires_at_ms;
+        options->expiry.at = old.attributes.expires_at_ms;
     varve_value_release(&old);
     if (status != VARVE_OK || !writes)
         return status;
@@ -203,7 +203,7 @@ enum varve_status string_getex(struct call *call)
     if (status != VARVE_OK)
         return status;
     struct varve_slice copy = {0};
-    bool writes = call->count > 2 && (!persists || value.expires_at_ms > 0);
+    bool writes = call->count > 2 && (!persists || value.attributes.expires_at_ms > 0);
     status = call_reply_value(call, value.data);
     if (writes && status == VARVE_OK)
         status = transaction_copy(call->transaction, value.data, &copy);
@@ -326,7 +326,7 @@ enum varve_status string_setrange(struct call *call)
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
-    struct command_expiry expiry = {.at = old.expires_at_ms};
+    struct command_expiry expiry = {.at = old.attributes.expires_at_ms};
     size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
     uint8_t *text = NULL;
     if (part.size > 0) {
@@ -355,7 +355,7 @@ enum varve_status string_append(struct call *call)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     size_t size = old.data.size;
-    struct command_expiry expiry = {.at = old.expires_at_ms};
+    struct command_expiry expiry = {.at = old.attributes.expires_at_ms};
     uint8_t *text = transaction_allocate(call->transaction, size + more.size);
     if (text != NULL && size > 0)
         memcpy(text, old.data.data, size);
@@ -371,8 +371,8 @@ enum varve_status string_append(struct call *call)
 static enum varve_status add(struct call *call, int64_t amount)
 {
     struct transaction_sum sum;
-    enum varve_status status = transaction_add(call->transaction, call_argument(call, 1), amount,
-                                               (struct transaction_expiry){0}, &sum);
+    enum varve_status status =
+        transaction_add(call->transaction, call_argument(call, 1), amount, 0, &sum);
     if (sum.refusal == SUM_NOT_A_NUMBER)
         return call_refuse_integer(call);
     if (sum.refusal == SUM_OVERFLOWS)

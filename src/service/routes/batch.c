@@ -55,7 +55,8 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
     if (type->result == RESULT_NOTHING)
         return json_results_add(results, type->name);
     if (type->result == RESULT_TEXT)
-        return json_results_add_text(results, type->name, value->data, value->expires_at_ms);
+        return json_results_add_text(results, type->name, value->data,
+                                     value->attributes.expires_at_ms);
     if (value->revision == 0)
         return json_results_add_missing(results, type->name);
 
@@ -64,7 +65,8 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
         exchange->needs_worker = true;
         return VARVE_WOULD_BLOCK;
     }
-    struct json_stamp stamp = {.revision = value->revision, .expires_at_ms = value->expires_at_ms};
+    struct json_stamp stamp = {.revision = value->revision,
+                               .expires_at_ms = value->attributes.expires_at_ms};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = JSON_REVISION_OF_BATCH;
     return json_results_add_item(results, type->name, value->data, encoding, stamp);
@@ -74,7 +76,7 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
 static enum varve_status execute_op(struct exchange *exchange, struct batch *batch)
 {
     struct varve_client_op *op = &batch->ops.ops[batch->done];
-    const struct lifetime lifetime = {op->ttl_s, op->ttl_ms, op->expires_at, op->expires_at_ms};
+    const struct lifetime lifetime = {op->ttl_ms, op->expires_at_ms};
     struct operation_result result;
     enum varve_status status = operation_execute(&exchange->transaction, op,
                                                  exchange_expiry(exchange, &lifetime), &result);

@@ -32,7 +32,7 @@ static enum varve_status set(struct exchange *exchange)
                                                     &key, &value, &exchange->problem);
     if (status != VARVE_OK)
         return status;
-    status = transaction_put(&exchange->transaction, key, value, 0);
+    status = transaction_put(&exchange->transaction, key, value, (struct varve_attributes){0});
     if (status == VARVE_OK)
         status = transaction_seal(&exchange->transaction);
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);

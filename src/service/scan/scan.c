@@ -160,7 +160,7 @@ static struct json_stamp stamp_of(const struct varve_iterator *iterator)
 {
     return (struct json_stamp){
         .revision = varve_iterator_revision(iterator),
-        .expires_at_ms = varve_iterator_expires_at_ms(iterator),
+        .expires_at_ms = varve_iterator_attributes(iterator).expires_at_ms,
     };
 }
 
@@ -319,7 +319,7 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
             continue;
         }
         struct varve_slice group = range_query_group(&scan->range, key);
-        const uint64_t expires_at_ms = varve_iterator_expires_at_ms(scan->iterator);
+        const uint64_t expires_at_ms = varve_iterator_attributes(scan->iterator).expires_at_ms;
         if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
             scan->expires_at_ms = expires_at_ms;
         enum varve_status added = add_page_item(scan, group);

@@ -41,7 +41,7 @@ class Expiry(Case):
             for raw in (False, True):
                 expires_at = self.put_ttl("a", ttl, raw)
                 self.put(self.key("b"), b"v")
-                self.assertEqual(set(self.item("a")),
+                self.assertEqual(set(self.item("a")) - {"expires_at_ms"},
                                  {"key", "value", "encoding", "revision", "expires_at"})
                 self.assertNotIn("expires_at", self.item("b"))
                 for query in ("", "&keys_only=true", "&reverse=true"):
@@ -98,7 +98,9 @@ class Expiry(Case):
 
     def test_expired_key_is_absent_everywhere(self):
         self.put(self.key("z"), b"stays")
-        last = max(self.put_ttl("a", 1), self.put_ttl("b", 1, raw=True))
+        last = time.time() + 0.999  # the store rounds its clock down to milliseconds
+        self.put_ttl("a", 1)
+        self.put_ttl("b", 1, raw=True)
         revision = self.item("a")["revision"] if time.time() < last - 0.5 else 1
         while any(self.get(self.key(name)) is not None for name in "ab"):
             self.assertLess(time.time(), last + 30, "it lives too long")

@@ -97,7 +97,7 @@ static void run_add(struct parts *p, uint64_t sequence)
     for (unsigned i = 0; i < KEYS; i++) {
         snprintf(key, sizeof key, "key-%05u", i);
         array_add(&array, varve_slice_str(key), entry_tag(sequence, ENTRY_PUT),
-                  varve_slice_str("v"));
+                  varve_slice_of("\0v", 2));
     }
     must_ok(table_write(p, &array, &edit));
     must_ok(version_set_install(&p->versions, &edit, NULL));
@@ -147,10 +147,10 @@ static const struct {
     uint64_t first_tag, second_tag;
     const char *value;
 } unsound[] = {
-    {"b", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "v"},
-    {"a", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "v"},
-    {"a", "a", 2 << 8 | ENTRY_PUT, 2 << 8 | ENTRY_PUT, "v"},
-    {"a", "b", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT_EXPIRING, "short"},
+    {"b", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\2modified"},
+    {"a", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\2modified"},
+    {"a", "a", 2 << 8 | ENTRY_PUT, 2 << 8 | ENTRY_PUT, "\2modified"},
+    {"a", "b", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\1short"},
 };
 
 /*
@@ -164,7 +164,7 @@ TEST_LOOP(invalid_entries_are_damage, 0, COUNT_OF(unsound))
     struct manifest_edit edit = {0};
     parts_init(&p);
     array_add(&array, varve_slice_str(unsound[_i].first), unsound[_i].first_tag,
-              varve_slice_str("12345678"));
+              varve_slice_str("\2modified"));
     array_add(&array, varve_slice_str(unsound[_i].second), unsound[_i].second_tag,
               varve_slice_str(unsound[_i].value));
     ck_assert_int_eq(table_write(&p, &array, &edit), VARVE_CORRUPT);

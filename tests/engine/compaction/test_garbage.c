@@ -50,18 +50,17 @@ static struct varve_slice key_of(unsigned i)
     return varve_slice_of(key, (size_t)snprintf(key, sizeof key, "k%06u", i));
 }
 
-/* Puts a value that does not compress. If `expires_at` is 0, the key never expires. */
-static void put(struct world *world, unsigned i, uint64_t expires_at)
+/* Puts a value that does not compress. If `expires_at_s` is 0, the key never expires. */
+static void put(struct world *world, unsigned i, uint64_t expires_at_s)
 {
     uint8_t value[VALUE_BYTES];
     struct varve_batch *batch = NULL;
     for (size_t b = 0; b < sizeof value; b++)
         value[b] = (uint8_t)prng_next(&world->prng);
     must_ok(varve_batch_new(&batch));
-    must_ok(expires_at != 0
-                ? varve_batch_put_expiring(batch, key_of(i), varve_slice_of(value, sizeof value),
-                                           expires_at)
-                : varve_batch_put(batch, key_of(i), varve_slice_of(value, sizeof value)));
+    const struct varve_attributes attributes = {.expires_at_ms = expires_at_s * 1000};
+    must_ok(
+        varve_batch_put_with(batch, key_of(i), varve_slice_of(value, sizeof value), &attributes));
     must_ok(varve_write(world->db, batch, VARVE_SYNC_OFF, NULL));
     varve_batch_free(batch);
 }
@@ -373,8 +372,10 @@ TEST_LOOP(large_values_among_small_ones, 0, 8)
     for (size_t b = 0; b < sizeof large; b++)
         large[b] = (uint8_t)prng_next(&world.prng);
     for (unsigned i = 0; i < KEYS; i += STEP)
-        must_ok(varve_batch_put_expiring(batch, key_of(i), varve_slice_of(large, sizeof large),
-                                         START_S + (fate == EXPIRED ? 30 : 9000)));
+        must_ok(varve_batch_put_with(
+            batch, key_of(i), varve_slice_of(large, sizeof large),
+            &(struct varve_attributes){.expires_at_ms =
+                                           (START_S + (fate == EXPIRED ? 30 : 9000)) * 1000ull}));
     must_ok(varve_write(world.db, batch, VARVE_SYNC_OFF, NULL));
     varve_batch_free(batch);
     must_ok(varve_compact(world.db, true));

@@ -76,9 +76,9 @@ static void put_at(struct world *world, const char *key, uint64_t expires_at)
 {
     struct varve_batch *batch = NULL;
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(
-        varve_batch_put_expiring(batch, varve_slice_str(key), varve_slice_str("v"), expires_at),
-        VARVE_OK);
+    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"),
+                                          &(struct varve_attributes){.expires_at_ms = expires_at}),
+                     VARVE_OK);
     ck_assert_int_eq(varve_write(world->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     varve_batch_free(batch);
 }
@@ -89,7 +89,7 @@ static void put_at(struct world *world, const char *key, uint64_t expires_at)
  */
 static void put_for(struct world *world, const char *key, uint64_t seconds)
 {
-    put_at(world, key, world->wall_s + seconds);
+    put_at(world, key, (world->wall_s + seconds) * 1000);
 }
 
 /* Checks that the key expires in `seconds` by the wall clock, or is absent if `seconds` is 0. */
@@ -99,12 +99,14 @@ static void expect_left(struct world *world, const char *key, uint64_t seconds)
     struct varve_iterator *it = NULL;
     enum varve_status status = varve_get(world->db, varve_slice_str(key), NULL, &value);
     ck_assert_int_eq(status, seconds > 0 ? VARVE_OK : VARVE_NOT_FOUND);
-    ck_assert_uint_eq(value.expires_at, seconds > 0 ? world->wall_s + seconds : 0);
+    ck_assert_uint_eq(value.attributes.expires_at_ms,
+                      seconds > 0 ? (world->wall_s + seconds) * 1000 : 0);
     varve_value_release(&value);
     ck_assert_int_eq(varve_iterator_new(world->db, NULL, &it), VARVE_OK);
     status = varve_iterator_seek(it, varve_slice_str(key));
     if (seconds > 0)
-        ck_assert_uint_eq(varve_iterator_expires_at(it), world->wall_s + seconds);
+        ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms,
+                          (world->wall_s + seconds) * 1000);
     else
         ck_assert(status != VARVE_OK ||
                   varve_slice_compare(varve_iterator_key(it), varve_slice_str(key)) != 0);
@@ -115,7 +117,7 @@ static void expect_left(struct world *world, const char *key, uint64_t seconds)
 static void expect_times_hold(struct world *world)
 {
     put_for(world, "new", 2);
-    put_at(world, "new by duration", varve_expiry_after(world->db, 2));
+    put_at(world, "new by duration", varve_expiry_after_ms(world->db, 2000));
     pass(world, 1);
     expect_left(world, "new", 1);
     expect_left(world, "new by duration", 1);
@@ -286,17 +288,19 @@ TEST(expiries_of_batches_in_flight)
     struct varve_batch *batch = NULL;
     world_init(&world, START_S);
     wall_set(&world, START_S + 10 * YEAR_S);
-    uint64_t expires_at = varve_expiry_after(world.db, 5);
-    ck_assert_uint_eq(varve_expiry_unix_s(world.db, expires_at), world.wall_s + 5);
+    uint64_t expires_at = varve_expiry_after_ms(world.db, 5000);
+    ck_assert_uint_eq(varve_expiry_unix_ms(world.db, expires_at), (world.wall_s + 5) * 1000);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_str("a"), varve_slice_str("v"),
-                                              world.wall_s + 5),
+    ck_assert_int_eq(varve_batch_put_with(
+                         batch, varve_slice_str("a"), varve_slice_str("v"),
+                         &(struct varve_attributes){.expires_at_ms = (world.wall_s + 5) * 1000ull}),
                      VARVE_OK);
     ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     wall_set(&world, START_S);
     put_at(&world, "b", expires_at);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_str("c"), varve_slice_str("v"),
-                                              world.wall_s + 5),
+    ck_assert_int_eq(varve_batch_put_with(
+                         batch, varve_slice_str("c"), varve_slice_str("v"),
+                         &(struct varve_attributes){.expires_at_ms = (world.wall_s + 5) * 1000ull}),
                      VARVE_OK);
     ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);

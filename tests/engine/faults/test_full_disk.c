@@ -115,7 +115,8 @@ TEST(torn_tail_is_saved_once_there_is_space)
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
     die(&f);
     struct wal_frame torn = frame_find(&f, id, 1);
-    ck_assert(crash_env_flip_byte(f.crash, segment_path(id), torn.offset + 50, 1));
+    ck_assert(crash_env_flip_byte(f.crash, segment_path(id),
+                                  torn.offset + WAL_FRAME_HEADER_BYTES + 2, 1));
     for (int i = 0; i < 2; i++) {
         remove_all_space(&f);
         reopen(&f);

@@ -238,8 +238,10 @@ static uint64_t puts_try(struct history *h, bool overwrites)
         key->noise_at = (uint32_t)prng_below(&h->prng, NOISE_BYTES - key->size);
         key->expires = habits->expires && !prng_chance(&h->prng, h->habits.survivor_percent);
         const struct varve_slice value = varve_slice_of(h->noise + key->noise_at, key->size);
-        must_ok(key->expires ? varve_batch_put_expiring(h->batch, key_of(h, first + i), value,
-                                                        varve_expiry_after(h->f.db, LIFETIME_S))
+        must_ok(key->expires ? varve_batch_put_with(h->batch, key_of(h, first + i), value,
+                                                    &(struct varve_attributes){
+                                                        .expires_at_ms = varve_expiry_after_ms(
+                                                            h->f.db, LIFETIME_S * 1000ull)})
                              : varve_batch_put(h->batch, key_of(h, first + i), value));
         bytes += ENTRY_BYTES + key->size;
     }

@@ -52,7 +52,7 @@ static void insert(struct fixture *f, struct varve_slice key, uint64_t tag,
                    struct varve_slice value)
 {
     ck_assert_int_eq(entry_tree_reserve(&f->tree, 1, key.size + value.size), VARVE_OK);
-    entry_tree_insert(&f->tree, key, tag, value);
+    entry_tree_insert(&f->tree, key, tag, varve_slice_of(NULL, 0), value);
     array_add(&f->model, key, tag, value);
 }
 
@@ -230,7 +230,7 @@ TEST_LOOP(reserved_memory_suffices, 0, EXPECTATIONS)
             size_t number = round % 3 == 0 ? i : round % 3 == 1 ? entries - i : i * 7919 % 100000;
             snprintf(key, sizeof key, "%05u", (unsigned)number);
             entry_tree_insert(&f.tree, varve_slice_of(key, 5), entry_tag(1, ENTRY_PUT),
-                              varve_slice_of(value, value_bytes));
+                              varve_slice_of(NULL, 0), varve_slice_of(value, value_bytes));
         }
         ck_assert_uint_eq(f.arena.reserved_bytes, reserved);
         ck_assert_uint_le(f.arena.used_bytes - used, room);
@@ -264,7 +264,8 @@ TEST_LOOP(nodes_without_memory, 0, EXPECTATIONS)
         }
         if (sequence < end || sequence >= again)
             ck_assert_int_eq(entry_tree_reserve(&f.tree, 1, key.size), VARVE_OK);
-        entry_tree_insert(&f.tree, key, entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0));
+        entry_tree_insert(&f.tree, key, entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0),
+                          varve_slice_of(NULL, 0));
         array_add(&f.model, key, entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0));
         ck_assert(!f.tree.has_gaps || sequence >= end);
     }
@@ -329,7 +330,7 @@ TEST_LOOP(nodes_are_well_filled, 0, COUNT_OF(orders))
         uint64_t key = __builtin_bswap64(orders[_i].number(i));
         ck_assert_int_eq(entry_tree_reserve(&f.tree, 1, sizeof key), VARVE_OK);
         entry_tree_insert(&f.tree, varve_slice_of(&key, sizeof key), entry_tag(i + 1, ENTRY_PUT),
-                          varve_slice_of(NULL, 0));
+                          varve_slice_of(NULL, 0), varve_slice_of(NULL, 0));
     }
     ck_assert_uint_eq(f.tree.levels, orders[_i].levels);
     ck_assert(!f.tree.has_gaps);

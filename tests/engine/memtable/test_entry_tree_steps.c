@@ -165,7 +165,7 @@ static void insert_noted(struct fixture *f, uint64_t number)
     ck_assert_int_eq(entry_tree_reserve(&f->tree, 1, f->key_bytes), VARVE_OK);
     noting = true;
     entry_tree_insert(&f->tree, varve_slice_of(key, f->key_bytes), entry_tag(1, ENTRY_PUT),
-                      varve_slice_of(NULL, 0));
+                      varve_slice_of(NULL, 0), varve_slice_of(NULL, 0));
     noting = false;
     f->inserted[f->inserted_count++] = number;
 }
@@ -303,7 +303,8 @@ TEST(families_of_keys_get_distinct_prefixes)
         fixed64_encode(key + 24, entry_tag(1, ENTRY_PUT));
         if (i < ENTRIES) {
             ck_assert_int_eq(entry_tree_reserve(&tree, 1, user_key.size), VARVE_OK);
-            entry_tree_insert(&tree, user_key, entry_tag(1, ENTRY_PUT), none);
+            entry_tree_insert(&tree, user_key, entry_tag(1, ENTRY_PUT), varve_slice_of(NULL, 0),
+                              none);
         }
         const struct tree_entry *found = entry_tree_seek(&tree, varve_slice_of(key, sizeof key));
         ck_assert(found != NULL && memcmp(found->data, key, sizeof key) == 0);

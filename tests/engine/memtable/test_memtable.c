@@ -17,7 +17,8 @@ static void add(struct memtable *memtable, uint64_t sequence, enum entry_kind ki
                 struct varve_slice key, struct varve_slice value)
 {
     struct batch_op op = {.kind = kind, .key = key, .value = value};
-    ck_assert_int_eq(memtable_reserve(memtable, 1, key.size + value.size), VARVE_OK);
+    ck_assert_int_eq(memtable_reserve(memtable, 1, key.size + PUT_HEADER_BYTES_MAX + value.size),
+                     VARVE_OK);
     memtable_add(memtable, sequence, &op);
 }
 
@@ -49,17 +50,17 @@ TEST(gets_and_counters)
     struct varve_slice key = varve_slice_str("key"), value = {0};
     add(memtable, 5, ENTRY_PUT, key, varve_slice_str("five"));
     add(memtable, 7, ENTRY_DELETE, key, varve_slice_of(NULL, 0));
-    add(memtable, 9, ENTRY_PUT_EXPIRING, key, varve_slice_str("12345678nine"));
+    add(memtable, 9, ENTRY_PUT, key, varve_slice_str("nine"));
     ck_assert_int_eq(get(memtable, key, 4, &tag, &value), VARVE_NOT_FOUND);
     ck_assert_int_eq(get(memtable, key, 6, &tag, &value), VARVE_OK);
     ck_assert_uint_eq(tag, entry_tag(5, ENTRY_PUT));
-    ck_assert_int_eq(varve_slice_compare(value, varve_slice_str("five")), 0);
+    ck_assert_int_eq(varve_slice_compare(value, varve_slice_of("\0five", 5)), 0);
     ck_assert_int_eq(get(memtable, key, 7, &tag, &value), VARVE_OK);
     ck_assert_uint_eq(tag, entry_tag(7, ENTRY_DELETE));
     ck_assert_uint_eq(value.size, 0);
     ck_assert_int_eq(get(memtable, key, 100, &tag, &value), VARVE_OK);
-    ck_assert_uint_eq(tag, entry_tag(9, ENTRY_PUT_EXPIRING));
-    ck_assert_uint_eq(value.size, 12);
+    ck_assert_uint_eq(tag, entry_tag(9, ENTRY_PUT));
+    ck_assert_uint_eq(value.size, 5);
     ck_assert_int_eq(get(memtable, varve_slice_str("ke"), 100, &tag, &value), VARVE_NOT_FOUND);
     ck_assert_int_eq(get(memtable, varve_slice_str("key2"), 100, &tag, &value), VARVE_NOT_FOUND);
 
@@ -67,7 +68,7 @@ TEST(gets_and_counters)
     ck_assert_uint_eq(first, 5);
     ck_assert_uint_eq(last, 9);
     ck_assert_uint_eq(memtable_entry_count(memtable), 3);
-    ck_assert_uint_gt(memtable_used_bytes(memtable), bytes + 3 * 11 + 16);
+    ck_assert_uint_gt(memtable_used_bytes(memtable), bytes + 3 * 11 + 10);
     memtable_unref(memtable);
     memtable_unref(NULL);
     memtable_pool_free(pool);
@@ -94,16 +95,16 @@ TEST(iterator_holds_a_reference)
     add(memtable, 3, ENTRY_PUT, varve_slice_str("b"), varve_slice_str("3"));
     memtable_unref(memtable);
     it->ops->prev(it);
-    ck_assert_uint_eq(it->value.data[0], '3');
+    ck_assert_uint_eq(it->value.data[PUT_FLAGS_BYTES], '3');
     it->ops->prev(it);
-    ck_assert_uint_eq(it->value.data[0], '1');
+    ck_assert_uint_eq(it->value.data[PUT_FLAGS_BYTES], '1');
     it->ops->prev(it);
     ck_assert(!it->valid);
     ck_assert_int_eq(it->status, VARVE_OK);
     it->ops->seek_first(it);
     it->ops->next(it);
     it->ops->next(it);
-    ck_assert_uint_eq(it->value.data[0], '2');
+    ck_assert_uint_eq(it->value.data[PUT_FLAGS_BYTES], '2');
     entry_iterator_free(it);
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
@@ -323,7 +324,7 @@ static bool reader_get(struct shared *shared, struct prng *prng, uint64_t visibl
     struct varve_slice found = {0};
     if (get(shared->memtable, key_of(shared, sequence, key), visible, &tag, &found) != VARVE_OK)
         return false;
-    memcpy(&value, found.data, sizeof value);
+    memcpy(&value, found.data + PUT_FLAGS_BYTES, sizeof value);
     return tag == entry_tag(sequence, ENTRY_PUT) && value == hash_mix(~sequence);
 }
 

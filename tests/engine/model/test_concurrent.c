@@ -94,9 +94,12 @@ static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned 
     for (unsigned i = 0; i < keys; i++) {
         const struct varve_slice name = key_make(key, writer, number + i),
                                  bytes = varve_slice_of(&value, sizeof value);
-        must_ok(count % 5 == 1 ? varve_batch_put_expiring_ms(
-                                     batch, name, bytes, varve_expiry_after_ms(storm->db, HOUR_MS))
-                               : varve_batch_put(batch, name, bytes));
+        must_ok(count % 5 == 1
+                    ? varve_batch_put_with(
+                          batch, name, bytes,
+                          &(struct varve_attributes){.expires_at_ms =
+                                                         varve_expiry_after_ms(storm->db, HOUR_MS)})
+                    : varve_batch_put(batch, name, bytes));
         storm->last[writer][number + i] = count;
     }
 }

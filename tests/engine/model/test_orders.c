@@ -26,6 +26,7 @@
 #include "crash_env.h"
 #include "must.h"
 #include "store_rig.h"
+#include "stored.h"
 #include "suite.h"
 
 #define STEPS_MAX 8
@@ -85,7 +86,7 @@ struct order {
 struct model_key {
     bool there;
     uint64_t number; /* number of the put, from which the value is derived */
-    uint64_t revision, expires_at;
+    uint64_t revision, expires_at_ms;
 };
 struct moment {
     const struct varve_snapshot *snapshot; /* NULL: the current state */
@@ -151,13 +152,12 @@ static void step_write(struct world *world, const struct step *step)
     if (model->there)
         model->number = ++world->puts;
     if (step->kind == STEP_PUT_TTL)
-        model->expires_at = world->now.time_ms / 1000 + TTL_S;
+        model->expires_at_ms = world->now.time_ms + TTL_S * 1000;
     enum varve_status status =
         !model->there ? varve_batch_delete(world->batch, key)
-        : model->expires_at == 0
-            ? varve_batch_put(world->batch, key, value_make(value, model->number))
-            : varve_batch_put_expiring(world->batch, key, value_make(value, model->number),
-                                       model->expires_at);
+                      : varve_batch_put_with(
+                            world->batch, key, value_make(value, model->number),
+                            &(struct varve_attributes){.expires_at_ms = model->expires_at_ms});
     EXPECT(world, status == VARVE_OK);
     EXPECT(world,
            varve_write(world->db, world->batch, VARVE_SYNC_OFF, &model->revision) == VARVE_OK);
@@ -257,7 +257,7 @@ static void step_do(struct world *world, const struct step *step)
 static bool model_sees(const struct moment *moment, unsigned key)
 {
     const struct model_key *model = &moment->keys[key];
-    return model->there && (model->expires_at == 0 || model->expires_at > moment->time_ms / 1000);
+    return model->there && (model->expires_at_ms == 0 || model->expires_at_ms > moment->time_ms);
 }
 
 static void check_get(const struct world *world, const struct moment *moment, unsigned key)
@@ -272,7 +272,7 @@ static void check_get(const struct world *world, const struct moment *moment, un
         return;
     EXPECT(world, varve_slice_compare(value.data, value_make(text, model->number)) == 0);
     EXPECT(world, value.revision == model->revision);
-    EXPECT(world, value.expires_at == model->expires_at);
+    EXPECT(world, value.attributes.expires_at_ms == model->expires_at_ms);
     varve_value_release(&value);
 }
 
@@ -286,7 +286,7 @@ static void check_stands_on(const struct world *world, const struct moment *mome
     EXPECT(world,
            varve_slice_compare(varve_iterator_value(it), value_make(text, model->number)) == 0);
     EXPECT(world, varve_iterator_revision(it) == model->revision);
-    EXPECT(world, varve_iterator_expires_at(it) == model->expires_at);
+    EXPECT(world, varve_iterator_attributes(it).expires_at_ms == model->expires_at_ms);
 }
 
 static void check_scans(const struct world *world, const struct moment *moment)
@@ -333,15 +333,14 @@ static void shape_number(struct buf *shape, uint64_t number)
 static void shape_entries(const struct world *world, struct entry_iterator *it, struct buf *shape)
 {
     for (it->ops->seek_first(it); it->valid; it->ops->next(it)) {
-        uint64_t tag = entry_key_tag(it->key), seen = 0, expires_at = 0;
+        uint64_t tag = entry_key_tag(it->key), seen = 0;
         for (size_t i = 0; i < world->held_count; i++)
             seen += entry_tag_sequence(tag) <= world->held[i].snapshot->sequence;
-        if (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING)
-            expires_at = fixed64_decode(it->value.data) - world->now.time_ms / 1000;
+        const uint64_t expires_ms = stored_decode(it->key, it->value).attributes.expires_at_ms;
         must_ok(buf_append_slice(shape, entry_user_key(it->key)));
         shape_number(shape, entry_tag_kind(tag));
         shape_number(shape, seen);
-        shape_number(shape, expires_at);
+        shape_number(shape, expires_ms != 0 ? expires_ms - world->now.time_ms + 1 : 0);
     }
     must_ok(it->status);
     shape_number(shape, UINT64_MAX);

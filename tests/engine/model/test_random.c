@@ -124,6 +124,23 @@ static struct varve_slice value_pick(struct walk *walk)
     return varve_slice_of(walk->value, size);
 }
 
+/* The attributes that an ordinary put gets now. With a real clock its time is not known, and 0. */
+static struct varve_attributes plain_attributes(const struct walk *walk)
+{
+    return (struct varve_attributes){.modified_at_ms =
+                                         walk->crash != NULL ? env_wall_ms(walk->env) : 0};
+}
+
+static void attributes_compare(const struct walk *walk, struct varve_attributes found,
+                               const struct model_entry *entry)
+{
+    const struct varve_attributes *expected = &entry->attributes;
+    WALK_ASSERT(walk, found.expires_at_ms == expected->expires_at_ms);
+    WALK_ASSERT(walk, found.modified_at_ms != 0);
+    WALK_ASSERT(walk,
+                expected->modified_at_ms == 0 || found.modified_at_ms == expected->modified_at_ms);
+}
+
 static enum varve_sync sync_pick(struct walk *walk)
 {
     return prng_chance(&walk->prng, 20) ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
@@ -186,7 +203,7 @@ static void do_put(struct walk *walk)
     uint64_t revision = 0;
     WALK_STATUS(walk, varve_put(walk->db, key, value, sync_pick(walk), &revision), VARVE_OK);
     revision_check(walk, revision);
-    model_put(&walk->model, key, value, revision);
+    model_put_with(&walk->model, key, value, revision, plain_attributes(walk));
 }
 
 static void do_delete(struct walk *walk)
@@ -224,6 +241,23 @@ static void bounds_pick(struct walk *walk, struct varve_slice key, struct bounds
         b->start.size = 0;
 }
 
+/* Adds a put with random attributes to the batch and to the model. */
+static void put_add(struct walk *walk, struct varve_slice key, struct varve_slice value)
+{
+    struct varve_attributes given = {0}, expected = plain_attributes(walk);
+    if (walk->crash != NULL && prng_chance(&walk->prng, 33)) {
+        const uint64_t ms = prng_between(&walk->prng, 1, 3000);
+        given.expires_at_ms = varve_expiry_after_ms(walk->db, ms);
+        expected.expires_at_ms = varve_store_time_ms(walk->db) + ms;
+    }
+    if (prng_chance(&walk->prng, 25)) {
+        given.modified_at_ms = prng_between(&walk->prng, 1, VARVE_MODIFIED_AT_MS_MAX);
+        expected.modified_at_ms = given.modified_at_ms;
+    }
+    WALK_STATUS(walk, varve_batch_put_with(walk->batch, key, value, &given), VARVE_OK);
+    model_put_with(&walk->model, key, value, 0, expected);
+}
+
 /* Adds an operation on or from `key` to the batch and to the model. A put has revision 0 there. */
 static void operation_add(struct walk *walk, struct varve_slice key)
 {
@@ -237,16 +271,8 @@ static void operation_add(struct walk *walk, struct varve_slice key)
     } else if (roll < 25) {
         WALK_STATUS(walk, varve_batch_delete(walk->batch, key), VARVE_OK);
         (void)model_delete(&walk->model, key);
-    } else if (roll < 50 && walk->crash != NULL) {
-        const uint64_t ms = prng_between(&walk->prng, 1, 3000);
-        WALK_STATUS(walk,
-                    varve_batch_put_expiring_ms(walk->batch, key, value,
-                                                varve_expiry_after_ms(walk->db, ms)),
-                    VARVE_OK);
-        model_put_expiring(&walk->model, key, value, 0, varve_store_time_ms(walk->db) + ms);
     } else {
-        WALK_STATUS(walk, varve_batch_put(walk->batch, key, value), VARVE_OK);
-        model_put(&walk->model, key, value, 0);
+        put_add(walk, key, value);
     }
 }
 
@@ -298,8 +324,7 @@ static void get_compare(struct walk *walk, const struct model *model,
         return;
     WALK_ASSERT(walk, varve_slice_compare(value.data, entry->value) == 0);
     WALK_ASSERT(walk, value.revision == entry->revision);
-    WALK_ASSERT(walk, value.expires_at_ms == entry->expires_at_ms);
-    WALK_ASSERT(walk, value.expires_at == (entry->expires_at_ms + 999) / 1000);
+    attributes_compare(walk, value.attributes, entry);
     varve_value_release(&value);
 }
 
@@ -408,7 +433,7 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_key(cursor->it), entry->key) == 0);
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_value(cursor->it), entry->value) == 0);
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
-    WALK_ASSERT(walk, varve_iterator_expires_at_ms(cursor->it) == entry->expires_at_ms);
+    attributes_compare(walk, varve_iterator_attributes(cursor->it), entry);
 }
 
 /*

@@ -43,11 +43,12 @@ WRAP(realloc, (void *memory, size_t size), (memory, size))
 
 struct cell {
     uint64_t revision, value, expires_ms; /* `value` is a seed; revision 0: absent */
-    bool in_ms;
+    uint64_t modified_ms;
 };
 
 struct step {
     uint64_t entry_ms, log_ms, revision;
+    int64_t clock_offset_ms;
     size_t count;
     struct buf batches[BATCHES_MAX];
     uint64_t revisions[BATCHES_MAX];
@@ -112,17 +113,18 @@ static void operation_add(struct varve_batch *batch, const struct step *step, st
 {
     const uint64_t key = below(KEYS), kind = below(40), end = key + 1 + below(KEYS - key);
     struct cell *cell = &cells[key];
-    *cell = (struct cell){step->revision + 1, prng_next(&world.prng), .in_ms = kind < 16};
-    if (kind < 16) {
-        cell->expires_ms = step->log_ms + below(4000);
-        ck_ok(varve_batch_put_expiring_ms(batch, key_of(key), value_of(cell->value),
-                                          expiry_mark(cell->expires_ms)));
-    } else if (kind < 24) {
-        cell->expires_ms = (step->log_ms / 1000 + below(6)) * 1000;
-        ck_ok(varve_batch_put_expiring(batch, key_of(key), value_of(cell->value),
-                                       expiry_mark(cell->expires_ms / 1000)));
-    } else if (kind < 33) {
-        ck_ok(varve_batch_put(batch, key_of(key), value_of(cell->value)));
+    const uint64_t wall_ms =
+        step->entry_ms != 0 ? step->entry_ms - (uint64_t)step->clock_offset_ms : step->log_ms;
+    *cell = (struct cell){step->revision + 1, prng_next(&world.prng), .modified_ms = wall_ms};
+    if (kind < 33) {
+        struct varve_attributes given = {0};
+        if (kind < 24) {
+            cell->expires_ms = step->log_ms + below(5000);
+            given.expires_at_ms = expiry_mark(cell->expires_ms);
+        }
+        if (kind % 4 == 0)
+            given.modified_at_ms = cell->modified_ms = 1 + below(wall_ms);
+        ck_ok(varve_batch_put_with(batch, key_of(key), value_of(cell->value), &given));
     } else if (kind < 39) {
         *cell = (struct cell){0};
         ck_ok(varve_batch_delete(batch, key_of(key)));
@@ -139,6 +141,7 @@ static void step_make(struct varve_db *db, struct step *step)
     *step = (struct step){.revision = step[-1].revision};
     memcpy(step->cells, step[-1].cells, sizeof step->cells);
     step->entry_ms = below(10) == 0 ? 0 : step[-1].log_ms + below(700) - 100;
+    step->clock_offset_ms = (int64_t)below(3);
     step->log_ms = max_u64(step[-1].log_ms, step->entry_ms);
     ck_ok(varve_batch_new(&batch));
     for (size_t n = below(BATCHES_MAX + 1); step->count < n && !proposal.ends_entry;) {
@@ -202,12 +205,10 @@ static void node_expect(const struct node *node)
                   revision != 0 ? VARVE_OK : VARVE_NOT_FOUND);
         if (revision == 0)
             continue;
-        const struct expiry stored =
-            expiry_of(cell->in_ms ? cell->expires_ms : cell->expires_ms / 1000, cell->in_ms);
         ck_assert_uint_eq(value.revision, revision);
-        ck_assert_uint_eq(
-            value.expires_at_ms,
-            cell->expires_ms != 0 ? expiry_to_unix(stored, position.clock_offset_ms).ms : 0);
+        ck_assert_uint_eq(value.attributes.expires_at_ms,
+                          expiry_to_unix(cell->expires_ms, position.clock_offset_ms));
+        ck_assert_uint_eq(value.attributes.modified_at_ms, cell->modified_ms);
         ck_assert_int_eq(varve_slice_compare(value.data, value_of(cell->value)), 0);
         varve_value_release(&value);
         live++;
@@ -282,7 +283,7 @@ static bool node_apply(struct node *node)
         return false;
     struct step *step = &world.steps[version];
     struct varve_position position = {version, 2 * version, step->entry_ms, hash_mix(version),
-                                      .clock_offset_ms = (int64_t)below(3)};
+                                      .clock_offset_ms = step->clock_offset_ms};
     struct varve_applied applied[BATCHES_MAX] = {0};
     enum varve_status status = VARVE_OK;
 
@@ -430,8 +431,9 @@ static void world_init(uint64_t seed)
     ck_ok(varve_put(first->db, key_of(0), value_of(7), VARVE_SYNC_OFF, &world.steps[0].revision));
     ck_ok(varve_replica_begin(first->db));
     world.history = rig_stats(first->db).history;
-    world.steps[0].cells[0] = (struct cell){world.steps[0].revision, 7};
     world.steps[0].log_ms = position_of(first).time_ms;
+    world.steps[0].cells[0] =
+        (struct cell){world.steps[0].revision, 7, .modified_ms = varve_store_time_ms(first->db)};
     for (size_t i = 1; i <= ENTRIES; i++)
         step_make(first->db, &world.steps[i]);
     for (size_t i = 1; i < NODES; i++)

@@ -11,11 +11,12 @@
 #include "engine/read/db_iterator.h"
 #include "engine/table/merge_iterator.h"
 #include "prng.h"
+#include "stored.h"
 #include "suite.h"
 #include "unsteady_iterator.h"
 
 #define CHILDREN_MAX 4u
-#define NOW_SECONDS 1000u
+#define NOW_MS 1000000u
 #define KEY_BYTES_MAX 4u
 #define NOT_ON_KEY SIZE_MAX
 
@@ -66,16 +67,35 @@ static struct varve_slice random_key(struct prng *prng, uint8_t at[KEY_BYTES_MAX
     return varve_slice_of(at, size);
 }
 
-static void add(struct fixture *f, struct varve_slice key, uint64_t sequence, enum entry_kind kind)
+static void add_entry(struct fixture *f, struct varve_slice key, uint64_t sequence,
+                      enum entry_kind kind, bool may_expire)
 {
     uint8_t value[16] = {0};
-    size_t size = kind == ENTRY_DELETE ? 0 : 8 + prng_below(&f->prng, 8);
+    struct varve_attributes attributes = {.modified_at_ms = sequence};
+    struct buf stored = {0};
     prng_bytes(&f->prng, value, sizeof value);
-    if (kind == ENTRY_PUT_EXPIRING)
-        fixed64_encode(value, prng_between(&f->prng, NOW_SECONDS - 2, NOW_SECONDS + 3));
+    if (may_expire)
+        attributes.expires_at_ms = prng_between(&f->prng, NOW_MS - 2, NOW_MS + 3);
+    if (kind == ENTRY_PUT)
+        stored_make(&stored, attributes, varve_slice_of(value, 8 + prng_below(&f->prng, 8)));
+
     uint64_t tag = entry_tag(sequence, kind);
-    array_add(&f->parts[prng_below(&f->prng, f->count)], key, tag, varve_slice_of(value, size));
-    array_add(&f->all, key, tag, varve_slice_of(value, size));
+    array_add(&f->parts[prng_below(&f->prng, f->count)], key, tag, buf_slice(&stored));
+    array_add(&f->all, key, tag, buf_slice(&stored));
+    buf_deinit(&stored);
+}
+
+static void add(struct fixture *f, struct varve_slice key, uint64_t sequence, enum entry_kind kind)
+{
+    add_entry(f, key, sequence, kind, false);
+}
+
+/* True for a tombstone, and for a put that has expired. */
+static bool is_dead(const struct array_entry *entry)
+{
+    const struct put put = stored_decode(buf_slice(&entry->key), buf_slice(&entry->value));
+    return entry_tag_kind(entry_key_tag(buf_slice(&entry->key))) == ENTRY_DELETE ||
+           expiry_has_passed(put.attributes.expires_at_ms, NOW_MS);
 }
 
 static bool within_bounds(const struct fixture *f, struct varve_slice key)
@@ -99,13 +119,10 @@ static void build_model(struct fixture *f)
         if (seen != NULL && varve_slice_compare(key, entry_user_key(buf_slice(&seen->key))) == 0)
             continue;
         seen = entry;
-        struct varve_slice value = buf_slice(&entry->value);
-        bool expires = entry_tag_kind(tag) == ENTRY_PUT_EXPIRING;
-        if (entry_tag_kind(tag) == ENTRY_DELETE || !within_bounds(f, key) ||
-            (expires && fixed64_decode(value.data) <= NOW_SECONDS))
+        if (is_dead(entry) || !within_bounds(f, key))
             continue;
-        if (expires)
-            value = varve_slice_of(value.data + 8, value.size - 8);
+        struct varve_slice value =
+            stored_decode(buf_slice(&entry->key), buf_slice(&entry->value)).value;
         f->shown[f->shown_count++] = (struct shown){entry, key, value, entry_tag_sequence(tag)};
     }
 }
@@ -145,10 +162,7 @@ static void collect_garbage(struct fixture *f)
             is_covered = false;
         }
         if (entry_tag_sequence(tag) <= f->sequence) {
-            bool is_dead = entry_tag_kind(tag) == ENTRY_DELETE ||
-                           (entry_tag_kind(tag) == ENTRY_PUT_EXPIRING &&
-                            fixed64_decode(entry->value.data) <= NOW_SECONDS);
-            bool is_garbage = is_covered || is_dead;
+            bool is_garbage = is_covered || is_dead(entry);
             is_covered = true;
             if (drops && is_garbage)
                 continue;
@@ -224,7 +238,7 @@ static void make_iterator(struct fixture *f, bool may_fail)
         .merged = merge_parts(f, may_fail), .outdated = &f->source.outdated, .ops = &source_ops};
     f->source.fixture = f;
     struct db_iterator_source source = {.entries = &f->source.base,
-                                        .view = {f->sequence, NOW_SECONDS * 1000},
+                                        .view = {f->sequence, NOW_MS},
                                         .start = buf_slice(&f->start),
                                         .end = buf_slice(&f->end),
                                         .max_hidden = f->max_hidden};
@@ -249,7 +263,8 @@ static void fill_random(struct fixture *f)
     for (uint64_t sequence = 1; sequence <= entries; sequence++) {
         if (sequence == 1 || !many_of_one || prng_chance(&f->prng, 5))
             key = random_key(&f->prng, bytes);
-        add(f, key, sequence, (enum entry_kind)prng_below(&f->prng, ENTRY_PUT_EXPIRING + 1));
+        const uint64_t roll = prng_below(&f->prng, 3);
+        add_entry(f, key, sequence, roll == 0 ? ENTRY_DELETE : ENTRY_PUT, roll == 2);
     }
     f->sequence = prng_chance(&f->prng, 50) ? entries : prng_below(&f->prng, entries + 1);
     if (prng_chance(&f->prng, 40))
@@ -505,8 +520,8 @@ TEST(short_expiring_value)
 {
     struct fixture f;
     set_up(&f, 1);
-    uint64_t tag = entry_tag(1, ENTRY_PUT_EXPIRING);
-    array_add(&f.parts[0], varve_slice_str("k"), tag, varve_slice_of("seven b", 7));
+    uint64_t tag = entry_tag(1, ENTRY_PUT);
+    array_add(&f.parts[0], varve_slice_str("k"), tag, varve_slice_of("\1seven b", 8));
     f.sequence = 1;
     make_iterator(&f, false);
     ck_assert_int_eq(varve_iterator_seek_first(f.it), VARVE_CORRUPT);

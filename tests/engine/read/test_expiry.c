@@ -1,5 +1,5 @@
 /*
- * Keys that expire: absent from the expiry second on, still visible in older snapshots, removed
+ * Keys that expire: absent from their expiry on, still visible in older snapshots, removed
  * from disk by the next compaction, and never visible again. The clock only changes when a test
  * sets it. Seconds count from the start of the test.
  */
@@ -18,6 +18,7 @@
 #include "engine/write/batch.h"
 
 #define START_S 1700000000u
+#define MS_AT(second) ((START_S + (uint64_t)(second)) * 1000)
 
 struct world {
     struct crash_env *crash;
@@ -86,9 +87,10 @@ static void put_until(struct world *world, const char *key, const char *value, u
 {
     struct varve_batch *batch = NULL;
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_str(key), varve_slice_str(value),
-                                              START_S + second),
-                     VARVE_OK);
+    ck_assert_int_eq(
+        varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(value),
+                             &(struct varve_attributes){.expires_at_ms = MS_AT(second)}),
+        VARVE_OK);
     ck_assert_int_eq(varve_write(world->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     varve_batch_free(batch);
 }
@@ -106,7 +108,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
                    const char *value, uint64_t second)
 {
     const struct varve_iterator_options options = {.snapshot = snapshot};
-    uint64_t expires_at = second != 0 ? START_S + second : 0;
+    uint64_t expires_at_ms = second != 0 ? MS_AT(second) : 0;
     struct varve_slice key_slice = varve_slice_str(key);
     struct varve_value found = {0};
     struct varve_iterator *it = NULL;
@@ -115,7 +117,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
                      value != NULL ? VARVE_OK : VARVE_NOT_FOUND);
     if (value != NULL) {
         ck_assert(varve_slice_compare(found.data, varve_slice_str(value)) == 0);
-        ck_assert_uint_eq(found.expires_at, expires_at);
+        ck_assert_uint_eq(found.attributes.expires_at_ms, expires_at_ms);
     }
     varve_value_release(&found);
 
@@ -135,7 +137,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
         if (!there)
             continue;
         ck_assert(varve_slice_compare(varve_iterator_value(it), varve_slice_str(value)) == 0);
-        ck_assert_uint_eq(varve_iterator_expires_at(it), expires_at);
+        ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms, expires_at_ms);
     }
     varve_iterator_free(it);
 }
@@ -148,7 +150,7 @@ static const struct version *version_now(const struct world *world)
 /* Statistics summed over all tables. counts_read checks that the manifest and the tables agree on
  * them. */
 struct counts {
-    uint64_t tables, entries, tombstones, expiring, expiry_min_s, expiry_max_s;
+    uint64_t tables, entries, tombstones, expiring, expiry_min_ms, expiry_max_ms;
 };
 
 static void counts_compare(struct world *world, const struct table *table)
@@ -159,8 +161,8 @@ static void counts_compare(struct world *world, const struct table *table)
     ck_assert_uint_eq(own->entry_count, table->meta.entry_count);
     ck_assert_uint_eq(own->tombstone_count, table->meta.tombstone_count);
     ck_assert_uint_eq(own->expiring_count, table->meta.expiring_count);
-    ck_assert_uint_eq(own->expiry_min_s, table->meta.expiry_min_s);
-    ck_assert_uint_eq(own->expiry_max_s, table->meta.expiry_max_s);
+    ck_assert_uint_eq(own->expiry_min_ms, table->meta.expiry_min_ms);
+    ck_assert_uint_eq(own->expiry_max_ms, table->meta.expiry_max_ms);
     table_cache_release(world->db->tables, handle);
 }
 
@@ -177,11 +179,11 @@ static struct counts counts_read(struct world *world)
                 counts.entries += meta->entry_count;
                 counts.tombstones += meta->tombstone_count;
                 counts.expiring += meta->expiring_count;
-                if (counts.expiry_min_s == 0 ||
-                    (meta->expiring_count > 0 && meta->expiry_min_s < counts.expiry_min_s))
-                    counts.expiry_min_s = meta->expiry_min_s;
-                if (meta->expiry_max_s > counts.expiry_max_s)
-                    counts.expiry_max_s = meta->expiry_max_s;
+                if (counts.expiry_min_ms == 0 ||
+                    (meta->expiring_count > 0 && meta->expiry_min_ms < counts.expiry_min_ms))
+                    counts.expiry_min_ms = meta->expiry_min_ms;
+                if (meta->expiry_max_ms > counts.expiry_max_ms)
+                    counts.expiry_max_ms = meta->expiry_max_ms;
             }
         }
     return counts;
@@ -206,9 +208,11 @@ TEST(batches_with_expiries)
     world_init(&world);
     memset(key, 'k', sizeof key);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_of(NULL, 0), value, START_S + 9),
+    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_of(NULL, 0), value,
+                                          &(struct varve_attributes){.expires_at_ms = MS_AT(9)}),
                      VARVE_INVALID);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_of(key, sizeof key), value, 1),
+    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_of(key, sizeof key), value,
+                                          &(struct varve_attributes){.expires_at_ms = 1 * 1000ull}),
                      VARVE_TOO_LARGE);
     ck_assert_uint_eq(varve_batch_count(batch), 0);
     /* The last write of a key wins, whatever its kind is. */
@@ -219,7 +223,10 @@ TEST(batches_with_expiries)
             ck_assert_int_eq(varve_batch_put(batch, name, value), VARVE_OK);
         if (i == 3)
             ck_assert_int_eq(varve_batch_delete(batch, name), VARVE_OK);
-        ck_assert_int_eq(varve_batch_put_expiring(batch, name, value, START_S + 9), VARVE_OK);
+        ck_assert_int_eq(
+            varve_batch_put_with(batch, name, value,
+                                 &(struct varve_attributes){.expires_at_ms = MS_AT(9)}),
+            VARVE_OK);
         if (i == 1)
             ck_assert_int_eq(varve_batch_put(batch, name, value), VARVE_OK);
         if (i == 2)
@@ -232,9 +239,9 @@ TEST(batches_with_expiries)
      */
     world.options.max_value_bytes = 5;
     reopen(&world);
-    ck_assert_int_eq(
-        varve_batch_put_expiring(batch, varve_slice_str("e"), varve_slice_of(NULL, 0), START_S + 9),
-        VARVE_OK);
+    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str("e"), varve_slice_of(NULL, 0),
+                                          &(struct varve_attributes){.expires_at_ms = MS_AT(9)}),
+                     VARVE_OK);
     ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     expect(&world, NULL, "a", "value", 9);
     expect(&world, NULL, "b", "value", 0);
@@ -247,8 +254,8 @@ TEST(batches_with_expiries)
     expect(&world, NULL, "d", NULL, 0);
     expect(&world, NULL, "e", NULL, 0);
     varve_batch_clear(batch);
-    ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_str("e"),
-                                              varve_slice_str("123456"), START_S + 20),
+    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str("e"), varve_slice_str("123456"),
+                                          &(struct varve_attributes){.expires_at_ms = MS_AT(20)}),
                      VARVE_OK);
     ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_TOO_LARGE);
     varve_batch_free(batch);
@@ -292,7 +299,7 @@ TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
     put(&world, "a", "always");
     put_until(&world, "k", "value", 10);
     put_until(&world, "past", "value", 0);
-    put_until(&world, "late", "value", UINT64_MAX - START_S);
+    put_until(&world, "late", "value", UINT64_MAX / 1000 - START_S);
     put(&world, "z", "always");
     move(&world, (enum move)_i);
     clock_before(&world, 10);
@@ -300,7 +307,7 @@ TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
     expect(&world, NULL, "past", NULL, 0);
     clock_at(&world, 10);
     expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "late", "value", UINT64_MAX - START_S);
+    expect(&world, NULL, "late", "value", UINT64_MAX / 1000 - START_S);
     expect(&world, NULL, "a", "always", 0);
     expect(&world, NULL, "z", "always", 0);
     world_deinit(&world);
@@ -323,7 +330,7 @@ TEST(visible_in_older_snapshots)
         expect(&world, late, "k", NULL, 0);
         expect(&world, NULL, "k", NULL, 0);
         ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
-        ck_assert_uint_eq(varve_iterator_expires_at(it), START_S + 10);
+        ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms, MS_AT(10));
         if (i == 0)
             flush(&world);
         else
@@ -437,8 +444,8 @@ TEST(mostly_expired_tables_are_compacted)
     rig_run_jobs(world.db);
     ck_assert_uint_eq(garbage_compactions(&world), 1);
     expect_counts(&world, 1, 50, 0, 50);
-    ck_assert_uint_eq(counts_read(&world).expiry_min_s, START_S + 51);
-    ck_assert_uint_eq(counts_read(&world).expiry_max_s, START_S + 100);
+    ck_assert_uint_eq(counts_read(&world).expiry_min_ms, MS_AT(51));
+    ck_assert_uint_eq(counts_read(&world).expiry_max_ms, MS_AT(100));
     expect(&world, NULL, "k049", NULL, 0);
     expect(&world, NULL, "k050", "value", 51);
 
@@ -518,8 +525,7 @@ TEST(clock_set_back_after_a_compaction)
     expect_counts(&world, 1, 1, 0, 1);
     clock_at(&world, 0);
     power_cut(&world);
-    ck_assert_uint_eq(core_store_time_ms(&world.db->core),
-                      (START_S + 10) * 1000ull + STORE_CLOCK_LEASE_MS);
+    ck_assert_uint_eq(core_store_time_ms(&world.db->core), MS_AT(10) + STORE_CLOCK_LEASE_MS);
     expect(&world, NULL, "k", NULL, 0);
     expect(&world, NULL, "l", "value", 9);
     world_deinit(&world);
@@ -569,19 +575,19 @@ TEST(statistics_of_expiring_entries)
     for (unsigned i = 0; i < 3; i++) {
         struct counts counts = counts_read(&world);
         expect_counts(&world, 1, 5, 1, 3);
-        ck_assert_uint_eq(counts.expiry_min_s, START_S + 20);
-        ck_assert_uint_eq(counts.expiry_max_s, START_S + 40);
+        ck_assert_uint_eq(counts.expiry_min_ms, MS_AT(20));
+        ck_assert_uint_eq(counts.expiry_max_ms, MS_AT(40));
         move(&world, i == 0 ? REOPEN : CUT);
     }
     clock_at(&world, 20);
     compact(&world);
     struct counts counts = counts_read(&world);
     expect_counts(&world, 1, 3, 0, 2);
-    ck_assert_uint_eq(counts.expiry_min_s, START_S + 30);
+    ck_assert_uint_eq(counts.expiry_min_ms, MS_AT(30));
     clock_at(&world, 40);
     compact(&world);
     expect_counts(&world, 1, 1, 0, 0);
-    ck_assert_uint_eq(counts_read(&world).expiry_max_s, 0);
+    ck_assert_uint_eq(counts_read(&world).expiry_max_ms, 0);
     world_deinit(&world);
 }
 
@@ -601,9 +607,10 @@ TEST(many_keys)
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     for (uint64_t i = 0; i < keys; i++) {
         snprintf(key, sizeof key, "%08" PRIu64, i * 7919 % keys);
-        ck_assert_int_eq(varve_batch_put_expiring(batch, varve_slice_str(key), varve_slice_str(key),
-                                                  START_S + 1 + i % 100),
-                         VARVE_OK);
+        ck_assert_int_eq(
+            varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(key),
+                                 &(struct varve_attributes){.expires_at_ms = MS_AT(1 + i % 100)}),
+            VARVE_OK);
         if (varve_batch_count(batch) < 500)
             continue;
         ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
@@ -616,7 +623,7 @@ TEST(many_keys)
             ck_assert_int_eq(varve_iterator_new(world.db, NULL, &it), VARVE_OK);
             enum varve_status status = varve_iterator_seek_first(it);
             for (; status == VARVE_OK; status = varve_iterator_next(it), alive++)
-                ck_assert_uint_gt(varve_iterator_expires_at(it), START_S + second);
+                ck_assert_uint_gt(varve_iterator_attributes(it).expires_at_ms, MS_AT(second));
             ck_assert_int_eq(status, VARVE_END);
             varve_iterator_free(it);
             ck_assert_uint_eq(alive, keys / 100 * (100 - second));
@@ -664,8 +671,9 @@ static void session_put(struct varve_db *db, uint64_t seconds)
 {
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_put_expiring(batch, varve_slice_str("session"), varve_slice_str("valid"),
-                                     varve_expiry_after(db, seconds)));
+    must_ok(varve_batch_put_with(
+        batch, varve_slice_str("session"), varve_slice_str("valid"),
+        &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(db, seconds * 1000ull)}));
     must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
 }
@@ -723,8 +731,8 @@ static void put_until_ms(struct world *world, const char *key, uint64_t expires_
 {
     struct varve_batch *batch = NULL;
     ck_ok(varve_batch_new(&batch));
-    ck_ok(varve_batch_put_expiring_ms(batch, varve_slice_str(key), varve_slice_str(key),
-                                      expires_at_ms));
+    ck_ok(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(key),
+                               &(struct varve_attributes){.expires_at_ms = expires_at_ms}));
     ck_ok(varve_write(world->db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
 }
@@ -735,8 +743,7 @@ static uint64_t ms_left(struct world *world, const char *key)
     struct varve_value value = {0};
     if (varve_get(world->db, varve_slice_str(key), NULL, &value) == VARVE_NOT_FOUND)
         return 0;
-    const uint64_t expires_at_ms = value.expires_at_ms;
-    ck_assert_uint_eq(value.expires_at, (expires_at_ms + 999) / 1000);
+    const uint64_t expires_at_ms = value.attributes.expires_at_ms;
     varve_value_release(&value);
     return expires_at_ms - varve_store_time_ms(world->db);
 }

@@ -48,7 +48,8 @@ static void frame_write(struct wal_set *wal, const char *key)
     struct buf batch = {0};
     must_ok(buf_append_fixed32(&batch, 1));
     must_ok(batch_op_encode(&batch, &put));
-    must_ok(wal_writer_begin(&wal->writer, ++wal->last_sequence, core_store_time_ms(wal->core)));
+    must_ok(wal_writer_begin(&wal->writer, ++wal->last_sequence,
+                             (struct commit_time){core_store_time_ms(wal->core), 1}));
     must_ok(wal_writer_add(&wal->writer, buf_slice(&batch)));
     must_ok(wal_writer_commit(&wal->writer));
     buf_deinit(&batch);

@@ -230,7 +230,7 @@ TEST(segments_after_the_next_must_be_empty)
     die(&f);
 
     must_ok(wal_writer_open(&writer, f.env, segment_path(id + 2), id + 2, 1, 8192));
-    must_ok(wal_writer_begin(&writer, 100, 1));
+    must_ok(wal_writer_begin(&writer, 100, (struct commit_time){1, 1}));
     must_ok(wal_writer_commit(&writer));
     wal_writer_close(&writer);
     char text[32];

@@ -5,6 +5,7 @@
 #include "engine/recovery/replay_buffer.h"
 #include "must.h"
 #include "prng.h"
+#include "stored.h"
 #include "suite.h"
 
 #define LOG "/log"
@@ -77,9 +78,9 @@ static void assert_at_entry(const struct fixture *f, const struct entry_iterator
     const struct entry *entry = &f->entries[at];
     ck_assert(it->valid);
     ck_assert_int_eq(varve_slice_compare(it->key, buf_slice(&entry->key)), 0);
-    ck_assert_int_eq(
-        varve_slice_compare(it->value, varve_slice_of(f->log.data + entry->offset, entry->size)),
-        0);
+    ck_assert_int_eq(varve_slice_compare(stored_decode(it->key, it->value).value,
+                                         varve_slice_of(f->log.data + entry->offset, entry->size)),
+                     0);
 }
 
 static void assert_pass(struct fixture *f)

@@ -182,7 +182,7 @@ TEST(frames_after_the_sealed_end_are_rejected)
     shut(&f);
     id = id + 1; /* closing flushed the memtable, which rotated the WAL */
     must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST));
-    must_ok(wal_writer_begin(&writer, sequence + 7, 1));
+    must_ok(wal_writer_begin(&writer, sequence + 7, (struct commit_time){1, 1}));
     must_ok(wal_writer_commit(&writer));
     wal_writer_close(&writer);
     expect_verified(&f, 1, 0);

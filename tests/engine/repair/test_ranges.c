@@ -24,8 +24,9 @@ static void round_write(struct varve_db *db, struct prng *prng, struct model *mo
     for (uint64_t i = prng_below(prng, 400); i > 0; i--) {
         snprintf(key, sizeof key, "%04u", (unsigned)prng_below(prng, KEYS));
         varve_batch_clear(batch);
-        must_ok(varve_batch_put_expiring_ms(batch, varve_slice_str(key), varve_slice_str(key),
-                                            varve_expiry_after_ms(db, 1)));
+        must_ok(varve_batch_put_with(
+            batch, varve_slice_str(key), varve_slice_str(key),
+            &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(db, 1)}));
         must_ok(varve_write(db, batch, VARVE_SYNC_OFF, &revision));
         model_put(model, varve_slice_str(key), varve_slice_str(key), revision);
     }
@@ -118,7 +119,7 @@ TEST(an_operation_of_a_newer_version_is_unsupported)
     struct fixture f;
     fixture_init(&f);
     struct wal_writer *writer = &f.db->wal.writer;
-    ck_ok(wal_writer_begin(writer, 1, 0));
+    ck_ok(wal_writer_begin(writer, 1, (struct commit_time){0, 1}));
     ck_ok(wal_writer_add(writer, varve_slice_of(batch, sizeof batch)));
     ck_ok(wal_writer_commit(writer));
     die(&f);

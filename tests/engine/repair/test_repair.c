@@ -268,7 +268,13 @@ static bool expect_key(struct trial *t, unsigned key, const struct varve_value *
     expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
     expect(t, value == NULL ||
                   varve_slice_compare(value->data, scene_value(key, value->revision)) == 0);
-    expect(t, value == NULL || value->expires_at == scene_expiry(value->revision));
+    if (value != NULL) {
+        const struct varve_attributes given = scene_attributes(value->revision);
+        const uint64_t modified_ms = value->attributes.modified_at_ms;
+        expect(t, value->attributes.expires_at_ms == given.expires_at_ms);
+        expect(t,
+               given.modified_at_ms != 0 ? modified_ms == given.modified_at_ms : modified_ms != 0);
+    }
     return is_last;
 }
 

@@ -61,9 +61,11 @@ static enum varve_status propose(void)
 
 static void put(const char *key, uint64_t ttl_ms)
 {
-    ck_ok(ttl_ms == 0 ? varve_batch_put(batch, S(key), S("v"))
-                      : varve_batch_put_expiring_ms(batch, S(key), S("v"),
-                                                    varve_expiry_after_ms(f.db, ttl_ms)));
+    ck_ok(ttl_ms == 0
+              ? varve_batch_put(batch, S(key), S("v"))
+              : varve_batch_put_with(batch, S(key), S("v"),
+                                     &(struct varve_attributes){
+                                         .expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)}));
     ck_ok(propose());
 }
 

@@ -41,8 +41,7 @@ struct varve_slice sim_key(unsigned number)
 static bool sim_is_gone(const struct sim *sim, const struct sim_entry *entry)
 {
     return entry->sequence == 0 || entry->kind == ENTRY_DELETE ||
-           (entry->kind == ENTRY_PUT_EXPIRING &&
-            entry->expires_s <= sim->policy.keep.time_ms / 1000);
+           expiry_has_passed(entry->expires_ms, sim->policy.keep.time_ms);
 }
 
 static void meta_count(struct manifest_table *meta, const struct sim_entry *entry)
@@ -54,12 +53,12 @@ static void meta_count(struct manifest_table *meta, const struct sim_entry *entr
         meta->sequence_min = entry->sequence;
     if (meta->sequence_max < entry->sequence)
         meta->sequence_max = entry->sequence;
-    if (entry->kind != ENTRY_PUT_EXPIRING)
+    if (entry->expires_ms == 0)
         return;
-    if (meta->expiring_count == 0 || entry->expires_s < meta->expiry_min_s)
-        meta->expiry_min_s = entry->expires_s;
-    if (entry->expires_s > meta->expiry_max_s)
-        meta->expiry_max_s = entry->expires_s;
+    if (meta->expiring_count == 0 || entry->expires_ms < meta->expiry_min_ms)
+        meta->expiry_min_ms = entry->expires_ms;
+    if (entry->expires_ms > meta->expiry_max_ms)
+        meta->expiry_max_ms = entry->expires_ms;
     meta->expiring_count++;
 }
 
@@ -108,7 +107,6 @@ void sim_add_run(struct sim *sim, uint32_t level)
     struct manifest_edit edit = {0};
     unsigned percent = (unsigned)prng_between(&sim->prng, 3, 60);
     unsigned from = (unsigned)prng_below(&sim->prng, SIM_KEYS), first = 0, end = SIM_KEYS;
-    uint64_t now_s = sim->policy.keep.time_ms / 1000;
 
     sim->run_id++;
     if (prng_chance(&sim->prng, 40)) { /* a small table, which can often be moved */
@@ -124,9 +122,7 @@ void sim_add_run(struct sim *sim, uint32_t level)
         if (prng_chance(&sim->prng, 25))
             entries[k].kind = ENTRY_DELETE;
         else if (prng_chance(&sim->prng, 25))
-            entries[k].kind = ENTRY_PUT_EXPIRING;
-        if (entries[k].kind == ENTRY_PUT_EXPIRING)
-            entries[k].expires_s = now_s + prng_below(&sim->prng, 30);
+            entries[k].expires_ms = sim->policy.keep.time_ms + 1 + prng_below(&sim->prng, 30000);
         sim->newest[k] = entries[k];
     }
     for (unsigned k = 0; k < SIM_KEYS; k++)
@@ -150,7 +146,7 @@ void sim_damage(struct sim *sim)
     const struct run *run = &from->runs[prng_below(&sim->prng, from->run_count)];
     struct manifest_table meta = run->tables[prng_below(&sim->prng, run->table_count)]->meta;
     meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
-    meta.expiry_min_s = meta.expiry_max_s = 0;
+    meta.expiry_min_ms = meta.expiry_max_ms = 0;
     must_ok(manifest_edit_remove_table(&edit, level, meta.file_id));
     must_ok(manifest_edit_add_table(&edit, &meta)); /* copies the keys */
     sim_apply(sim, &edit, NULL);
@@ -276,6 +272,7 @@ static struct sim_entry sim_merge_key(const struct sim *sim, const struct compac
     if (entry.sequence == 0 || !sim_is_gone(sim, &entry))
         return entry;
     entry.kind = ENTRY_DELETE;
+    entry.expires_ms = 0;
     if (entry.sequence <= sim->policy.keep.sequence &&
         !compaction_older_readable_may_hold(sim->version, plan, sim_key(k)) &&
         !sim_quarantine_may_hold(sim, plan, NULL, k))

@@ -18,7 +18,7 @@
 struct sim_entry {
     uint64_t sequence; /* 0: no entry */
     enum entry_kind kind;
-    uint64_t expires_s;
+    uint64_t expires_ms; /* 0: never */
 };
 struct sim_table {
     struct sim_entry entries[SIM_KEYS];

@@ -106,7 +106,7 @@ static void table_parse(struct manifest_table *table, const char *word)
              sscanf(more, "o%" SCNu64 "@%" SCNu64 "..%" SCNu64, &table->superseded_count,
                     &table->superseded_min, &table->superseded_max) == 3 ||
              sscanf(more, "x%" SCNu64 "@%" SCNu64 "..%" SCNu64, &table->expiring_count,
-                    &table->expiry_min_s, &table->expiry_max_s) == 3);
+                    &table->expiry_min_ms, &table->expiry_max_ms) == 3);
     }
 }
 

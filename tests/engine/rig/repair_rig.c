@@ -40,9 +40,11 @@ const char *scene_path(struct scene_file file)
     return path;
 }
 
-uint64_t scene_expiry(uint64_t revision)
+struct varve_attributes scene_attributes(uint64_t revision)
 {
-    return revision % 5 == 0 ? 4000000000u + revision % 1000 : 0;
+    return (struct varve_attributes){.expires_at_ms =
+                                         revision % 5 == 0 ? 4000000000000u + revision % 1000 : 0,
+                                     .modified_at_ms = revision % 2 == 0 ? revision : 0};
 }
 
 /*
@@ -55,16 +57,16 @@ static void write_one(struct scene *scene, struct varve_db *db, unsigned key, bo
     must_ok(varve_snapshot_acquire(db, &now));
     uint64_t revision = varve_snapshot_revision(now) + 1;
     varve_snapshot_release(db, now);
-    uint64_t expiry = deletes ? varve_expiry_after(db, 5) : scene_expiry(revision);
+    struct varve_attributes attributes = scene_attributes(revision);
+    if (deletes)
+        attributes.expires_at_ms = varve_expiry_after_ms(db, 5000);
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     if (deletes && revision % 3 != 0)
         must_ok(varve_batch_delete(batch, scene_key(key)));
-    else if (expiry == 0)
-        must_ok(varve_batch_put(batch, scene_key(key), scene_value(key, revision)));
     else
         must_ok(
-            varve_batch_put_expiring(batch, scene_key(key), scene_value(key, revision), expiry));
+            varve_batch_put_with(batch, scene_key(key), scene_value(key, revision), &attributes));
     must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
     scene->writes[scene->write_count++] =

@@ -45,7 +45,7 @@ struct varve_slice scene_value(unsigned key, uint64_t revision);
 const char *scene_path(struct scene_file file);
 
 /* The future expiry time of the put with this revision, or 0 if the put never expires. */
-uint64_t scene_expiry(uint64_t revision);
+struct varve_attributes scene_attributes(uint64_t revision); /* as they were given */
 
 enum harm {
     HARM_FLIP,

@@ -22,8 +22,8 @@ static void range_read(struct replica *replica, const struct varve_snapshot *sna
     must_ok(varve_iterator_new(replica->db, &options, &it));
     enum varve_status status = varve_iterator_seek_first(it);
     for (; status == VARVE_OK; status = varve_iterator_next(it))
-        model_put_expiring(model, varve_iterator_key(it), varve_iterator_value(it),
-                           varve_iterator_revision(it), varve_iterator_expires_at_ms(it));
+        model_put_with(model, varve_iterator_key(it), varve_iterator_value(it),
+                       varve_iterator_revision(it), varve_iterator_attributes(it));
     ck_assert_int_eq(status, VARVE_END);
     varve_iterator_free(it);
 }
@@ -104,8 +104,8 @@ static void change_apply(struct replica *replica, const struct varve_change *cha
     else if (change->kind == VARVE_CHANGE_DELETE)
         (void)model_delete(&replica->model, change->key);
     else
-        model_put_expiring(&replica->model, change->key, change->value, change->revision,
-                           change->expires_at_ms);
+        model_put_with(&replica->model, change->key, change->value, change->revision,
+                       change->attributes);
 }
 
 static enum varve_status follow(struct replica *replica, uint64_t commits, bool to_the_end)
@@ -164,7 +164,6 @@ void replica_expect(struct replica *replica)
     model_expire(&replica->model, varve_store_time_ms(replica->db));
     ck_assert_msg(model_equal(&replica->model, &store, true), "the replica differs at %" PRIu64,
                   replica->position);
-    for (size_t i = 0; i < store.count; i++)
-        must(store.entries[i]->expires_at_ms == replica->model.entries[i]->expires_at_ms);
+    must(model_attributes_equal(&replica->model, &store));
     model_deinit(&store);
 }

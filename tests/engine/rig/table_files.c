@@ -10,6 +10,7 @@
 #include "format/sstable_writer.h"
 #include "must.h"
 #include "os/pages.h"
+#include "stored.h"
 
 void table_files_fill(struct array *array, size_t count, size_t value_bytes)
 {
@@ -18,6 +19,7 @@ void table_files_fill(struct array *array, size_t count, size_t value_bytes)
         char key[16];
         int size = snprintf(key, sizeof key, "k%06u", (unsigned)i);
         memset(value, (int)(i % 251), value_bytes);
+        value[0] = 0; /* the flags of a put without attributes */
         array_add(array, varve_slice_of(key, (size_t)size), entry_tag(1, ENTRY_PUT),
                   varve_slice_of(value, value_bytes));
     }
@@ -37,8 +39,8 @@ struct table *table_files_write(const struct tmpdir *dir, uint64_t file_id,
     struct sstable_writer *writer = NULL;
     must_ok(sstable_writer_new(env_posix(), path, &options, &writer));
     for (size_t i = first; i < first + count; i++)
-        must_ok(sstable_writer_add(writer, buf_slice(&array->entries[i].key),
-                                   buf_slice(&array->entries[i].value)));
+        must_ok(stored_add(writer, buf_slice(&array->entries[i].key),
+                           buf_slice(&array->entries[i].value)));
     struct sstable_properties properties = {0};
     struct manifest_table meta = {.run_id = 1, .file_id = file_id};
     must_ok(sstable_writer_finish(writer, &properties, &meta.file_bytes));

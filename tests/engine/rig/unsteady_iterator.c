@@ -19,7 +19,9 @@ struct unsteady {
 static void memtable_put(struct memtable *memtable, struct varve_slice key, uint64_t tag,
                          struct varve_slice value)
 {
-    struct batch_op op = {.kind = entry_tag_kind(tag), .key = key, .value = value};
+    struct put put;
+    must_ok(entry_decode(tag, value, &put));
+    struct batch_op op = {entry_tag_kind(tag), key, put.value, put.attributes};
     must_ok(memtable_reserve(memtable, 1, key.size + value.size));
     memtable_add(memtable, entry_tag_sequence(tag), &op);
 }
@@ -32,7 +34,8 @@ static struct entry_iterator *unsteady_begin(struct entry_iterator *base)
     for (size_t i = 0; i < size; i++)
         bytes[i] = (uint8_t)(prng_below(&it->prng, 2) * 'k');
     uint64_t tag = entry_tag(++it->sequence, (enum entry_kind)prng_below(&it->prng, 2));
-    memtable_put(it->memtable, varve_slice_of(bytes, size), tag, varve_slice_of(NULL, 0));
+    memtable_put(it->memtable, varve_slice_of(bytes, size), tag,
+                 varve_slice_of("", PUT_FLAGS_BYTES));
     return it->child;
 }
 

@@ -172,7 +172,8 @@ TEST(expired_keys_are_absent_for_conditions)
 {
     uint64_t revision = 0;
     ck_assert_int_eq(
-        varve_batch_put_expiring(batch, varve_slice_str("k"), varve_slice_str("v"), 1010),
+        varve_batch_put_with(batch, varve_slice_str("k"), varve_slice_str("v"),
+                             &(struct varve_attributes){.expires_at_ms = 1010 * 1000ull}),
         VARVE_OK);
     ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, &revision), VARVE_OK);
     ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_CONFLICT);
@@ -326,7 +327,7 @@ TEST(each_key_is_read_once_and_with_permission)
     ck_assert_int_eq(varve_get(db, varve_slice_str("new"), NULL, &found), VARVE_NOT_FOUND);
     ck_assert_int_eq(put_under_many(&enough), VARVE_OK);
     ck_assert_uint_eq(enough.asked, 2);
-    ck_assert_uint_eq(enough.bytes, sizeof value);
+    ck_assert_uint_eq(enough.bytes, PUT_FLAGS_BYTES + PUT_MODIFIED_BYTES + sizeof value);
 }
 
 int main(void)

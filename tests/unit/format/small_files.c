@@ -15,12 +15,8 @@ void small_batch_make(struct buf *out)
     const struct batch_op ops[] = {
         {.kind = ENTRY_PUT, .key = varve_slice_str("fruit/apple"), .value = varve_slice_str("red")},
         {.kind = ENTRY_DELETE, .key = varve_slice_str("fruit/pear")},
-        {.kind = ENTRY_PUT_EXPIRING,
-         .key = varve_slice_str("session"),
-         .value = varve_slice_str("12345678token")},
-        {.kind = ENTRY_PUT_EXPIRING_MS,
-         .key = varve_slice_str("l"),
-         .value = varve_slice_str("12345678")},
+        {ENTRY_PUT, varve_slice_str("session"), varve_slice_str("token"), {.expires_at_ms = 9000}},
+        {ENTRY_PUT, varve_slice_str("l"), {0}, {.expires_at_ms = 1, .modified_at_ms = 7}},
         {.kind = ENTRY_DELETE_RANGE, .key = varve_slice_str("a"), .value = varve_slice_str("b")},
     };
     const uint32_t count = sizeof ops / sizeof ops[0];
@@ -41,7 +37,7 @@ void small_wal_make(const char *path, struct small_wal *ret_wal)
             must_ok(wal_writer_sync(&writer));
         ret_wal->offsets[i] = writer.offset;
         ret_wal->synced[i] = writer.synced_offset;
-        must_ok(wal_writer_begin(&writer, sequence, 1000 + i));
+        must_ok(wal_writer_begin(&writer, sequence, (struct commit_time){1000 + i, 2000 + i}));
         for (unsigned k = 0; k < i % 4; k++) {
             must_ok(wal_writer_add(&writer, buf_slice(&batch)));
             sequence++;
@@ -68,16 +64,19 @@ static void table_make(const char *path, enum compression compression, size_t bl
     struct buf key = {0};
     must_ok(sstable_writer_new(env_posix(), path, &options, &writer));
     for (unsigned i = 0; i < entries; i++) {
-        enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE
-                               : i == 13  ? ENTRY_PUT_EXPIRING_MS
-                                          : ENTRY_PUT;
+        enum entry_kind kind = i % 5 == 4 ? ENTRY_DELETE : ENTRY_PUT;
         buf_clear(&key);
         must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each key */
         must_ok(buf_append_fixed64(&key, entry_tag(entries + 40 - i, kind)));
         char value[24];
         snprintf(value, sizeof value, "value %u", i);
-        must_ok(sstable_writer_add(writer, buf_slice(&key),
-                                   varve_slice_str(kind == ENTRY_DELETE ? "" : value)));
+        struct put put = {0};
+        if (kind == ENTRY_PUT) {
+            put.attributes.expires_at_ms = i == 13 ? 9000 : 0;
+            put.attributes.modified_at_ms = i % 2 * 500;
+            put.value = varve_slice_str(value);
+        }
+        must_ok(sstable_writer_add(writer, buf_slice(&key), &put));
     }
     must_ok(sstable_writer_finish(writer, &properties, ret_file_bytes));
     sstable_writer_free(writer);

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "prng.h"
+#include "stored.h"
 
 void fixture_init(struct fixture *f)
 {
@@ -51,9 +52,11 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
             enum entry_kind kind = prng_chance(&prng, 20) ? ENTRY_DELETE : ENTRY_PUT;
             support_key(&f->keys[f->count], text, 10000 - v * 10, kind);
             uint8_t value[80];
-            size_t size = kind == ENTRY_DELETE ? 0 : prng_below(&prng, sizeof value);
+            size_t size = prng_below(&prng, sizeof value);
             prng_bytes(&prng, value, size);
-            ck_ok(buf_assign(&f->values[f->count], varve_slice_of(value, size)));
+            if (kind == ENTRY_PUT)
+                stored_make(&f->values[f->count], (struct varve_attributes){0},
+                            varve_slice_of(value, size));
         }
     }
 }
@@ -84,7 +87,7 @@ enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, 
     if (status != VARVE_OK)
         return status;
     for (size_t i = 0; i < f->count && status == VARVE_OK; i++)
-        status = sstable_writer_add(writer, buf_slice(&f->keys[i]), buf_slice(&f->values[i]));
+        status = stored_add(writer, buf_slice(&f->keys[i]), buf_slice(&f->values[i]));
     if (status == VARVE_OK) {
         ck_assert_uint_gt(sstable_writer_bytes(writer), 0);
         status = sstable_writer_finish(writer, &f->written, &f->file_bytes);

@@ -153,7 +153,7 @@ static enum varve_status wal_write(const char *path)
     if (status != VARVE_OK)
         return status;
     for (uint64_t i = 1; i < 5 && status == VARVE_OK; i++) {
-        status = wal_writer_begin(&writer, i, 0);
+        status = wal_writer_begin(&writer, i, (struct commit_time){0, 1});
         if (status == VARVE_OK)
             status = wal_writer_add(&writer, varve_slice_of(batch, i * 700));
         if (status == VARVE_OK)
@@ -197,8 +197,8 @@ static enum varve_status table_write(const char *path, enum compression compress
     for (unsigned i = 0; i < 300 && status == VARVE_OK; i++) {
         snprintf((char *)key, 12, "key/%06u", i);
         fixed64_encode(key + 12, entry_tag(1, ENTRY_PUT));
-        status =
-            sstable_writer_add(writer, varve_slice_of(key, sizeof key), varve_slice_str("value"));
+        status = sstable_writer_add(writer, varve_slice_of(key, sizeof key),
+                                    &(struct put){.value = varve_slice_str("value")});
     }
     if (status == VARVE_OK)
         status = sstable_writer_finish(writer, &properties, ret_file_bytes);

@@ -9,9 +9,12 @@
 static const struct batch_op ops[] = {
     {.kind = ENTRY_PUT, .key = {(const uint8_t *)"a", 1}, .value = {NULL, 0}},
     {.kind = ENTRY_DELETE, .key = {(const uint8_t *)"bc", 2}},
-    {.kind = ENTRY_PUT_EXPIRING,
-     .key = {(const uint8_t *)"d", 1},
-     .value = {(const uint8_t *)"01234567v", 9}},
+    {ENTRY_PUT,
+     {(const uint8_t *)"d", 1},
+     {(const uint8_t *)"v", 1},
+     {.expires_at_ms = UINT64_MAX}},
+    {ENTRY_PUT, {(const uint8_t *)"e", 1}, {0}, {.modified_at_ms = VARVE_MODIFIED_AT_MS_MAX}},
+    {ENTRY_PUT, {(const uint8_t *)"f", 1}, {0}, {.expires_at_ms = 1, .modified_at_ms = 2}},
 };
 #define OPS (sizeof ops / sizeof ops[0])
 
@@ -51,6 +54,7 @@ TEST(round_trip)
         ck_assert_int_eq(op.kind, ops[i].kind);
         ck_slice_eq(op.key, ops[i].key);
         ck_slice_eq(op.value, ops[i].value);
+        ck_assert_mem_eq(&op.attributes, &ops[i].attributes, sizeof op.attributes);
     }
     struct batch_op op = {0};
     ck_status(batch_reader_next(&reader, &op), VARVE_END);
@@ -83,7 +87,7 @@ static enum varve_status walk_one(const struct batch_op *op)
 
 TEST(limits)
 {
-    uint8_t *big = calloc(1, VARVE_VALUE_BYTES_MAX + 9);
+    uint8_t *big = calloc(1, VARVE_VALUE_BYTES_MAX + 1);
     ck_assert_ptr_nonnull(big);
     struct batch_op op = {.kind = ENTRY_PUT, .key = varve_slice_of(big, VARVE_KEY_BYTES_MAX)};
     ck_status(walk_one(&op), VARVE_END);
@@ -92,20 +96,55 @@ TEST(limits)
     op.key.size = 0;
     ck_status(walk_one(&op), VARVE_CORRUPT);
     op.key.size = 1;
-    op.value = varve_slice_of(big, VARVE_VALUE_BYTES_MAX + 8);
+    op.value = varve_slice_of(big, VARVE_VALUE_BYTES_MAX);
     ck_status(walk_one(&op), VARVE_END);
     op.value.size++;
     ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.kind = ENTRY_PUT_EXPIRING;
-    op.value.size = 7;
-    ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.kind = ENTRY_PUT_EXPIRING_MS;
-    ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.value.size = 8;
-    ck_status(walk_one(&op), VARVE_END);
     op.kind = (enum entry_kind)(ENTRY_DELETE_RANGE + 1);
     ck_status(walk_one(&op), VARVE_UNSUPPORTED);
     free(big);
+}
+
+TEST(only_puts_without_a_time_get_that_of_their_commit)
+{
+    struct buf buf = {0};
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+    const uint64_t expected[OPS] = {77, 0, 77, VARVE_MODIFIED_AT_MS_MAX, 2};
+    batch_make(&buf);
+    ck_ok(batch_reader_init(&reader, buf_slice(&buf)));
+    reader.commit_wall_ms = 77;
+    for (size_t i = 0; i < OPS; i++) {
+        ck_ok(batch_reader_next(&reader, &op));
+        ck_assert_uint_eq(op.attributes.modified_at_ms, expected[i]);
+    }
+    buf_deinit(&buf);
+}
+
+TEST(stored_puts)
+{
+    static const struct {
+        const char *bytes;
+        size_t size;
+        enum varve_status status;
+    } cases[] = {
+        {"", 0, VARVE_CORRUPT},
+        {"\0", 1, VARVE_OK},
+        {"\1expirie", 8, VARVE_CORRUPT},
+        {"\1expiries", 9, VARVE_OK},
+        {"\1\0\0\0\0\0\0\0\0", 9, VARVE_CORRUPT},
+        {"\2chang", 6, VARVE_CORRUPT},
+        {"\2change", 7, VARVE_OK},
+        {"\2\0\0\0\0\0\0", 7, VARVE_CORRUPT},
+        {"\3expirieschang", 14, VARVE_CORRUPT},
+        {"\3expirieschange", 15, VARVE_OK},
+        {"\10value", 6, VARVE_UNSUPPORTED},
+        {"\202change", 7, VARVE_UNSUPPORTED},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
+        struct put put;
+        ck_status(put_decode(varve_slice_of(cases[i].bytes, cases[i].size), &put), cases[i].status);
+    }
 }
 
 TEST(range_deletions)
@@ -127,7 +166,7 @@ TEST(range_deletions)
             ENTRY_DELETE_RANGE, {zeros, cases[i].start}, {zeros, cases[i].end}};
         ck_status(walk_one(&op), cases[i].status);
     }
-    static const uint8_t batch[] = {2, 0, 0, 0, 0, 1, 'k', 4, 1, 'a', 0},
+    static const uint8_t batch[] = {2, 0, 0, 0, 0, 1, 'k', 2, 1, 'a', 0},
                          tombstone[] = {1, 'a', 0, 7};
     struct buf ranges = {0};
     ck_ok(batch_ranges_encode(varve_slice_of(batch, sizeof batch), 7, &ranges));

@@ -31,7 +31,7 @@ static void setup(enum compression compression)
         snprintf(text, sizeof text, "k%05zu", f.count);
         support_key(&f.keys[f.count], text, 1, ENTRY_PUT);
         ck_ok(buf_append_zeros(&f.values[f.count], 200));
-        memcpy(f.values[f.count].data, text, sizeof text);
+        memcpy(f.values[f.count].data + PUT_FLAGS_BYTES, text, sizeof text);
     }
     ck_ok(table_write_compressed(&f, BLOCK_BYTES, 10, compression));
     table_open(&f);

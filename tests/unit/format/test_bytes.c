@@ -85,7 +85,7 @@ static void replay_run(const char *path, uint64_t sealed, struct replay *r)
         struct buf *content = &r->content[r->frames++];
         ck_ok(buf_append_format(
             content, "%llu %llu %llu %llu %u ", (unsigned long long)frame.offset,
-            (unsigned long long)frame.first_sequence, (unsigned long long)frame.commit_time_ms,
+            (unsigned long long)frame.first_sequence, (unsigned long long)frame.time.store_ms,
             (unsigned long long)frame.synced_offset, frame.batch_count));
         ck_ok(buf_append_slice(content, frame.payload));
     }
@@ -250,7 +250,9 @@ static enum varve_status table_content(const char *path, uint64_t file_bytes, st
             snprintf(right, sizeof right, "value %u", 2 * i);
             bool deleted = 2 * i % 5 == 4;
             ck_assert_uint_eq(entry_tag_sequence(tag), 100 - 2 * i);
-            ck_slice_eq(value, varve_slice_str(deleted ? "" : right));
+            struct put put;
+            ck_ok(entry_decode(tag, value, &put));
+            ck_slice_eq(put.value, varve_slice_str(deleted ? "" : right));
         }
         fetcher.base.release(&fetcher.base, &pin);
     }

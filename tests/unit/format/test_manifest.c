@@ -7,6 +7,7 @@
 #include "base/crc32c.h"
 #include "fault_env.h"
 #include "format/live_list.h"
+#include "format/version.h"
 #include "support.h"
 
 #define MANIFEST_ID 12u
@@ -219,17 +220,17 @@ static enum varve_status bytes_decode(const uint8_t *bytes, size_t size)
 #define TABLE(kind) 10, 0, 1, 5, 99, 1, 0, 0, 0, 0, 1, 1, 0, 0, KEY(kind), KEY(kind)
 #define KEY(kind) 9, 'k', kind, 1, 0, 0, 0, 0, 0, 0
 
-TEST(fields_of_format_2)
+TEST(range_tombstones_and_kinds)
 {
     ck_ok(BYTES_DECODE(17, 1, 'a', 1, 'b', 7, 17, 0, 0, 8, 18, 1, 'a', 1, 'b', 7));
     ck_status(BYTES_DECODE(17, 1, 'b', 1, 'a', 7), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(17, 0, 0, 0), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(18, 1, 'a', 1, 'b'), VARVE_CORRUPT);
-    ck_ok(BYTES_DECODE(TABLE(3), 19, 5, 7));
-    ck_status(BYTES_DECODE(TABLE(3), 19, 6, 7), VARVE_CORRUPT);
-    ck_status(BYTES_DECODE(TABLE(3), 19, 5, 0), VARVE_CORRUPT);
-    ck_status(BYTES_DECODE(TABLE(4)), VARVE_CORRUPT);
-    ck_status(BYTES_DECODE(TABLE(5)), VARVE_UNSUPPORTED);
+    ck_ok(BYTES_DECODE(TABLE(1), 19, 5, 7));
+    ck_status(BYTES_DECODE(TABLE(1), 19, 6, 7), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(1), 19, 5, 0), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(2)), VARVE_CORRUPT);
+    ck_status(BYTES_DECODE(TABLE(3)), VARVE_UNSUPPORTED);
 }
 
 /* Decodes a LIVE file with this magic and body. Its numbers are 0. */
@@ -249,12 +250,11 @@ static enum varve_status live_decode(const char *magic, struct varve_slice body,
     return status;
 }
 
-TEST(live_lists_of_both_formats)
+TEST(live_lists)
 {
     static const uint8_t body[] = {1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 1, 'a', 0, 7};
     ck_ok(live_decode("varvelv2", varve_slice_of(body, 20), 1, 4));
     ck_ok(live_decode("varvelv2", varve_slice_of(body, 16), 1, 0));
-    ck_ok(live_decode("varvelv1", varve_slice_of(body, 16), 2, 0));
     ck_status(live_decode("varvelv1", varve_slice_of(body, 20), 0, 0), VARVE_CORRUPT);
     ck_status(live_decode("varvelv2", varve_slice_of(body, 19), 0, 0), VARVE_CORRUPT);
     ck_status(live_decode("varvelv2", varve_slice_of(body, 15), 0, 0), VARVE_CORRUPT);
@@ -485,7 +485,7 @@ TEST(newer_version)
     fixture_open(&f);
     struct buf content = {0};
     support_file_read(f.path, &content);
-    fixed32_encode(content.data + 8, MANIFEST_FORMAT_VERSION + 1);
+    fixed32_encode(content.data + 8, FORMAT_VERSION + 1);
     fixed32_encode(content.data + 24, crc32c_mask(crc32c_extend(0, content.data, 24)));
     support_file_write(f.path, buf_slice(&content));
     ck_status(read_all(&f, MANIFEST_ID, &bad, &valid, NULL), VARVE_UNSUPPORTED);

@@ -8,8 +8,10 @@
 #include "base/crc32c.h"
 #include "base/hash.h"
 #include "budget.h"
+#include "format/version.h"
 #include "prng.h"
 #include "sstable_fixture.h"
+#include "stored.h"
 #include "support.h"
 
 static void ck_stands(const struct entry_iterator *it, const struct fixture *f, size_t i)
@@ -152,7 +154,7 @@ TEST(compressed)
         entries_make(&f, 2000, 3, 8);
         for (size_t i = 0; i < 1000; i++) {
             if (f.values[i].size != 0)
-                memset(f.values[i].data, 'v', f.values[i].size);
+                memset(f.values[i].data + PUT_FLAGS_BYTES, 'v', f.values[i].size - PUT_FLAGS_BYTES);
         }
         ck_ok(table_write_compressed(&f, 1000, 10, kinds[k]));
         bytes[k] = f.file_bytes;
@@ -175,7 +177,7 @@ TEST(properties_describe_the_entries)
     for (size_t i = 0; i < f.count; i++) {
         tombstones += entry_tag_kind(entry_key_tag(buf_slice(&f.keys[i]))) == ENTRY_DELETE;
         key_bytes += f.keys[i].size;
-        value_bytes += f.values[i].size;
+        value_bytes += stored_decode(buf_slice(&f.keys[i]), buf_slice(&f.values[i])).value.size;
     }
     const struct sstable_properties *both[] = {&f.written, sstable_reader_properties(f.reader)};
     for (size_t i = 0; i < 2; i++) {
@@ -247,6 +249,8 @@ TEST(separators)
         support_key(&f.keys[0], cases[i].last, 9, ENTRY_PUT);
         support_key(&f.keys[1], cases[i].next, 8, ENTRY_PUT);
         f.count = 2;
+        for (size_t k = 0; k < f.count; k++)
+            ck_ok(buf_append_zeros(&f.values[k], PUT_FLAGS_BYTES));
         ck_ok(table_write(&f, 1, 10));
         table_open(&f);
         const struct sstable_index *index = sstable_reader_index(f.reader);
@@ -323,7 +327,7 @@ TEST(get_between_blocks)
         for (f.count = 0; f.count < 12; f.count++) {
             support_key(&f.keys[f.count], f.count < 6 ? "key" : "key2", 100 - f.count % 6 * 10,
                         ENTRY_PUT);
-            ck_ok(buf_append_format(&f.values[f.count], "%zu", f.count));
+            ck_ok(buf_append_format(&f.values[f.count], "%c%zu", 0, f.count));
         }
         if (by_hand)
             wide_table_make(&f);
@@ -373,7 +377,7 @@ TEST(newer_version)
     struct buf content = {0};
     support_file_read(f.path, &content);
     uint8_t *footer = content.data + content.size - SSTABLE_FOOTER_BYTES;
-    fixed32_encode(footer + 56, SSTABLE_FORMAT_VERSION + 1);
+    fixed32_encode(footer + 56, FORMAT_VERSION + 1);
     fixed32_encode(footer + 84, crc32c_mask(crc32c_extend(0, footer, 84)));
     support_file_write(f.path, buf_slice(&content));
     struct sstable_reader *reader = NULL;
@@ -558,7 +562,7 @@ TEST(large_values)
         char text[8];
         snprintf(text, sizeof text, "k%zu", f.count);
         support_key(&f.keys[f.count], text, 1, ENTRY_PUT);
-        ck_ok(buf_append_zeros(&f.values[f.count], f.count * 700000));
+        ck_ok(buf_append_zeros(&f.values[f.count], PUT_FLAGS_BYTES + f.count * 700000));
     }
     ck_ok(table_write(&f, 4096, 10));
     /* The writer buffers blocks, so the whole file takes only a few large writes. */

@@ -7,6 +7,7 @@
 #include "base/crc32c.h"
 #include "fault_env.h"
 #include "format/entry.h"
+#include "format/version.h"
 #include "support.h"
 
 #define STEP_BYTES 65536u
@@ -42,7 +43,7 @@ static enum varve_status frame_put(struct wal_writer *writer, uint64_t sequence,
                                    size_t batch_bytes)
 {
     static const uint8_t fill[STEP_BYTES * 2] = {'b'};
-    ck_ok(wal_writer_begin(writer, sequence, 2000 + sequence));
+    ck_ok(wal_writer_begin(writer, sequence, (struct commit_time){2000 + sequence, 1}));
     for (size_t i = 0; i < batches; i++)
         ck_ok(wal_writer_add(writer, varve_slice_of(fill, batch_bytes)));
     return wal_writer_commit(writer);
@@ -93,7 +94,7 @@ TEST(round_trip)
 {
     struct fixture f;
     fixture_open(&f);
-    ck_ok(wal_writer_begin(&f.writer, 5, 2005));
+    ck_ok(wal_writer_begin(&f.writer, 5, (struct commit_time){2005, 1}));
     ck_ok(wal_writer_add(&f.writer, varve_slice_str("first")));
     ck_ok(wal_writer_add(&f.writer, varve_slice_str("")));
     ck_ok(wal_writer_add(&f.writer, varve_slice_str("third")));
@@ -111,7 +112,7 @@ TEST(round_trip)
     ck_assert_uint_eq(frame.offset, WAL_HEADER_BLOCK_BYTES);
     ck_assert_uint_eq(frame.end_offset, end_of_first);
     ck_assert_uint_eq(frame.first_sequence, 5);
-    ck_assert_uint_eq(frame.commit_time_ms, 2005);
+    ck_assert_uint_eq(frame.time.store_ms, 2005);
     ck_assert_uint_eq(frame.synced_offset, WAL_HEADER_BLOCK_BYTES);
     ck_assert_uint_eq(frame.batch_count, 3);
     rest = frame.payload;
@@ -339,7 +340,7 @@ TEST(value_cannot_forge_a_frame)
     fixed32_encode(frame + WAL_FRAME_HEADER_CRC, crc32c_mask(crc));
     crc = crc32c_extend(0, frame + 4, WAL_FRAME_HEADER_BYTES - 4);
     fixed32_encode(frame, crc32c_mask(crc));
-    ck_ok(wal_writer_begin(&f.writer, 2, 0));
+    ck_ok(wal_writer_begin(&f.writer, 2, (struct commit_time){0, 1}));
     ck_ok(wal_writer_add(&f.writer, varve_slice_of(forged, sizeof forged)));
     ck_ok(wal_writer_commit(&f.writer));
     byte_flip(&f, target);
@@ -387,7 +388,7 @@ TEST(newer_version)
     fixture_open(&f);
     struct buf content = {0};
     support_file_read(f.path, &content);
-    fixed32_encode(content.data + WAL_HEADER_VERSION, WAL_FORMAT_VERSION + 1);
+    fixed32_encode(content.data + WAL_HEADER_VERSION, FORMAT_VERSION + 1);
     fixed32_encode(content.data + WAL_HEADER_CRC,
                    crc32c_mask(crc32c_extend(0, content.data, WAL_HEADER_CRC)));
     bytes_change(&f, 0, varve_slice_of(content.data, WAL_HEADER_BLOCK_BYTES));

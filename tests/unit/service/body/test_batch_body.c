@@ -26,8 +26,8 @@ TEST(batch)
           "{\"op\":\"check\",\"key64\":\"YQ\",\"revision\":0}]}"),
         BATCH_OBJECT, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, 9);
-    ck_assert_uint_eq(ops.ops[5].ttl_s, 0);
-    ck_assert_uint_eq(ops.ops[6].ttl_s, 60);
+    ck_assert_uint_eq(ops.ops[5].ttl_ms, 0);
+    ck_assert_uint_eq(ops.ops[6].ttl_ms, 60000);
     ck_assert_int_eq(ops.ops[7].kind, VARVE_CLIENT_CHECK);
     ck_assert_uint_eq(ops.ops[7].revision, INT64_MAX);
     ck_text(ops.ops[8].key, "a");
@@ -254,7 +254,7 @@ TEST(lines_of_a_stream)
     ck_ok(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     ck_assert_int_eq(ops.ops[0].kind, VARVE_CLIENT_PUT);
-    ck_assert_uint_eq(ops.ops[0].expires_at, 9);
+    ck_assert_uint_eq(ops.ops[0].expires_at_ms, 9000);
     ck_assert_uint_eq(ops.ops[0].revision, 0);
     batch_ops_deinit(&ops);
     buf_deinit(&body);

@@ -65,11 +65,11 @@ TEST(put_bodies)
 TEST(time_to_live)
 {
     ck_put(L("{\"value\":\"\",\"ttl\":1}"), L(""));
-    ck_assert_uint_eq(lifetime.ttl_s, 1);
+    ck_assert_uint_eq(lifetime.ttl_ms, 1000);
     ck_put(L("{\"ttl\":315360000,\"value\":\"\"}"), L(""));
-    ck_assert_uint_eq(lifetime.ttl_s, LIMIT_TTL_S);
+    ck_assert_uint_eq(lifetime.ttl_ms, LIMIT_TTL_MS);
     ck_put(L("{\"value\":\"\"}"), L(""));
-    ck_assert_uint_eq(lifetime.ttl_s, 0);
+    ck_assert_uint_eq(lifetime.ttl_ms, 0);
 }
 
 TEST(put_bodies_with_malformed_json)

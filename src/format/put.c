@@ -1,0 +1,67 @@
+/* Attributes have a fixed size. A varint would save nothing for a time in milliseconds, and the
+ * expiry is converted in place when its batch is written. */
+#include "format/put.h"
+
+#include <assert.h>
+
+#include <varve/options.h>
+
+size_t put_header_size(const struct varve_attributes *attributes)
+{
+    size_t size = PUT_FLAGS_BYTES;
+    if (attributes->expires_at_ms != 0)
+        size += PUT_EXPIRY_BYTES;
+    if (attributes->modified_at_ms != 0)
+        size += PUT_MODIFIED_BYTES;
+    return size;
+}
+
+uint8_t *put_header_encode(uint8_t *at, const struct varve_attributes *attributes)
+{
+    uint8_t *flags = at++;
+    *flags = 0;
+
+    if (attributes->expires_at_ms != 0) {
+        *flags |= PUT_EXPIRES;
+        fixed64_encode(at, attributes->expires_at_ms);
+        at += PUT_EXPIRY_BYTES;
+    }
+
+    if (attributes->modified_at_ms != 0) {
+        assert(attributes->modified_at_ms <= VARVE_MODIFIED_AT_MS_MAX);
+        *flags |= PUT_MODIFIED;
+        fixed48_encode(at, attributes->modified_at_ms);
+        at += PUT_MODIFIED_BYTES;
+    }
+    return at;
+}
+
+/* An absent attribute is 0 in the struct, so a stored 0 could not be told from it. */
+static bool attributes_take(struct varve_slice *in, uint8_t flags, struct varve_attributes *ret)
+{
+    if ((flags & PUT_EXPIRES) != 0 &&
+        (!slice_take_fixed64(in, &ret->expires_at_ms) || ret->expires_at_ms == 0))
+        return false;
+    if ((flags & PUT_MODIFIED) != 0 &&
+        (!slice_take_fixed48(in, &ret->modified_at_ms) || ret->modified_at_ms == 0))
+        return false;
+    return true;
+}
+
+enum varve_status put_decode(struct varve_slice stored, struct put *ret_put)
+{
+    uint8_t flags = 0;
+    if (!slice_take_byte(&stored, &flags))
+        return status_raise(VARVE_CORRUPT);
+
+    /* The size of an unknown attribute is unknown too, so the value cannot be found. */
+    if ((flags & ~PUT_FLAGS_KNOWN) != 0)
+        return status_raise(VARVE_UNSUPPORTED);
+
+    *ret_put = (struct put){0};
+    if (!attributes_take(&stored, flags, &ret_put->attributes) ||
+        stored.size > VARVE_VALUE_BYTES_MAX)
+        return status_raise(VARVE_CORRUPT);
+    ret_put->value = stored;
+    return VARVE_OK;
+}
